@@ -233,6 +233,7 @@ def _front_door(wiring: Wiring, gateway: GatewayParts, boots: KnownBoots) -> Fro
             access_control=wiring.access_control,
             answer=_control(wiring).answer_to,
             known_boots=boots,
+            has_saved_ring=wiring.has_saved_ring,
             on_bound=gateway.on_bound,
             clients_max=gateway.budget.clients,
             ring_within_s=FIRST_STARTUP_WAIT_S if is_first(wiring.config) else 0.0,

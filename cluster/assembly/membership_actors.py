@@ -16,6 +16,7 @@ from cluster.core.ring.roots import NodePlace, Roots
 from cluster.core.values import BootId
 from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns import is_name
+from cluster.parsing.values import is_local
 from cluster.services.membership.failure_detector import FailureDetector
 from cluster.services.membership.link import LinkOptions
 from cluster.services.membership.peers import Peers
@@ -82,12 +83,19 @@ def is_first(config: Config) -> bool:
     return config.bootstrap_expect is None and not config.seeds and any(places[:1])
 
 
+def _place(config: Config) -> NodePlace:
+    """Return where a node runs, with its seeds only if these mean the same wherever a copy runs."""
+    address = advertised(config.advertise, config.bind)
+    is_relative = any(map(is_local, config.seeds)) and not is_local(address)
+    if is_relative or any(map(is_name, config.seeds)):
+        return NodePlace(address)
+    return NodePlace(address, tuple(sorted(config.seeds)))
+
+
 def _saved_roots(wiring: Wiring, journal: JournalLedger) -> Roots:
     """Return the roots from the disk; a node that has moved forgets them, and logs that."""
     config = wiring.config
-    seeds = () if any(map(is_name, config.seeds)) else tuple(sorted(config.seeds))
-    place = NodePlace(advertised(config.advertise, config.bind), seeds)
-    has_moved = journal.start_at(config.node_id, place)
+    has_moved = journal.start_at(config.node_id, _place(config))
     ring = journal.ring_found
     if has_moved and ring is not None and len(ring.everyone()) > 1:
         wiring.say(

@@ -54,6 +54,7 @@ class Wiring:
         found = None if journal is None else journal.found
         self._has_journal: Final = journal is not None
         self.journal_boots: Final = () if found is None else tuple(found.boots)
+        self.has_saved_ring: Final = found is not None and bool(found.ring)
         self.journal_end_ms: Final = 0 if found is None else found.end_ms
         self.copy_reader: Final = CopyReader()
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)

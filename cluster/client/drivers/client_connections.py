@@ -47,6 +47,12 @@ NEW_CLUSTER: Final = (
 )
 
 
+def _warn_of_new_home(seed: str) -> None:
+    import logging  # noqa: PLC0415 - rarely needed, and slow to load
+
+    logging.getLogger("cluster.client").warning(NEW_CLUSTER, seed)
+
+
 class Sockets(Protocol):
     """The functions that a driver provides to a `ClientConnections`.
 
@@ -135,7 +141,7 @@ class ClientConnections:
         self._unique: Final = host.UniqueRandom(entropy)
         session_id = self._unique.getrandbits(SESSION_ID_BITS)
         options = {"direct": access.direct, "session_id": session_id} | options
-        self.core: Final = ClientCore(seeds, rng, now(), **options)
+        self.core: Final = ClientCore(seeds, rng, now(), on_new_home=_warn_of_new_home, **options)
         self.has_answered = False
         self.dialled_at = -inf
         self.actions: Final = self.core.actions
@@ -382,10 +388,7 @@ class ClientConnections:
                 limits.frame_bytes_max
             )
         channel.has_shaken_hands = self.has_answered = True
-        if self.core.connected(address, welcome, now):
-            import logging  # noqa: PLC0415 - rarely needed, and slow to load
-
-            logging.getLogger("cluster.client").warning(NEW_CLUSTER, address)
+        self.core.connected(address, welcome, now)
 
     def _flush(self, address: str) -> None:
         """Send the waiting messages, until there are none or the socket is full."""

@@ -13,7 +13,7 @@ not answer is asked last.
 """
 
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final
@@ -84,6 +84,7 @@ class ClientCore:
         members: addresses of the nodes by id, from an earlier session; they are dialled besides the
             seeds.
         home: the cluster of that session.
+        on_new_home: called with the seed at which the client goes over to a new cluster.
     """
 
     def __init__(
@@ -99,7 +100,9 @@ class ClientCore:
         session_id: int = 0,
         members: Mapping[str, tuple[str, ...]] = MappingProxyType({}),
         home: Home | None = None,
+        on_new_home: Callable[[str], None] = lambda _: None,
     ) -> None:
+        self._on_new_home: Final = on_new_home
         self.session = session = SeenStamps()
         self.actions: Final = Actions()
         self.calls: Final = CallLog(session_id)
@@ -200,32 +203,47 @@ class ClientCore:
 
     # ---------------------------------------------------------------- connections
 
-    def connected(self, address: str, welcome: Welcome, now: float) -> bool:
-        """Handle a completed handshake with the node at an address.
+    def connected(self, address: str, welcome: Welcome, now: float) -> None:
+        """Handle a completed handshake with the node at an address."""
+        self._admit(self._links.by_address[address], welcome, now)
+        self._decide_offers(now)
 
-        Returns:
-            Whether the client has gone over to a new cluster.
-        """
-        link = self._links.by_address[address]
+    def _admit(self, link: ClientLink, welcome: Welcome, now: float) -> None:
+        """Use a node, refuse it, or let it wait as the offer of a new cluster."""
+        link.offer = None
         try:
             ring = None if welcome.ring is None else RingSpec.from_wire(welcome.ring)
         except CoreError as error:
             self._refuse(link, f"node {welcome.node_id} sent a bad ring: {error}")
-            return False
+            return
         objection = self._objection(welcome.cluster, welcome.roots, ring)
+        reason = f"node {welcome.node_id} {objection}"
         if not objection:
             self._use(link, welcome, ring, now)
-            return False
-        if ring is not None and self._links.leads_to_new_home(address, welcome.cluster):
-            self._links.leave_home()
-            self._use(link, welcome, ring, now)
-            return True
-        if ring is not None:
+        elif ring is None:
+            self._refuse(link, reason)
+        elif self._links.may_lead_to_new_home(link.address, welcome.cluster):
+            link.offer = welcome
+            link.reason = f"{reason}; the client looks for its own one first"
+        else:
             self._ring_conflicts += 1
             link.is_second_way = bool(self._links.up)
-            objection += "; only a new client can use that one"
-        self._refuse(link, f"node {welcome.node_id} {objection}")
-        return False
+            self._refuse(link, f"{reason}; only a new client can use that one")
+
+    def _decide_offers(self, now: float) -> None:
+        """Refuse a new cluster once the client's own has answered; take it once that is gone."""
+        offers = self._links.offers()
+        if offers and not self._links.up:
+            if untried := self._links.untried_since(offers[0].dialled_at):
+                for link in untried:
+                    link.dial_at = now
+                self._dial(now)
+                return
+            self._links.leave_home()
+            self._on_new_home(offers[0].address)
+        for link in offers:
+            assert link.offer is not None, "each offer is decided once"
+            self._admit(link, link.offer, now)
 
     def _objection(self, name: str, roots: Sequence[int], ring: RingSpec | None) -> str:
         """Why a node is a stranger to this client; empty if it is none."""
@@ -233,6 +251,7 @@ class ClientCore:
 
     def _refuse(self, link: ClientLink, reason: str) -> None:
         """End a connection before it is used, so that it counts as a failed attempt."""
+        link.offer = None
         self.actions.closes.append((link.address, reason))
         self.actions.dirty = True
 
@@ -268,6 +287,7 @@ class ClientCore:
             if self._direct is not None:
                 self._direct.lost(link, now)
             self._operations.disconnected(link, now)
+        self._decide_offers(now)
         if self._links.all_away:
             self._operations.place_waiting()
             if type(reason) is NotAccepted:

@@ -90,6 +90,10 @@ class ClientLink:
     dial_at: float = 0.0
     """When to dial next while DOWN, on the client's clock."""
     dialled_at: float = -inf
+    failed_dial_at: float = -inf
+    """When the attempt before this one began, if it failed."""
+    offer: Welcome | None = None
+    """The answer of a new cluster at this seed. It waits while the client looks for its own."""
     lost_at: float = inf
     """When the connection broke."""
     reason: str = FIRST_DIAL
@@ -249,17 +253,26 @@ class Links:
             seeds |= self.home.known_seeds
         self.home = Home(name, tuple(roots), ring, seeds)
 
-    def leads_to_new_home(self, address: str, name: str) -> bool:
-        """Whether the client goes over to another cluster, which has answered at this address.
-
-        It waits until all its other seeds have failed: its own cluster may only be slower.
-        """
+    def may_lead_to_new_home(self, address: str, name: str) -> bool:
+        """Whether another cluster, which has answered at this address, may replace the client's."""
         assert self.home is not None, "else no cluster is another one"
         if self.up or name != self.home.name:
             return False
-        others = (self.by_address[seed] for seed in self._seeds if seed != address)
-        is_leading = address in self.home.leading_seeds(self._seeds)
-        return is_leading and all(link.is_away for link in others)
+        return address in self.home.leading_seeds(self._seeds)
+
+    def offers(self) -> list[ClientLink]:
+        """Return the links at which a new cluster waits, in the order of dialling."""
+        links = (link for link in self.by_address.values() if link.offer is not None)
+        return sorted(links, key=lambda link: link.dialled_at)
+
+    def untried_since(self, when: float) -> list[ClientLink]:
+        """Return the links of members and seeds at which the client's cluster may still answer.
+
+        Attempts that began earlier do not count: the client itself may have been cut off.
+        """
+        return [
+            link for link in self._sought() if link.offer is None and link.failed_dial_at < when
+        ]
 
     def leave_home(self) -> None:
         """Forget the cluster of this client, with all its addresses."""
@@ -316,6 +329,7 @@ class Links:
             link.address,
             link.backoff,
             dial_at=now + (SECOND_WAY_S if link.is_second_way else delay_s),
+            failed_dial_at=link.dialled_at if was_dialled else -inf,
             reason=reason,
             is_away=was_dialled or link.silent,
             times_late=link.times_late,

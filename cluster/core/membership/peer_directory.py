@@ -251,6 +251,12 @@ class PeerDirectory:
                 self._own_addresses.discard(seed)
         return self._output()
 
+    def dial_seeds_again(self) -> MembershipOutput:
+        """Forget where the seeds have led: a load balancer may lead to another node next time."""
+        self._seed_of.clear()
+        self._own_addresses -= self.seeds.keys() - {self._own.address}
+        return self._output()
+
     def note_own_address(self, address: str) -> MembershipOutput:
         """Note that a dialled address belongs to this node."""
         self._own_addresses.add(address)

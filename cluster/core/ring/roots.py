@@ -51,7 +51,7 @@ class NodePlace:
     Attributes:
         address: the address that it advertises.
         seeds: its sorted seeds, if all are IP addresses. A host name may lead to other machines in
-            another network.
+            another network, and so may a loopback address.
     """
 
     address: str = ""

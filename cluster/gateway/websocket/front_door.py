@@ -155,6 +155,7 @@ class FrontDoorOptions:
         answer: answers control requests.
         on_bound: called with the bound address.
         known_boots: its own copy, which outlives a crash; to refuse nodes with an old journal.
+        has_saved_ring: whether the node has started with a ring from its disk.
         clients_max: most clients that may be connected. Further ones are refused in the handshake,
             so that peers always find room.
         ring_within_s: seconds after which a starting node has a ring, if that is known. Clients
@@ -169,6 +170,7 @@ class FrontDoorOptions:
     answer: AnswerTo
     on_bound: Callable[[str], None]
     known_boots: KnownBoots = attrs.field(factory=KnownBoots)
+    has_saved_ring: bool = False
     clients_max: int = CLIENTS_MAX
     ring_within_s: float = 0.0
 
@@ -399,7 +401,7 @@ class FrontDoor(Behaviour[Any]):
             ),
             stops=reader_context.draining,
             roots=reader_context.roots_told,
-            is_new=is_alone and not self._local.journal_boots,
+            is_new=is_alone and not self._options.has_saved_ring,
         )
         if isinstance(answer, Reject):
             later = self._other_boot(hello) if answer.known_boot else None

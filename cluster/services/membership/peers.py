@@ -11,8 +11,10 @@ from typing import Any, Final
 import attrs
 
 from actors import Behaviour, ChildSpec, Context, MailboxSpec, Overflow, Ref
+from cluster.core.backoff import ExponentialBackoff
 from cluster.core.membership.peer_directory import MemberEntry, MembershipOutput, PeerDirectory
 from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
 from cluster.core.ring.roots import Introduction, Roots, merged
 from cluster.services.membership.dial_failures import DialFailures
 from cluster.services.membership.link import Link, LinkOptions, weigh
@@ -55,6 +57,8 @@ INTRODUCE_INTERVAL_S: Final = 1.0
 """How often a node without a ring introduces itself again: earlier introductions may be lost, or
 forgotten by a ring keeper that crashed."""
 
+SEEK_AGAIN: Final = ExponentialBackoff(1.0, 15.0)
+"""Pauses after which a node that has moved dials its seeds again, until it finds all members."""
 
 MINUTE_S: Final = 60.0
 """How often to forget gone members, dial misleading addresses, and log counts of repeated lines."""
@@ -72,6 +76,13 @@ NO_BOOT: Final = 0
 @attrs.frozen
 class _IntroduceAgain:
     """Time to introduce this node again, if it still has no ring."""
+
+
+@attrs.frozen
+class _SeekAgain:
+    """Time to dial the seeds again, which was done so many times before."""
+
+    before: int
 
 
 @attrs.frozen
@@ -225,6 +236,8 @@ class Peers(Behaviour[Any]):
             self._merge_roots(ctx, message.roots)
         elif isinstance(message, NodeIdTaken):
             self._on_name_taken(message)
+        elif isinstance(message, _SeekAgain):
+            await self._seek_again(ctx, members, message.before + 1)
         elif isinstance(message, _Minute):
             self._log_held()
             await self._forget_gone(ctx, members)
@@ -342,6 +355,13 @@ class Peers(Behaviour[Any]):
             ]
             await self._hear(ctx, self._members, "", named)
             self._tell_members(ctx)
+            if self._members.members_at(UNKNOWN_ADDRESS):
+                ctx.set_timer("seek", SEEK_AGAIN.pause_s(0), _SeekAgain(0))
+
+    async def _seek_again(self, ctx: Context[Any], members: PeerDirectory, count: int) -> None:
+        if members.members_at(UNKNOWN_ADDRESS):
+            ctx.set_timer("seek", SEEK_AGAIN.pause_s(count), _SeekAgain(count))
+            await self._do(ctx, members.dial_seeds_again())
 
     async def _do(self, ctx: Context[Any], output: MembershipOutput) -> None:
         for address in output.hang_up:

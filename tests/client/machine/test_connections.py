@@ -138,7 +138,7 @@ def test_a_node_of_another_cluster_at_the_address_of_a_member_is_not_used():
     assert len(world.dialled) < 20, "it is looked at now and then"
 
 
-@pytest.mark.parametrize("seeds", [("n3",), ("n1", "n2", "n3")])
+@pytest.mark.parametrize("seeds", [("n1",), ("n3",), ("n1", "n2", "n3")])
 def test_a_forked_client_stays_with_its_cluster_although_a_stranger_answers_first(seeds):
     nodes = cluster("n1", "n2", "n3")
     for node in nodes:

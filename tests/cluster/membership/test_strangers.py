@@ -9,10 +9,11 @@ import trio
 from actors.testing import virtual
 from chaos.simulated.cluster import PORT, SimulatedCluster
 from chaos.simulated.watch import behaviour_of
+from cluster.client import connect
 from cluster.client.control.link import OtherNode, TargetsAsker
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
-from cluster.errors import Unavailable
+from cluster.errors import ClusterError, Unavailable
 from cluster.gateway.control.forwarding import ask_member
 from cluster.gateway.websocket.front_door import FrontDoor
 from cluster.services.membership.peers import Peers
@@ -201,3 +202,96 @@ async def test_roots_outlive_the_crash_of_an_actor(actor):
         await trio.sleep(2)
         assert behaviour_of(cluster["n1"], "peers", Peers)._roots == boots
         assert front_door_of(cluster["n1"]).roots == boots
+
+
+@virtual()
+async def test_a_client_that_was_cut_off_prefers_its_cluster_to_a_stranger_at_its_seed():
+    async with memory_cluster(3) as prod, beside(prod) as staging:
+        await mark(prod, "prod")
+        async with connect(f"n3:{PORT}", environment=prod._environment("app", "app")) as cache:
+            await prod.stop("n3")
+            prod.network.faults.partition(["n3"], ["n1", "n2"])
+            await staging.start("other", host="n3", bootstrap_expect=1)
+            for _ in range(5):
+                faults = prod.network.faults.partition(["app"], NAMES)
+                with pytest.raises(ClusterError):
+                    await cache.get("whose")
+                await trio.sleep(3 * REDIAL_S)
+                for fault in faults:
+                    fault.stop()
+                await trio.sleep(REDIAL_S)
+                assert await cache.get("whose") == "prod"
+
+
+@virtual()
+@pytest.mark.parametrize("first", ["x2", "x3"], ids=["another moved node", "itself"])
+async def test_moved_nodes_ask_a_load_balancer_until_it_leads_to_the_others(first):
+    async with empty_cluster() as cluster:
+        network = cluster.network
+        open_directly = network.open
+        behind = "n1"
+
+        def open_balanced(dialler, address, dial):
+            open_directly(dialler, address.replace("balancer", behind), dial)
+
+        network.open = open_balanced
+        await start_all(cluster, NAMES, seeds=("balancer",), **DISK)
+        behind = first
+        for name, host in (("n2", "x2"), ("n3", "x3")):
+            await cluster.stop(name)
+            await cluster.start(name, host=host, seeds=("balancer",), **DISK)
+        await trio.sleep(REDIAL_S)
+        behind = "n1"
+        await trio.sleep(3 * REDIAL_S)
+        for name in NAMES:
+            assert await cluster.reachable(name) == list(NAMES)
+
+
+@virtual()
+async def test_equal_seeds_on_loopback_do_not_lead_a_copy_on_another_machine_to_the_original():
+    async with memory_cluster(3, **DISK) as prod, beside(prod) as staging:
+        await stop_all(prod)
+        await start_all(prod, NAMES, seeds=("127.0.0.1",), **DISK)
+        await prod.stop("n1")
+        staging.disks["n1"] = prod.copy_of_disk("n1")
+        await staging.start("n1", host="x1", seeds=("127.0.0.1",), **DISK)
+        await trio.sleep(2)
+        assert await addresses_told(staging, "n1") == {"x1", UNKNOWN_ADDRESS}
+
+
+@virtual()
+async def test_a_member_with_a_new_disk_is_found_although_it_has_restarted_again():
+    async with empty_cluster() as cluster:
+        await start_all(cluster, NAMES, seeds=("n1",), **DISK)
+        await cluster.stop("n1")
+        await cluster.stop("n3")
+        cluster.set_disk("n3")
+        faults = cluster.network.faults.partition(["n3"], ["n2"])
+        await cluster.start("n3", seeds=("n1",), **DISK)
+        await trio.sleep(2)
+        await cluster.stop("n3")
+        await cluster.start("n3", seeds=("n1",), **DISK)
+        for fault in faults:
+            fault.stop()
+        await trio.sleep(2 * REDIAL_S)
+        assert await cluster.reachable("n3") == ["n2", "n3"]
+
+
+@virtual()
+@pytest.mark.parametrize("options", [{}, DISK], ids=["empty", "with disks"])
+@pytest.mark.parametrize("restarted", [NAMES[:1], NAMES[:2], NAMES[1:], NAMES], ids="+".join)
+async def test_nodes_that_restart_while_cut_off_rejoin_and_keep_their_clients(restarted, options):
+    async with empty_cluster() as cluster:
+        await start_all(cluster, NAMES, seeds=("n1",), **options)
+        async with cluster.client("n1") as cache:
+            faults = cluster.network.faults.partition(["n1"], ["n2", "n3"])
+            for name in restarted:
+                await cluster.stop(name)
+            for name in restarted:
+                await cluster.start(name, seeds=("n1",), bootstrap_expect=3, **options)
+            await trio.sleep(REDIAL_S)
+            for fault in faults:
+                fault.stop()
+            await trio.sleep(3 * REDIAL_S)
+            await cache.set("whose", "prod", consistency=ALL)
+            assert sum(link.state == "up" for link in cache.statistics().links) == 3
