@@ -12,6 +12,7 @@ from cluster.assembly.membership_actors import is_first
 from cluster.assembly.ordered_actor import lua_refusals, ordered_spec
 from cluster.assembly.wiring import Wiring, resp_advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
+from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import BootRows, KnownBoots
 from cluster.core.values import Level
 from cluster.environment import Environment
@@ -85,10 +86,11 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: BootRows) -> Supe
     """Return the specification of those of these actors that this node has."""
     boots = KnownBoots()
     boots.restore(saved)
+    tickets = LastTickets()
     specs = [
         ordered_spec(wiring, gateway.bind, gateway.client_environment),
         ChildSpec("control", lambda: ControlActor(gateway.control()), mailbox=TOPICS),
-        ChildSpec("front_door", lambda: _front_door(wiring, gateway, boots)),
+        ChildSpec("front_door", lambda: _front_door(wiring, gateway, boots, tickets)),
     ]
     if "history" not in wiring.absent:
         specs.append(ChildSpec("history", lambda: HistoryKeeper(wiring.node)))
@@ -223,7 +225,9 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
     )
 
 
-def _front_door(wiring: Wiring, gateway: GatewayParts, boots: KnownBoots) -> FrontDoor:
+def _front_door(
+    wiring: Wiring, gateway: GatewayParts, boots: KnownBoots, tickets: LastTickets
+) -> FrontDoor:
     return FrontDoor(
         wiring.node,
         FrontDoorOptions(
@@ -233,6 +237,7 @@ def _front_door(wiring: Wiring, gateway: GatewayParts, boots: KnownBoots) -> Fro
             access_control=wiring.access_control,
             answer=_control(wiring).answer_to,
             known_boots=boots,
+            tickets=tickets,
             has_saved_ring=wiring.has_saved_ring,
             on_bound=gateway.on_bound,
             clients_max=gateway.budget.clients,

@@ -33,6 +33,7 @@ from typing import (
 
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.background import IdleWatch, result_of
+from cluster.client.drivers.host import process_id
 from cluster.client.drivers.loops import LoopKind, elsewhere, loop_here
 from cluster.client.drivers.on_threads import ThreadsDriver
 from cluster.client.entry import Consistency, Entry, Stamp
@@ -175,7 +176,7 @@ class Cache:
         After a fork it begins with the first call, because its lock and files must suit the program
         that calls: a worker may be patched for gevent, and a daemon closes all open files.
         """
-        if os.getpid() != self._process:
+        if process_id() != self._process:
             with _parting:
                 if os.getpid() != self._process:  # no other thread was faster
                     dns_threads.forked()

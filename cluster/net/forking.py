@@ -51,30 +51,45 @@ class Inherited(Protocol):
         """
 
 
-_watched: weakref.WeakKeyDictionary[Inherited, trio.lowlevel.TrioToken] = (
+_watched: weakref.WeakKeyDictionary[Inherited, tuple[int, trio.lowlevel.TrioToken]] = (
     weakref.WeakKeyDictionary()
 )
-"""Each watched object with the run of trio that it belongs to."""
+"""Each watched object with the process and the run of trio that it belongs to."""
 
 
 def notify_after_fork(inherited: Inherited) -> None:
     """Have `forked` called in forked processes; call this in the object's own run of trio."""
-    _watched[inherited] = trio.lowlevel.current_trio_token()
+    _watched[inherited] = os.getpid(), trio.lowlevel.current_trio_token()
+
+
+def notify_late() -> None:
+    """Notify the inherited objects after a fork that Python was not told of.
+
+    Objects and runs of trio that this process has made since are left alone.
+    """
+    own = os.getpid()
+    runs = {each: run for each, (process, run) in _watched.items() if process != own}
+    in_trio = trio.lowlevel.in_trio_run() and trio.lowlevel.current_trio_token() in runs.values()
+    _notify(runs, in_trio=in_trio)
 
 
 def _notify_inherited() -> None:
-    if not _watched:
+    runs = {each: run for each, (_, run) in _watched.items()}
+    _notify(runs, in_trio=trio.lowlevel.in_trio_run())
+
+
+def _notify(runs: dict[Inherited, trio.lowlevel.TrioToken], *, in_trio: bool) -> None:
+    if not runs:
         return
-    left = set(_watched.values())
-    in_trio = trio.lowlevel.in_trio_run()
+    left = set(runs.values())
     if in_trio:
         left.discard(trio.lowlevel.current_trio_token())
         in_trio = _wait_for_nothing()
     for token in left:
         _take_nothing_more(token)
-    for inherited in list(_watched):
+    for inherited in runs:
+        del _watched[inherited]
         inherited.forked(in_trio)
-    _watched.clear()
 
 
 def _wait_for_nothing() -> bool:

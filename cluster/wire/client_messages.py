@@ -66,6 +66,8 @@ class Frame:
 
     header: FrameHeader
     messages: list[Any]
+    ticket: int = 0
+    """Drawn by a client for this frame; 0: none. See `core.membership.tickets`."""
 
 
 CLIENT_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(

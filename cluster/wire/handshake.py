@@ -68,7 +68,6 @@ class Hello:
             up to release 0.3.0.
         sought: id of that member; empty if the node knows of none at this address.
         is_to_seed: whether a node dials one of its seeds.
-        ticket: drawn by a client for this connection; 0: none. See `core.membership.tickets`.
     """
 
     version_min: int
@@ -91,7 +90,6 @@ class Hello:
     roots: list[int] = attrs.field(factory=list)
     sought: str = ""
     is_to_seed: bool = False
-    ticket: int = 0
 
     def introduced(self, by: Introduction) -> "Hello":
         """Return the `Hello` of a node for one address."""
@@ -174,7 +172,7 @@ class Welcome:
             False from releases that need a round for each set of owners, and from nodes that refuse
             writes when they are full: only an owner can do that before anything is written.
         roots: its roots and its boot; empty up to release 0.3.0.
-        ticket_before: the ticket with which a client's session came to it last; 0: none is known.
+        ticket_before: that of the last frame of a client's session; 0: none is known.
     """
 
     version: int
@@ -266,9 +264,7 @@ class LocalNode:
         )
 
 
-def client_hello(
-    session_id: int, cluster: str = "", compression: str = "", ticket: int = 0
-) -> Hello:
+def client_hello(session_id: int, cluster: str = "", compression: str = "") -> Hello:
     """The `Hello` of a client; `session_id` is 64 random bits, `cluster` is empty for any."""
     return Hello(
         version_min=PROTOCOL_VERSION_MIN,
@@ -281,7 +277,6 @@ def client_hello(
         replication_factor=0,
         address="",
         compression=compression,
-        ticket=ticket,
     )
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.wire.client_messages import FrameHeader
+from cluster.wire.client_messages import Frame, FrameHeader, RingRequest
 from cluster.wire.codec import Codec
 from cluster.wire.dissect import dissect, message_names
 from cluster.wire.handshake import client_hello
@@ -79,3 +79,14 @@ def test_an_invalid_frame_is_not_dissected(frame):
 def test_any_bytes(frame):
     dissect(b"\x95" + frame)
     dissect(b"[" + frame)
+
+
+@pytest.mark.parametrize("name", ["msgpack", "json"])
+def test_each_part_of_the_frame_of_a_client_keeps_its_ticket(name):
+    codec = Codec(name)
+    header = FrameHeader(1, 2, 3)
+    part = codec.encode_message(RingRequest(), 0.0)
+    ticket = (1 << 64) - 1
+    found = dissect(codec.assemble(header, [part, part], ticket))
+    assert found.names == ("RingRequest", "RingRequest")
+    assert codec.decode(found.frame_of([1]), 0.0) == Frame(header, [RingRequest()], ticket)

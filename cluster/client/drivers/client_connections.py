@@ -8,7 +8,7 @@ Nothing here blocks, and only one thread at a time may call it.
 import random
 from collections.abc import Callable, Sequence
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from cluster.client.drivers import host
 from cluster.client.drivers.access import ClientAccess
@@ -24,7 +24,7 @@ from cluster.client.machine.in_flight.explain import no_node
 from cluster.client.machine.links import NotAccepted
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.output import Flush
-from cluster.core.membership.tickets import NO_TICKET, TICKET_BITS, OwnTickets
+from cluster.core.membership.tickets import NO_TICKET, TICKET_BYTES, OwnTickets, SentTickets
 from cluster.errors import HandshakeRefused, ProtocolError, Unauthorized
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_PROTOCOL_ERROR
 from cluster.net.dialler_handshake import DiallerHandshake
@@ -45,6 +45,9 @@ NEW_CLUSTER: Final = (
     "the cluster of this client does not answer, and its seed %s leads to one that was "
     "bootstrapped again or has moved: the client uses that one from now on"
 )
+
+_Encoded: TypeAlias = tuple[Any, FrameHeader | None, float, int, list[bytes]]
+"""A message with its header, the time, its ticket and its frame."""
 
 
 def _warn_of_new_home(seed: str) -> None:
@@ -85,7 +88,7 @@ class _Channel:
         "handshake",
         "has_shaken_hands",
         "is_full",
-        "ticket",
+        "tickets",
         "websocket",
     )  # fmt: skip
 
@@ -101,7 +104,8 @@ class _Channel:
         """None until the client has sent its `Hello`."""
         self.give_up_at = give_up_at
         """When the attempt fails, unless the connection is open or the handshake complete."""
-        self.ticket = NO_TICKET
+        self.tickets = SentTickets()
+        """After the handshake, these include the tickets of earlier connections to the node."""
         self.has_shaken_hands = False
         self.compressor: FrameCompressor | None = None
         """Compresses frames; None: one of the two sides does not support it."""
@@ -138,6 +142,7 @@ class ClientConnections:
         entropy: Callable[[int], bytes] = host.entropy,
         **options: Any,
     ) -> None:
+        self._entropy: Final = entropy
         self._unique: Final = host.UniqueRandom(entropy)
         session_id = self._unique.getrandbits(SESSION_ID_BITS)
         options = {"direct": access.direct, "session_id": session_id} | options
@@ -160,8 +165,8 @@ class ClientConnections:
         self._now: Final = now
         self._sockets: Final = sockets
         self._access: Final = access
-        self._last: tuple[Any, FrameHeader | None, float, list[bytes]] = None, None, 0.0, []
-        """The last message that was sent alone, with its header, the time and its frame."""
+        self._last: _Encoded = None, None, 0.0, NO_TICKET, []
+        """The last message that was sent alone."""
         self._credential = access.credential(entropy)
         self._channels: dict[str, _Channel] = {}
         self._tickets: Final = OwnTickets()
@@ -239,6 +244,7 @@ class ClientConnections:
         for frame in websocket.receive(data):
             try:
                 if channel.has_shaken_hands:
+                    channel.tickets.trim()
                     compressor = channel.compressor
                     whole = frame if compressor is None else compressor.decompress(frame)
                     content = channel.codec.decode(whole, now)
@@ -344,9 +350,7 @@ class ClientConnections:
         """
         if all(each.handshake is None for each in self._channels.values()):
             self.core.renew_session(self._unique.getrandbits(SESSION_ID_BITS))
-        channel.ticket = self._unique.getrandbits(TICKET_BITS)
-        self._tickets.sent(channel.ticket)
-        hello = client_hello(self.core.session_id, compression=offered(), ticket=channel.ticket)
+        hello = client_hello(self.core.session_id, compression=offered())
         channel.handshake = DiallerHandshake(hello, channel.codec, address, self._credential)
         self._send(address, channel, channel.handshake.begin(now))
 
@@ -374,9 +378,11 @@ class ClientConnections:
         if isinstance(welcome, bytes):
             self._send(address, channel, welcome)
             return
-        if not self._tickets.accepted(welcome.boot, channel.ticket, welcome.ticket_before):
+        tickets = self._tickets.resume(welcome.node_id, welcome.ticket_before)
+        if tickets is None:
             self.core.end_session(SESSION_COPIED)
             return
+        channel.tickets = tickets
         limits = FrameLimits(frame_bytes_max=min(welcome.frame_max, FRAME_BYTES_MAX))
         if self._codec.limits != limits:
             self._codec, self._compressor = Codec(self._codec_name, limits), None
@@ -412,15 +418,18 @@ class ClientConnections:
         messages, compressor = flush.messages, channel.compressor
         is_alone = len(messages) == 1 and compressor is None
         if is_alone:
-            message, header, at, same = self._last
+            message, header, at, ticket, same = self._last
             if message is messages[0] and header is flush.header and now - at < SAME_MOMENT_S:
+                channel.tickets.add(ticket)
                 return same
-        frames = frames_of(self.core, flush, channel.codec, now)
+        ticket = int.from_bytes(self._entropy(TICKET_BYTES))
+        channel.tickets.add(ticket)
+        frames = frames_of(self.core, flush, channel.codec, now, ticket)
         if compressor is not None:
             frames = list(map(compressor.compress, frames))
         framed = list(map(channel.websocket.framed, frames))
         if is_alone:
-            self._last = messages[0], flush.header, now, framed
+            self._last = messages[0], flush.header, now, ticket, framed
         return framed
 
     def _send(self, address: str, channel: _Channel, frame: bytes) -> None:

@@ -38,7 +38,7 @@ class WholeFrames:
         self.code, self.reason = code, reason
 
 
-def frames_of(core: ClientCore, flush: Flush, codec: Codec, now: float) -> list[bytes]:
+def frames_of(core: ClientCore, flush: Flush, codec: Codec, now: float, ticket: int) -> list[bytes]:
     """Encode messages as frames; nearly always that is one.
 
     Messages that cannot be encoded are reported to the core.
@@ -51,6 +51,6 @@ def frames_of(core: ClientCore, flush: Flush, codec: Codec, now: float) -> list[
             core.unsendable(message.request_id, str(error))
     while start < len(parts):
         end = codec.fitting(parts, start) if len(parts) > 1 else 1
-        frames.append(codec.assemble(flush.header, parts[start:end]))
+        frames.append(codec.assemble(flush.header, parts[start:end], ticket))
         start = end
     return frames

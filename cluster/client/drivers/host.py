@@ -1,10 +1,12 @@
-"""The clock and randomness of this machine, for programs without trio.
+"""The clock, randomness and process id on this machine, for programs without trio.
 
 With trio they come from `cluster.environment`, and in simulation from a seed.
 """
 
+import mmap
 import os
 import random
+import sys
 import time
 from collections.abc import Callable
 from functools import partial
@@ -12,6 +14,8 @@ from typing import Final
 
 _SEED_BYTES: Final = 16
 _FLOAT_BITS: Final = 53
+_MADV_WIPEONFORK: Final = 18
+_MADV_UNKNOWN: Final = -1
 
 
 def new_clock() -> Callable[[], float]:
@@ -30,6 +34,40 @@ def new_clock() -> Callable[[], float]:
 now: Final = new_clock()
 """Seconds on that clock."""
 
+
+def _wiped_on_fork() -> memoryview | None:
+    """Return numbers that the kernel sets to 0 in each forked process; None if it cannot."""
+    if sys.platform != "linux":
+        return None
+    try:
+        page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
+        page.madvise(_MADV_WIPEONFORK)
+    except OSError:  # before Linux 4.14, and in some sandboxes
+        return None
+    try:
+        page.madvise(_MADV_UNKNOWN)
+    except OSError:
+        return memoryview(page).cast("q")
+    return None  # an emulator that accepts any advice may follow none
+
+
+def new_process_id() -> Callable[[], int]:
+    """Return a function like `os.getpid`, which saves the system call where that is possible."""
+    known = _wiped_on_fork()
+    if known is None:
+        return os.getpid
+
+    def remembered() -> int:
+        if not known[0]:
+            known[0] = os.getpid()
+        return known[0]
+
+    return remembered
+
+
+process_id: Final = new_process_id()
+"""Returns the id of this process. Each call of a client compares it, since programs such as uWSGI
+fork without telling Python."""
 
 entropy: Final = os.urandom
 """Returns unpredictable bytes."""

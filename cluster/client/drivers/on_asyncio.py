@@ -188,6 +188,7 @@ class AsyncioDriver:
         self._closed = ""
         """Why the client is closed; empty: it is open."""
         self._is_forked = False
+        self._process: Final = host.process_id()
         self._news = asyncio.Event()
         """Set after each event, for `start`."""
         _drivers.add(self)
@@ -205,6 +206,7 @@ class AsyncioDriver:
         Raises:
             WrongContext: the client belongs to another loop.
         """
+        self._notice_fork()
         if asyncio._get_running_loop() is not self._loop:  # noqa: SLF001 - documented, and quick
             raise WrongContext(self._closed) if self._is_forked else self._elsewhere()
         return self.now() + timeout_s
@@ -216,6 +218,7 @@ class AsyncioDriver:
             Unavailable: the client is closed.
             WrongContext: the client belongs to another process.
         """
+        self._notice_fork()
         if self._closed:
             raise (WrongContext if self._is_forked else Unavailable)(self._closed)
         begin(operation, name, self.now())
@@ -278,6 +281,7 @@ class AsyncioDriver:
 
     async def close(self) -> None:
         """Fail all operations in flight, accept no more, and end the background tasks."""
+        self._notice_fork()
         if self._closed:
             return
         if asyncio.get_running_loop() is not self._loop:
@@ -295,6 +299,11 @@ class AsyncioDriver:
         if tasks:
             await asyncio.wait(tasks)
         await asyncio.sleep(0)  # transports close in the next turn of the loop
+
+    def _notice_fork(self) -> None:
+        """Close after a fork that Python was not told of."""
+        if host.process_id() != self._process:
+            self.forked()
 
     def forked(self) -> None:
         """Close silently in a forked process: the parent continues to use the session."""
@@ -373,6 +382,7 @@ class AsyncioDriver:
 
     def send(self, address: str, data: bytes | bytearray) -> bool:
         """Send all of the data; False: the connection's buffer is full now."""
+        self._notice_fork()
         connection = self._by_address[address]
         connection.write(data)
         return not connection.is_full

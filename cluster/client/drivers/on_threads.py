@@ -68,6 +68,9 @@ STALLED_AFTER_S: Final = 0.25
 """Seconds without any progress, although there is work, after which a leader counts as stalled."""
 
 _CLOSED: Final = "the client is closed"
+_FORKED: Final = (
+    "this belongs to the process that this one was forked off from: begin it after the fork"
+)
 
 
 class _Caller:
@@ -127,6 +130,7 @@ class ThreadsDriver:
         self._closed = ""
         """Why the client is closed; empty: it is open."""
         self._is_forked = False
+        self._process: Final = host.process_id()
         self._lock: Any = threading.RLock()  # which knows its owner
         self._owner = 0
         """The thread that is changing the state. If it does not hold the lock, its change was
@@ -171,6 +175,8 @@ class ThreadsDriver:
 
     def run(self, operation: BatchOperation, name: str = "") -> Awaitable[None]:
         """Run an operation; returns when every key has its outcome."""
+        if host.process_id() != self._process:  # a lock or an iterator from before a fork
+            raise WrongContext(_FORKED)
         self._refuse_nesting()
         begin(operation, name, self.now())
         operation.waiter = caller = _Caller()
@@ -278,9 +284,7 @@ class ThreadsDriver:
         self._lock = threading.RLock()  # a thread of the parent may have held the old one
         self._owner = 0
         self._is_forked = True
-        self._closed = (
-            "this belongs to the process that this one was forked off from: begin it after the fork"
-        )
+        self._closed = _FORKED
         self._sockets.close()
 
     # ---------------------------------------------------------------- one thread at a time

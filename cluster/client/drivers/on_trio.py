@@ -19,7 +19,7 @@ import trio
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.client_connections import ClientConnections
 from cluster.client.drivers.framing import WholeFrames
-from cluster.client.drivers.host import UniqueRandom
+from cluster.client.drivers.host import UniqueRandom, process_id
 from cluster.client.drivers.limits import DIAL_TIMEOUT_S
 from cluster.client.drivers.loops import elsewhere
 from cluster.client.machine.call_log import begin
@@ -27,7 +27,7 @@ from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
 from cluster.environment import Environment
 from cluster.errors import ConnectionLost, Unavailable, WrongContext
-from cluster.net.forking import notify_after_fork
+from cluster.net.forking import notify_after_fork, notify_late
 from cluster.net.interface import Connection
 from cluster.wire.codec import CodecName
 
@@ -116,6 +116,7 @@ class TrioDriver:
         self._closed = ""
         """Why the client is closed; empty: it is open."""
         self._is_forked = False
+        self._process = process_id()
         self._run = trio.lowlevel.current_trio_token()
         notify_after_fork(self)
 
@@ -132,6 +133,7 @@ class TrioDriver:
         Raises:
             WrongContext: trio does not run here.
         """
+        self._notice_fork()
         try:
             return self.now() + timeout_s
         except RuntimeError:  # trio's own text does not name the client or a solution
@@ -147,6 +149,7 @@ class TrioDriver:
             Unavailable: the client is closed.
             WrongContext: the client belongs to another process, thread or `trio.run`.
         """
+        self._notice_fork()
         core = self.core
         if self._closed:
             raise (WrongContext if self._is_forked else Unavailable)(self._closed)
@@ -205,10 +208,17 @@ class TrioDriver:
 
     def close(self) -> None:
         """Fail all operations in flight, and accept no more."""
+        self._notice_fork()
         self._closed = self._closed or (
             "the client is closed: its block `async with connect(...)` has ended"
         )
         self._connections.close("the client is closed")
+
+    def _notice_fork(self) -> None:
+        """Close after a fork that Python was not told of."""
+        if process_id() != self._process:
+            self._process = process_id()
+            notify_late()
 
     def forked(self, in_trio: bool) -> None:
         """Close in a forked process: the parent continues to use the session."""
@@ -234,6 +244,7 @@ class TrioDriver:
             with trio.CancelScope() as self._sleep:
                 self._wakes_at = inf
                 while True:
+                    self._notice_fork()
                     self._connections.tick()
                     self._wind()
                     self._worker = trio.lowlevel.current_task()
@@ -324,6 +335,7 @@ class TrioDriver:
         while True:
             self._wind()
             frame = await connection.receive()
+            self._notice_fork()
             if self._by_address.get(address) is not state:
                 return  # it was closed after the frame had arrived
             if connections.received(address, frame):

@@ -185,12 +185,12 @@ class ClientCore:
             self._direct.renew_session(session_id)
 
     def end_session(self, reason: str) -> None:
-        """Fail all operations and end all connections, so that the session id can be renewed."""
+        """Fail all writes and end all connections, so that the session id can be renewed."""
         for link in self._links.by_address.values():
             if link.state is LinkState.DIALLING:
                 self._refuse(link, reason)
             self._close(link, reason)
-        self._operations.close(reason)
+        self._operations.give_up_writes(reason)
 
     @property
     def all_away(self) -> bool:

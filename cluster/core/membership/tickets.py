@@ -3,51 +3,88 @@
 A snapshot of memory may hold connections that only seem open. Each copy then finds out with its
 first write, connects again, and retries that write under the same session and request id.
 
-So each `Hello` of a client has a new random *ticket*, and the `Welcome` names the ticket with which
-the session came to that node before. A ticket that the client has not drawn is that of a copy.
+So each frame of a client has a new random *ticket*, and a node keeps the last one of each session.
+
+1. The `Welcome` names that ticket. If the client has not drawn it, a copy has used the session, and
+   the client takes a new one.
+2. A node reads a connection only while no other one has brought a ticket of the same session.
+
+So all frames that a node has read of a session come from one history of one process.
 """
 
-from collections import OrderedDict, deque
+from array import array
+from collections import OrderedDict
 from typing import Final
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import BootId
+from cluster.core.values import NodeId
 
 NO_TICKET: Final = 0
-TICKET_BITS: Final = 64
-OWN_TICKETS_MAX: Final = 4 * MEMBERS_MAX
-"""How many tickets a client keeps of each kind: sent ones, and accepted ones."""
+TICKET_BYTES: Final = 8
+
+SESSIONS_MAX: Final = 20_000
+"""Sessions whose last ticket a node keeps: those that it has heard last."""
+
+UNREAD_MAX: Final = 2048
+"""Frames that a node may have left unread when it last answered. With more, a client whose
+connection breaks takes itself for a copy."""
 
 
 class LastTickets:
-    """The last ticket of each session or boot; those that came last are kept."""
+    """The last ticket of each session at one node."""
 
-    def __init__(self, count_max: int) -> None:
-        self._count_max: Final = count_max
+    def __init__(self) -> None:
         self._tickets: Final[OrderedDict[int, int]] = OrderedDict()
 
-    def exchange(self, holder: int, ticket: int) -> int:
-        """Keep a ticket, and return the one before it; `NO_TICKET` if none is known."""
-        before = self._tickets.pop(holder, NO_TICKET)
-        if ticket != NO_TICKET:
-            self._tickets[holder] = ticket
-        if len(self._tickets) > self._count_max:
-            self._tickets.popitem(last=False)
-        return before
+    def get(self, session_id: int) -> int:
+        """Return the last ticket of a session; `NO_TICKET` if none is known."""
+        return self._tickets.get(session_id, NO_TICKET)
+
+    def replace(self, session_id: int, before: int, ticket: int) -> bool:
+        """Keep the ticket of a frame; False if the last one is another than the one `before` it."""
+        tickets = self._tickets
+        if tickets.get(session_id, before) != before:
+            return False
+        tickets[session_id] = ticket
+        tickets.move_to_end(session_id)
+        if len(tickets) > SESSIONS_MAX:
+            tickets.popitem(last=False)
+        return True
+
+
+class SentTickets:
+    """The tickets of one client that one node may name.
+
+    All are kept while the node is silent, which ends with the connection after some seconds.
+    """
+
+    def __init__(self) -> None:
+        self._tickets: Final = array("Q")
+        self.add: Final = self._tickets.append
+
+    def __contains__(self, ticket: int) -> bool:
+        return ticket == NO_TICKET or ticket in self._tickets
+
+    def trim(self) -> None:
+        """Drop old tickets, since the node has answered."""
+        if len(self._tickets) > 2 * UNREAD_MAX:
+            del self._tickets[:-UNREAD_MAX]
 
 
 class OwnTickets:
-    """The tickets of one client that nodes may name."""
+    """The tickets of one client, for the nodes that it has connected to last."""
 
     def __init__(self) -> None:
-        self._sent: Final[deque[int]] = deque(maxlen=OWN_TICKETS_MAX)
-        """The latest tickets. A node may have kept one although its `Welcome` was lost."""
-        self._accepted: Final = LastTickets(OWN_TICKETS_MAX)
+        self._by_node: Final[OrderedDict[NodeId, SentTickets]] = OrderedDict()
 
-    def sent(self, ticket: int) -> None:
-        """Note the ticket of a `Hello`."""
-        self._sent.append(ticket)
-
-    def accepted(self, boot: BootId, ticket: int, before: int) -> bool:
-        """Note that a node has taken a ticket. Returns whether the one before was an own one."""
-        return before in (NO_TICKET, self._accepted.exchange(boot, ticket)) or before in self._sent
+    def resume(self, node: NodeId, named: int) -> SentTickets | None:
+        """Return the tickets for a new connection; None if the node has named that of a copy."""
+        sent = self._by_node.setdefault(node, SentTickets())
+        self._by_node.move_to_end(node)
+        if len(self._by_node) > 2 * MEMBERS_MAX:
+            self._by_node.popitem(last=False)
+        if named not in sent:
+            return None
+        sent.trim()
+        sent.add(named)  # the node names it again if this connection brings no other one
+        return sent

@@ -155,6 +155,7 @@ class FrontDoorOptions:
         answer: answers control requests.
         on_bound: called with the bound address.
         known_boots: its own copy, which outlives a crash; to refuse nodes with an old journal.
+        tickets: those of the clients' sessions; they outlive a crash, as the reply cache does.
         has_saved_ring: whether the node has started with a ring from its disk.
         clients_max: most clients that may be connected. Further ones are refused in the handshake,
             so that peers always find room.
@@ -170,6 +171,7 @@ class FrontDoorOptions:
     answer: AnswerTo
     on_bound: Callable[[str], None]
     known_boots: KnownBoots = attrs.field(factory=KnownBoots)
+    tickets: LastTickets = attrs.field(factory=LastTickets)
     has_saved_ring: bool = False
     clients_max: int = CLIENTS_MAX
     ring_within_s: float = 0.0
@@ -199,6 +201,7 @@ class FrontDoor(Behaviour[Any]):
             LowPriorityQueue(node.environment, node.registry),
             RequestSamples(node),
             CallReports(node),
+            tickets=options.tickets,
         )
         self._connected: Final[dict[int, tuple[Principal, InFlight, float]]] = {}
         """By number: the clients, their requests in flight, and when they connected."""
@@ -225,7 +228,6 @@ class FrontDoor(Behaviour[Any]):
         self._pending_handshakes: Final = PendingHandshakes(PENDING_HANDSHAKES_MAX)
         self._boots: dict[str, int] = {}
         self._accepted = 0
-        self._tickets: Final = LastTickets(2 * options.clients_max)
 
     async def started(self, ctx: Context[Any]) -> None:
         """Listen; ask the ring keeper and the peers actor to publish their state again."""
@@ -350,10 +352,9 @@ class FrontDoor(Behaviour[Any]):
 
         async def admitted(hello: Hello, ask: Ask) -> Seal | Reject:
             seal = await admit(hello, ask)
-            if isinstance(seal, Reject):
-                return seal
-            self._pending_handshakes.leave(greeting)
-            return lambda welcome: seal(self._with_ticket(hello, welcome))
+            if not isinstance(seal, Reject):
+                self._pending_handshakes.leave(greeting)
+            return seal
 
         def judged(hello: Hello) -> Welcome | Reject:
             answer = self._answer(hello, number)
@@ -375,11 +376,6 @@ class FrontDoor(Behaviour[Any]):
         raise ConnectionLost(
             f"closed {connection.remote} during the handshake: others needed its place"
         )
-
-    def _with_ticket(self, hello: Hello, welcome: Welcome) -> Welcome:
-        """Keep the ticket of a client that is accepted, and tell it the one before."""
-        before = self._tickets.exchange(hello.boot, hello.ticket)
-        return attrs.evolve(welcome, ticket_before=before)
 
     def _answer(self, hello: Hello, number: int) -> Welcome | Reject:
         if self._local is None:
@@ -408,7 +404,8 @@ class FrontDoor(Behaviour[Any]):
             return answer if later is None else attrs.evolve(answer, namesake=later.address)
         if hello.role == ROLE_CLIENT:
             refusal = self._client_slots.take(number, self._principals[number])
-            return answer if refusal is None else Reject(refusal)
+            welcome = attrs.evolve(answer, ticket_before=self._options.tickets.get(hello.boot))
+            return welcome if refusal is None else Reject(refusal)
         return answer
 
     def _other_boot(self, hello: Hello) -> PeerConnection | None:
@@ -495,6 +492,7 @@ class FrontDoor(Behaviour[Any]):
             self._metrics.clients,
             principal,
             flight,
+            welcome.ticket_before,
         )
         try:
             yield session, reader
@@ -503,7 +501,7 @@ class FrontDoor(Behaviour[Any]):
             self._clients.connection_ended(number)
             session.tell_control(HangUp())
             # A client that finds its session in use leaves at once. That must not end the session.
-            if not welcome.ticket_before or reader.heard_at > -math.inf:
+            if reader.heard_at > -math.inf:
                 reader_context.replicator.tell_control(ClientGone(hello.boot, grown))
 
     def _connected_clients(self, now: float) -> list[ConnectedClient]:

@@ -15,6 +15,7 @@ import trio
 from actors import Ref
 from cluster.core.identity.identity import ALL_SCOPES
 from cluster.core.identity.usage import InFlight
+from cluster.core.membership.tickets import NO_TICKET, LastTickets
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.digests import (
     Compared,
@@ -64,7 +65,7 @@ from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, Ri
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.roots import Roots
 from cluster.core.transfer.source import TransferReply
-from cluster.errors import Forbidden, ProtocolError, Unauthorized
+from cluster.errors import ConnectionLost, Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.low_priority import LowPriorityQueue
 from cluster.gateway.access.permissions import REQUESTS
@@ -142,6 +143,7 @@ class ReaderContext:
     """By node id: the links for answers that readers give themselves."""
     draining: bool = False
     roots: Roots = ()
+    tickets: LastTickets = attrs.field(factory=LastTickets)
 
     @property
     def roots_told(self) -> list[int]:
@@ -173,6 +175,7 @@ class ClientReader:
         traffic: Traffic,
         principal: Principal,
         flight: InFlight,
+        ticket: int,
     ) -> None:
         self._context: Final = context
         self._connection: Final = connection
@@ -191,6 +194,8 @@ class ClientReader:
         self._principal: Final = principal
         self._flight: Final = flight
         self._session_id: Final = session_id
+        self._ticket = ticket
+        """The last ticket on this connection; at first that of the `Welcome`."""
         self._number: Final = number
         self._session: Final = session
         self._ring_told = 0
@@ -222,6 +227,7 @@ class ClientReader:
                     self._worked(began, 0)
                     await self._yield_to_others()
                     began = environment.now()
+                self._take_ticket(frame.ticket)
                 messages = self._sort(frame)
                 if not messages:
                     continue
@@ -259,6 +265,14 @@ class ClientReader:
         with trio.move_on_after(timeout_s):
             await none_left.wait()
         return none_left.is_set()
+
+    def _take_ticket(self, ticket: int) -> None:
+        """Keep the ticket of a frame, or end a connection whose session another one has taken."""
+        if ticket == NO_TICKET:  # a client up to release 0.3.0
+            return
+        if not self._context.tickets.replace(self._session_id, self._ticket, ticket):
+            raise ConnectionLost("another connection has continued this session")
+        self._ticket = ticket
 
     def _pieces(self, messages: list[Any], size_bytes: int) -> Sequence[list[Any]]:
         """Split the messages of a frame into slices for the replicator."""

@@ -45,10 +45,11 @@ class JsonFormat:
         text = json.dumps(_to_json(row), ensure_ascii=False, allow_nan=False, separators=(",", ":"))
         return text.encode()
 
-    def assemble(self, head: tuple[int, ...], rows: Sequence[bytes]) -> bytes:
+    def assemble(self, head: tuple[int, ...], rows: Sequence[bytes], ticket: int = 0) -> bytes:
         """Joins written rows into a frame."""
         fields = self.dumps(list(head))[:-1]
-        return fields + b",[" + b",".join(rows) + b"]]"
+        end = b"]," + self.dumps([ticket])[1:] if ticket else b"]]"
+        return fields + b",[" + b",".join(rows) + end
 
     def loads(self, frame: bytes) -> Any:
         """Reads a frame.

@@ -182,12 +182,31 @@ except BaseException:
     os._exit(1)
 """
 
+UNSEEN_IN_LOCK = """
+import ctypes
+import os
+import sys
+from cluster.client.blocking import connect
+from cluster.errors import WrongContext
+
+cache = connect(*sys.argv[1:], timeout=60)
+try:
+    with cache.lock("job", 600):
+        child = ctypes.PyDLL(None).fork()
+        assert not child or os.waitpid(child, 0)[1] == 0
+except WrongContext:
+    os._exit(0)
+if not child:
+    os._exit(1)  # it has released the lock of its parent
+print("fine")
+"""
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
-    [PRELOAD, INSIDE, GEVENT, DAEMON, UWSGI],
-    ids=["preload", "inside", "then gevent", "daemon", "unseen"],
+    [PRELOAD, INSIDE, GEVENT, DAEMON, UWSGI, UNSEEN_IN_LOCK],
+    ids=["preload", "inside", "then gevent", "daemon", "unseen", "unseen in a lock"],
 )
 def test_each_process_has_a_session_of_its_own(script):
     with nodes_beside() as town:

@@ -2,6 +2,8 @@
 
 import os
 import signal
+import subprocess
+import sys
 
 import pytest
 import trio
@@ -9,6 +11,7 @@ import trio
 from cluster.client import connect
 from cluster.errors import WrongContext
 from tests.client.kit.fake_cluster import town_of
+from tests.client.kit.threaded_nodes import nodes_beside
 from tests.kit.forks import run_and_fork
 
 GUARD_S = 60
@@ -114,3 +117,38 @@ def test_a_child_of_a_thread_does_not_wait_for_the_trio_of_its_parent():
             await use_in_parent(cache)
 
     trio.run(main)
+
+
+UNSEEN = """
+import ctypes
+import os
+import sys
+import {library}
+from cluster.client.{library} import connect
+from cluster.errors import WrongContext
+
+async def main():
+    async with connect(*sys.argv[1:], timeout=60) as cache:
+        assert await cache.incr("n") == 1
+        child = ctypes.PyDLL(None).fork()
+        if child:
+            os.waitpid(child, 0)
+            print(await cache.incr("n"), cache.statistics().resent_writes)
+            return
+        try:
+            await cache.incr("n", 10)
+        except WrongContext as error:
+            print(str(error).partition(" from ")[0], flush=True)
+    os._exit(0)
+
+{library}.run({main})
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("library", "main"), [("trio", "main"), ("asyncio", "main()")])
+def test_a_child_that_python_does_not_know_of_leaves_the_session_to_its_parent(library, main):
+    with nodes_beside() as town:
+        command = [sys.executable, "-c", UNSEEN.format(library=library, main=main), *town.addresses]
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=GUARD_S)
+    assert done.stdout == "this process was forked off\n2 0\n", done.stderr

@@ -151,6 +151,20 @@ def test_a_forked_client_stays_with_its_cluster_although_a_stranger_answers_firs
     assert child.connected == {address_of("n2"), address_of("n3")}
 
 
+@pytest.mark.parametrize("seeds", [("n1",), ("n3",), ("n1", "n2", "n3")])
+def test_a_forked_client_finds_a_new_cluster_at_its_seeds_without_a_pause(seeds):
+    nodes = cluster("n1", "n2", "n3")
+    for node in nodes:
+        node.roots = (1,)
+    addresses = [address_of(each) for each in seeds]
+    parent = World(nodes, addresses).core
+    for node in nodes:
+        node.roots = (2,)
+    child = World(nodes, addresses, members=parent.members, home=parent.home)
+    assert child.connected >= set(addresses)
+    assert child.core.home.roots == (2,)
+
+
 def test_a_malformed_ring_ends_the_connection_and_nothing_else():
     nodes = cluster("n1", "n2")
     world = World(nodes, [address_of("n1")])

@@ -1,28 +1,37 @@
-"""A client recognises its own tickets, also old ones and those whose answer was lost."""
+"""Tickets show which of several copies of a process has continued a session."""
 
-from cluster.core.membership.tickets import NO_TICKET, OWN_TICKETS_MAX, LastTickets, OwnTickets
+from cluster.core.membership.tickets import (
+    NO_TICKET,
+    SESSIONS_MAX,
+    UNREAD_MAX,
+    LastTickets,
+    OwnTickets,
+)
 
-BOOT = 7
+
+def test_only_the_first_of_two_connections_continues_a_session():
+    last = LastTickets()
+    assert last.replace(1, NO_TICKET, 10)
+    assert last.replace(1, 10, 11)
+    assert not last.replace(1, 10, 12)
+    assert last.get(1) == 11
 
 
-def test_a_ticket_whose_answer_was_lost_is_an_own_one():
+def test_the_session_that_was_silent_longest_is_forgotten_and_may_continue():
+    last = LastTickets()
+    for session in (*range(SESSIONS_MAX), 0, SESSIONS_MAX):
+        last.replace(session, 7, 7)
+    assert [last.get(0), last.get(1)] == [7, NO_TICKET]
+    assert last.replace(1, 7, 8)
+
+
+def test_a_client_knows_its_ticket_however_many_later_frames_were_lost():
     own = OwnTickets()
-    own.sent(1)
-    assert own.accepted(BOOT, 2, before=1)
-    assert not own.accepted(BOOT, 3, before=99)
-
-
-def test_an_accepted_ticket_outlasts_any_number_of_dials_to_other_nodes():
-    own = OwnTickets()
-    assert own.accepted(BOOT, 1, before=NO_TICKET)
-    for ticket in range(10, 10 + 2 * OWN_TICKETS_MAX):
-        own.sent(ticket)
-        own.accepted(BOOT + 1, ticket, before=NO_TICKET)
-    assert own.accepted(BOOT, 2, before=1)
-
-
-def test_a_node_keeps_the_tickets_of_the_latest_sessions():
-    last = LastTickets(2)
-    for session in (1, 2, 3):
-        last.exchange(session, 10 * session)
-    assert [last.exchange(session, 5) for session in (3, 2, 1)] == [30, 20, NO_TICKET]
+    own.resume("n1", NO_TICKET).add(1)
+    for _ in range(3):
+        sent = own.resume("n1", 1)
+        for ticket in range(3, 3 * UNREAD_MAX):
+            sent.add(ticket)
+    assert own.resume("n1", 2) is None
+    sent.trim()
+    assert 1 not in sent

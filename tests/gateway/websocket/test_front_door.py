@@ -176,6 +176,7 @@ async def test_a_client_that_knows_another_ring_is_told_ours_once():
 async def test_a_non_client_message_from_a_client_ends_its_connection(message):
     async with front_door() as world:
         async with client(world) as caller, client(world, 71, "other") as other:
+            await caller.send(write(1))
             await caller.send(message)
             name = type(message).__name__
             with pytest.raises(ConnectionLost, match=f"1002.*a client sends no {name}"):
@@ -183,7 +184,9 @@ async def test_a_non_client_message_from_a_client_ends_its_connection(message):
             await trio.sleep(0.1)
             assert world.gauge("client") == 1
             await other.send(write(1))
-            await world.replicator.wait_for(lambda m: isinstance(m, ClientBatch))
+            await world.replicator.wait_for(
+                lambda m: isinstance(m, ClientBatch) and m.session_id == 71
+            )
         gone = world.told(world.replicator, ClientGone)
         assert gone[0].session_id == 70
         failures = next(
@@ -195,11 +198,14 @@ async def test_a_non_client_message_from_a_client_ends_its_connection(message):
 @virtual()
 async def test_the_end_of_a_client_is_told_and_its_session_ends():
     async with front_door() as world:
-        async with client(world):
+        async with client(world) as caller:
+            async with client(world, 70, "copy"):
+                pass  # a connection without requests does not end the session
+            await caller.send(write(1))
             await trio.sleep(0.1)
             assert world.gauge("client") == 1
             session = world.system.ref("front_door/session-1")
-        [gone] = await world.replicator.wait_count(1)
+        [_, gone] = await world.replicator.wait_count(2)
         assert gone == ClientGone(70, (1 << CONNECTION_BITS) + 1)
         await trio.sleep(0.1)
         assert world.gauge("client") == 0
@@ -292,6 +298,7 @@ async def test_republish_repeats_the_bound_address_and_the_peer_connections():
 async def test_after_a_crash_it_listens_at_the_same_port_and_counts_from_nothing():
     async with front_door() as world:
         async with client(world) as caller, peer(world) as other:
+            await caller.send(write(1))
             await trio.sleep(0.1)
             cell = world.system._cells["/n1/front_door"]
             cell.current.crash(RuntimeError("planted"))
@@ -305,7 +312,9 @@ async def test_after_a_crash_it_listens_at_the_same_port_and_counts_from_nothing
         assert [each.session_id for each in world.told(world.replicator, ClientGone)] == [70]
         async with client(world, 72) as caller:
             await caller.send(write(1))
-            await world.replicator.wait_for(lambda m: isinstance(m, ClientBatch))
+            await world.replicator.wait_for(
+                lambda m: isinstance(m, ClientBatch) and m.session_id == 72
+            )
 
 
 @virtual()
@@ -335,7 +344,8 @@ async def test_connection_events_are_not_lost_to_a_full_mailbox():
         for name in ("replicator", "peers"):
             while world.system.ref(name).tell("filler"):
                 pass
-        async with client(world), peer(world):
+        async with client(world) as caller, peer(world):
+            await caller.send(write(1))
             await trio.sleep(0.1)
         await trio.sleep(0.1)
         for name in ("replicator", "peers"):

@@ -200,6 +200,12 @@ class OperationsInFlight:
         for operation in self._deadlines.in_order():
             self._give_up(operation, reason)
 
+    def give_up_writes(self, reason: str) -> None:
+        """Fail everything in flight except reads, which another session can repeat."""
+        for operation in self._deadlines.in_order():
+            if not operation.moves_freely:
+                self._give_up(operation, reason)
+
     # ---------------------------------------------------------------- nodes
 
     def concluded(self, operation: BatchOperation) -> None:
