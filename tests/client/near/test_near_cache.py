@@ -217,6 +217,7 @@ async def test_nothing_is_served_for_longer_than_the_key_lives(town):
 @in_time
 async def test_one_caller_renews_what_is_in_use_before_its_lease_ends(town):
     async with town.connect(near=10) as cache:
+        cache._driver.rng.random = lambda: 0.5  # near 0, no call would come in time to renew
         await cache.set("k", 1)
         for _ in range(1000):
             await trio.sleep(0.1)
