@@ -57,8 +57,8 @@ from cluster.core.storage.record import (
     FLAGS_AT,
     HEADER_BYTES,
     TOMBSTONE,
-    expiry_of,
 )
+from cluster.core.storage.sealing import aging_from_ms
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS, BootId, NodeId, hash_of
 
@@ -356,6 +356,7 @@ class TombstoneGc:
                 is_over = reading_of(record) <= latest
             elif record[FLAGS_AT] >= EXPIRES:
                 is_over = record[HEADER_BYTES:_EXPIRY_END] <= expiry
+                is_over = is_over and self._purgeable_at_ms(record) <= began_ms
             else:
                 continue
             is_apart = but and leaf_of(hash_of(key)) in but
@@ -426,7 +427,7 @@ class TombstoneGc:
         """Return when a tombstone or expiring record passes its age limit."""
         if record[FLAGS_AT] >= TOMBSTONE:
             return (_number(reading_of(record)) >> COUNTER_BITS) + self._ttl_ms
-        return expiry_of(record) + self._offset_ms
+        return aging_from_ms(record) + self._offset_ms
 
 
 def _number(big_endian: bytes) -> int:

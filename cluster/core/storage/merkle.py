@@ -39,6 +39,7 @@ from cluster.core.storage.record import (
     TOMBSTONE,
     version,
 )
+from cluster.core.storage.sealing import aging_from_ms
 from cluster.core.values import hash_of
 
 FAN_OUT: Final = 16
@@ -207,6 +208,8 @@ class Digests:
                 self.tombstones[partition] = hlc
         else:
             expiry = record[HEADER_BYTES:_EXPIRY_END]
+            if record[FLAGS_AT] == EXPIRES:
+                expiry = aging_from_ms(record).to_bytes(EXPIRY_BYTES, "big")
             if expiry < self.expiries.get(partition, _LATEST):
                 self.expiries[partition] = expiry
 

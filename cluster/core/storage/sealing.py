@@ -13,7 +13,7 @@ from typing import TypeGuard
 from cluster.core.storage import record as rec
 from cluster.core.storage.claims import is_open
 from cluster.core.storage.clock import hlc_of, is_ballot
-from cluster.core.values import COUNTER_BITS, Stamp
+from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Stamp
 
 
 def seal(ballot: Stamp, expiry_ms: int) -> bytes:
@@ -28,6 +28,22 @@ def ends_by_its_ballot(record: bytes) -> bool:
     is sealed or purged, since its marker would pass for a seal.
     """
     return is_ballot(record) and rec.expiry_of(record) <= hlc_of(record) >> COUNTER_BITS
+
+
+def is_seal(record: bytes) -> bool:
+    """Whether a record is a seal."""
+    return rec.flags_of(record) == rec.EXPIRES and ends_by_its_ballot(record)
+
+
+def aging_from_ms(record: bytes) -> int:
+    """The time from which a record with an expiry ages until it may be purged.
+
+    For a seal it is the latest time at which it can have been written. By its expiry it would be
+    old on arrival, and void the comparisons of its whole partition.
+    """
+    if is_seal(record):
+        return (hlc_of(record) >> COUNTER_BITS) + SUCCESSOR_MAX_MS
+    return rec.expiry_of(record)
 
 
 def is_unsealed(record: bytes, wall_ms: int) -> bool:

@@ -17,6 +17,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.promises import Promises
+from cluster.core.storage.sealing import seal
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import hash_of, partition_of
 from tests.core.anti_entropy.digests import fold
@@ -460,3 +461,17 @@ def test_purged_tombstones_count_extra_against_the_budget_of_a_slice():
     assert 5_000 / (PURGE_COST + 1) <= gone <= 5_000 / PURGE_COST + largest
     desk.work(SETTLED_MS, 5_000)
     assert len(desk.table) == 0
+
+
+@pytest.mark.parametrize("ballot_behind_ms", [0, 9_000])
+def test_a_new_seal_voids_no_comparison_and_waits_for_its_own(ballot_behind_ms):
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS, OTHER)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.put(seal(ballot(OLD_MS + 5 - ballot_behind_ms << 16, 1), START_MS), OLD_MS + 5)
+    desk.compared(SETTLED_MS, "n2", "n3")
+    assert not desk.work(SETTLED_MS)
+    assert desk.table.get(OTHER) is None
+    again_ms = SETTLED_MS + MESSAGE_LIFETIME_MS + OFFSET_MS
+    desk.compared(again_ms, "n2", "n3")
+    assert desk.work(again_ms)
