@@ -49,7 +49,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, ballot, hlc_of, is_ballot
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Level, Stamp, hash_of
+from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, WALL_MS_MAX, Level, Stamp, hash_of
 
 SUCCESSORS_MAX: Final = 10_000
 """Keys that are remembered as writable without a prepare."""
@@ -164,19 +164,20 @@ class Proposer:
             for index in indices:
                 (standing if self._fits(steps[index]) else left).append(steps[index])
             if left:
-                size = sum(STAMP_BYTES + rec.EXPIRY_BYTES + len(step.body) for step in left)
+                size = sum(rec.HEADER_BYTES + rec.EXPIRY_BYTES + len(step.body) for step in left)
                 write = partial(self._admit, left)
                 self._seek_room(request, route, [step.index for step in left], size, write)
         if standing:
             self._admit(standing)
 
     def _fits(self, step: AtomicStep) -> bool:
-        """Whether the local copy has room for the value of a step."""
+        """Whether the local copy has room for the value or claim of a step."""
         memory_limit = self._context.memory_limit
-        if memory_limit is None or not step.body:
+        if memory_limit is None or not (step.body or step.act is Act.CLAIM):
             return True
         key = step.request.keys[step.index]
-        return memory_limit.has_room_for([key], [_ANY_STAMP + step.body], Origin.CLIENT)
+        record = _ANY_STAMP + step.body if step.body else _ANY_CLAIM
+        return memory_limit.has_room_for([key], [record], Origin.CLIENT)
 
     def _admit(self, steps: Sequence[AtomicStep]) -> None:
         """Queue steps of one request, which then waits for them."""
@@ -661,6 +662,9 @@ def _written_by(upkeep: PendingRequest) -> Stamp | None:
 
 _ANY_STAMP: Final = b"\xff" * STAMP_BYTES
 """Stands for the stamp of a record that is not made yet: above every held one."""
+
+_ANY_CLAIM: Final = rec.absent(_ANY_STAMP, WALL_MS_MAX + 1)
+"""Stands for a claim that is not made yet: its expiry is after its ballot."""
 
 _TELLS: Final = frozenset((Act.TOUCH, Act.UPDATE, Act.INCREMENT, Act.COMMAND, Act.CLAIM))
 """Steps that return a record to the client even if they have written: the new one, or answers."""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode
 from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.storage.record import value_of
 from cluster.core.values import Level
@@ -12,10 +12,10 @@ KEY = b"key"
 VALUE = b"v" * 900
 
 
-def fill(cluster, *names):
+def fill(cluster, *names, room_bytes=500):
     for name in names:
         node = cluster.nodes[name]
-        limit = make_memory_limit(node.table, node.table.held_bytes + 500, evicts=False)
+        limit = make_memory_limit(node.table, node.table.held_bytes + room_bytes, evicts=False)
         node.coordinator.context.memory_limit = limit
 
 
@@ -67,3 +67,13 @@ def test_the_write_does_not_wait_for_an_owner_that_has_died():
     cluster.nodes["n1"].coordinator.peer_down("n2")
     cluster.run(0.3)
     assert cluster.reply(write).code == FailureCode.FULL
+
+
+def test_a_claim_without_room_is_refused_at_once():
+    cluster = RegisterCluster()
+    fill(cluster, *cluster.nodes, room_bytes=100)
+    claim = Atomic(100, Level.LINEARIZABLE, cluster.now + 2, [KEY], AtomicKind.CLAIM, [], [])
+    cluster.submit("n1", claim)
+    cluster.run(0.01)
+    assert cluster.reply(100).code == FailureCode.FULL
+    assert not any(node.coordinator.acceptor.promises for node in cluster.nodes.values())
