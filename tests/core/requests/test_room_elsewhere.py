@@ -77,3 +77,16 @@ def test_a_claim_without_room_is_refused_at_once():
     cluster.run(0.01)
     assert cluster.reply(100).code == FailureCode.FULL
     assert not any(node.coordinator.acceptor.promises for node in cluster.nodes.values())
+
+
+def test_full_owners_seal_a_register_that_they_have_retired():
+    cluster = RegisterCluster()
+    cluster.write("n1", dict.fromkeys((b"a", b"b", b"c"), VALUE))
+    cluster.write("n1", {KEY: b"1"}, Level.LINEARIZABLE, ttl_ms=100)
+    cluster.run(1.0)
+    for name in ("n2", "n3"):
+        cluster.nodes[name].table.retire_record(KEY)
+    fill(cluster, *cluster.nodes, room_bytes=0)
+    read = cluster.read("n1", [KEY], Level.LINEARIZABLE)
+    cluster.run(0.5)
+    assert cluster.reply(read).failures == []

@@ -29,6 +29,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.memory.watermarks import SLOTS_MAX
 from cluster.core.storage.record import FLAGS_AT, TOMBSTONE
+from cluster.core.storage.sealing import is_seal
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.telemetry.metrics import Counter
 from cluster.core.values import CoreError
@@ -123,7 +124,8 @@ class MemoryLimit:
         if self.evicts and origin == Origin.CLIENT:
             self.missing = max(self.missing, min(most, self.begins_max // 2))
         if limit < self.hard_max and table.held_bytes + grows <= self.hard_max:
-            return all(record[FLAGS_AT] & TOMBSTONE for record in records) or self._refuse()
+            ends = (record[FLAGS_AT] & TOMBSTONE or is_seal(record) for record in records)
+            return all(ends) or self._refuse()
         return self._refuse()
 
     def _has_room_for_pages(self) -> bool:
