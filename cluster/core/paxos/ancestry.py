@@ -76,7 +76,8 @@ def ancestry_after(stamp: Stamp, ancestry: bytes) -> bytes:
         if each[8:] == boot and is_ballot(each):
             continue
         found, most = (ballots, ANCESTORS_MAX) if is_ballot(each) else (ordinary, ORDINARY_MAX)
-        if len(found) < most and hlc_of(each) >> COUNTER_BITS >= oldest_ms:
+        # A touch or expire that is under way has the reading of its value, however old that is.
+        if len(found) < most and (found is ordinary or hlc_of(each) >> COUNTER_BITS >= oldest_ms):
             found.append(each)
         else:
             horizon = max(horizon, ballot(hlc_of(each), boot_of(each)))

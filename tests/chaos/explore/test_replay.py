@@ -57,3 +57,10 @@ def test_a_deleted_session_returns_unless_its_expiry_is_sealed():
 def test_a_delayed_frame_may_set_the_clock_of_a_client_back():
     schedule = "nodes=4 ring=1234 ttl_ms=600: hold n1 c2; set c2 y; wait 2010; heal; set c2 x"
     assert replay(schedule) is None
+
+
+@pytest.mark.parametrize("call", ["touch", "expire"])
+def test_a_new_expiry_of_an_old_value_may_meet_a_new_register(call):
+    schedule = f"""nodes=4 ttl_ms=600000: set n1 x A; wait 130000; hold n4 n2 1; hold n4 n3 1
+        {call} n4 x; INCR n1 x; free n4 n2; free n4 n3"""
+    assert replay(schedule) is None
