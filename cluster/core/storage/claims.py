@@ -31,7 +31,8 @@ def is_claim(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:
     """Whether a record is a claim, which a delete has to end."""
     if record is None or record[rec.FLAGS_AT] != rec.EXPIRES:
         return False
-    return is_ballot(record) and not rec.is_expired(record, wall_ms)
+    # After clocks were set back, the expiry of a seal lies ahead, too, but not after its ballot.
+    return is_ballot(record) and rec.expiry_of(record) > max(wall_ms, _ms_of(record))
 
 
 def is_open(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:

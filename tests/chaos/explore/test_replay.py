@@ -64,3 +64,9 @@ def test_a_new_expiry_of_an_old_value_may_meet_a_new_register(call):
     schedule = f"""nodes=4 ttl_ms=600000: set n1 x A; wait 130000; hold n4 n2 1; hold n4 n3 1
         {call} n4 x; INCR n1 x; free n4 n2; free n4 n3"""
     assert replay(schedule) is None
+
+
+def test_a_rewritten_delete_is_no_claim_after_clocks_were_set_back():
+    schedule = """set n1 y A; rewind 300000; delete n1 x L; claim n1 x; claim n2 x
+        gather; delete n1 x L; get n1 x L; store n2 x"""
+    assert replay(schedule) is None
