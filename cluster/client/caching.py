@@ -21,7 +21,8 @@ import inspect
 from collections.abc import Callable
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
 
-from cluster.client.adapters.call_keys import CallKeys, name_of
+from cluster.client.adapters.call_keys import CallKeys
+from cluster.client.adapters.descriptions import name_of
 from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited, run_with
 from cluster.client.methods import cache as _cache
 from cluster.client.methods.error_log import warn

@@ -20,6 +20,7 @@ import redis
 from cluster.client import blocking, django, flask
 from cluster.client.adapters import framework_store, location
 from cluster.core.journal.frames import PREFIX
+from cluster.core.storage.record import absent
 from cluster.errors import ConfigError, NodeFailed, Timeout, Unauthorized
 from cluster.local import directory as files
 from cluster.local import shared, shared_node
@@ -211,14 +212,15 @@ def test_the_steps_of_get_or_set_share_a_timeout_and_the_default_is_free(directo
         spent.append(10)
         return default
 
-    def add(key, *_, timeout):
-        return get(key, None, timeout)
+    async def decide(key, *_, **options):
+        return get(key, (b"", absent(bytes(16))), options["timeout"])  # a claim that is lost
 
-    node = with_client(monkeypatch, directory, lambda: None, get=get, add=add)
+    session = SimpleNamespace(_decide=decide, _body=str.encode)
+    node = with_client(monkeypatch, directory, lambda: None, get=get, _session=session)
     cache = django.Cache(node, {"OPTIONS": {"timeout": 100}})
     assert cache.get_or_set("k", lambda: cache.get("other", "made")) == "made"
     cache.get("k")
-    assert given == [100, 100, 90, 80, 100]
+    assert given == [100, 90, 100, 80, 70, 100]
 
 
 def test_a_backport_beside_the_package_does_not_hide_the_standard_library(tmp_path, monkeypatch):

@@ -27,8 +27,6 @@ from cluster.client.adapters.descriptions import (
 )
 from cluster.errors import InvalidKey
 
-__all__ = ["CallKeys", "name_of"]
-
 TEXT_CHARS_MAX: Final = 200
 """Longest text of the arguments in a key; a longer one is replaced by its digest."""
 

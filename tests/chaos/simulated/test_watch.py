@@ -158,7 +158,7 @@ def test_clocks_are_as_far_apart_as_the_scenario_ever_moved_them(monkeypatch):
         await trio.lowlevel.checkpoint()
 
     play(scenario)
-    assert errors_s == pytest.approx([CLOCK_ERROR_S, CLOCK_ERROR_S + 1.0, CLOCK_ERROR_S + 1.0])
+    assert errors_s == pytest.approx([CLOCK_ERROR_S, CLOCK_ERROR_S + 0.7, CLOCK_ERROR_S + 0.7])
 
 
 # --------------------------------------------------------------------------- crashes

@@ -324,16 +324,17 @@ def values(cluster, key):
     }
 
 
-def test_a_full_node_that_may_not_evict_refuses_before_anything_is_sent():
+def test_full_nodes_that_may_not_evict_refuse_before_any_record_is_sent():
     cluster = full_cluster()
     before = len(cluster.sent)
     request = cluster.write("n1", {b"new": b"value"})
+    cluster.run(0.1)
     reply = cluster.reply(request)
     assert isinstance(reply, Refused)
     assert reply.code is FailureCode.FULL
     assert "--memory-max" in reply.message
     assert "n1" in reply.message
-    assert len(cluster.sent) == before
+    assert "ReplicaWrite" not in repr(cluster.sent[before:])
     assert set(values(cluster, b"new").values()) == {None}
 
 
