@@ -380,8 +380,10 @@ class CoordinatorContext:
 
         For a read it is the start: a value may have been prolonged since the owners answered.
         """
-        if request.op != GET:
-            return self.wall_ms
+        return self.started_ms(request) if request.op == GET else self.wall_ms
+
+    def started_ms(self, request: PendingRequest) -> int:
+        """The wall clock time at which a request came."""
         return self.wall_ms - int(1000 * (self.now - request.started))
 
     def finish(self, request: PendingRequest) -> ClientReply:

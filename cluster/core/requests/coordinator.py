@@ -590,14 +590,17 @@ def write_expiries(
     """
     request.writing = True
     ending = rec.prolonged if request.op == TOUCH else rec.expiring_at
+    started_ms = context.started_ms(request)
     written: dict[int, bytes] = {}
     for index, record in enumerate(request.records):
         if record is None or (request.failures is not None and index in request.failures):
             continue
         is_visible = rec.is_visible(record, context.wall_ms)
-        if not (is_visible or is_unsealed_register(record, context.wall_ms)):
+        # A value that has expired during the read may have been replaced or prolonged in time.
+        is_in_doubt = request.level != Level.ONE and rec.is_visible(record, started_ms)
+        if not (is_visible or is_in_doubt or is_unsealed_register(record, context.wall_ms)):
             continue
-        if is_ballot(record):
+        if is_ballot(record) or not is_visible:
             request.records[index] = None  # the step of the register decides the answer
             context.registers.continue_as_register(request, index)
             continue

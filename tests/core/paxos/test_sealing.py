@@ -61,3 +61,19 @@ def test_a_slow_read_does_not_take_a_prolonged_value_for_expired():
     cluster.submit("n2", Expire(100, Level.QUORUM, cluster.now + 0.5, [KEY], 60_000))
     cluster.run(0.5)
     assert value_of(cluster.reply(slow).records[0]) == b"value"
+
+
+def test_a_slow_touch_does_not_miss_a_value_that_was_replaced_in_time():
+    cluster = expiring(Level.QUORUM)
+    cluster.run(0.85)
+    cluster.lag_s = {"n2": 0.1, "n3": 0.1}
+    slow = cluster.touch("n1", [KEY], 60_000)
+    cluster.run(0.002)
+    cluster.lag_s = {}
+    cluster.cut = {("n1", "n2"), ("n1", "n3")}
+    cluster.write("n2", {KEY: b"newer"}, ttl_ms=1000)
+    cluster.run(0.15)
+    cluster.cut = set()
+    cluster.run(3.0)
+    assert cluster.reply(slow).stamps != [b""]
+    assert read(cluster, "n3") == b"newer"
