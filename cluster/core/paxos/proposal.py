@@ -8,7 +8,8 @@ and decides what to do next (`Next`). It uses neither timers nor network.
 * **Prepare, accept** for all other steps, as in `acceptor`. If the steps write nothing after all,
   the newest record is written again, under the new ballot and with the stamp that its value has
   (`record.rewritten_as`). So the record is certainly chosen, and no promise stays open.
-* **Seal.** Steps that find the value expired write that down, once (`storage.sealing`).
+* **Seal.** Steps that find the value expired write that down, once (`storage.sealing`). Any seal
+  will do for a read, so it gives way to another proposer, and looks until that one has finished.
 
 **An attempt that failed may succeed later.** If no quorum accepted a proposed record, some owner
 may still have done so, and the next proposer may find that record and make its own from it. So
@@ -29,7 +30,7 @@ have held that write (`WriteKind.RECOUNT`).
 """
 
 import enum
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final, TypeAlias
 
 import attrs
@@ -50,7 +51,7 @@ from cluster.core.paxos.atomic import ENDINGS, Act, AtomicStep, StepResult, exec
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import boot_of, hlc_of, is_ballot
 from cluster.core.storage.memory.watermarks import is_watermark
-from cluster.core.storage.sealing import is_unsealed, seal
+from cluster.core.storage.sealing import is_seal, is_unsealed, is_unsealed_register, seal
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, BootId, NodeId, Stamp
 
 NOTHING: Final = b""
@@ -71,6 +72,8 @@ class Next(enum.Enum):
     """Prepare a ballot above `blocked_by`, after a pause: another proposer is active."""
     LOOK = "look"
     """Look again after a short pause: another proposer is active, and will finish soon."""
+    GIVE_WAY = "give way"
+    """Look again after a longer pause: another proposer is about to replace the expired value."""
     READ = "read"
     """Do an ordinary read: owners differ, and none holds a record of level LINEARIZABLE."""
     UNKNOWN = "unknown"
@@ -97,6 +100,7 @@ class Proposal:
     __slots__ = (
         "_from_elsewhere",
         "_looks",
+        "_lost_ballot",
         "_need",
         "_tried",
         "accepted",
@@ -108,7 +112,9 @@ class Proposal:
         "key",
         "listens",
         "owners",
+        "reads_expired",
         "record",
+        "refusal_codes",
         "refused",
         "results",
         "steps",
@@ -149,6 +155,12 @@ class Proposal:
         self._tried: dict[Stamp, Results] = {}
         """Results of the steps, by the ballot under which they were proposed."""
         self._looks = 0
+        self.reads_expired = False
+        """Whether all steps are reads, and the newest record seen is an expired register."""
+        self._lost_ballot: Stamp = NOTHING
+        """The ballot of the last attempt that was given up for a look."""
+        self.refusal_codes: Mapping[NodeId, int] = {}
+        """Why nodes refuse to answer the latest round of this proposal; the round updates it."""
 
     def set_owners(
         self, owners: tuple[NodeId, ...], quorum: int, joint: JointQuorum | None
@@ -190,6 +202,27 @@ class Proposal:
         """Whether the steps would write anything if this was the newest record."""
         return self._execute(held, _ANY_BALLOT, wall_ms)[0] is not None
 
+    def note_newest(self, record: bytes, wall_ms: int) -> None:
+        """Update `reads_expired` by the newest record that is known; empty if there is none."""
+        self.reads_expired = (
+            bool(record)
+            and all(step.act is Act.GET for step in self.steps)
+            and (is_seal(record) or is_unsealed_register(record, wall_ms))
+        )
+
+    @property
+    def patience_s(self) -> float:
+        """The age of a ballot at which these reads stop giving way to it."""
+        timeout_s = min(step.request.deadline - step.request.started for step in self.steps)
+        return min(GIVE_WAY_MAX_S, timeout_s / 2)
+
+    def gives_way_to(self, promised: Stamp, wall_ms: int) -> bool:
+        """Whether to leave the seal to the proposer of this ballot, which may still be active."""
+        if not self.reads_expired or promised <= max(self.ballot, self._lost_ballot):
+            return False
+        age_ms = abs(wall_ms - (hlc_of(promised) >> COUNTER_BITS))
+        return age_ms < 1000 * self.patience_s and self._looks < GIVE_WAY_LOOKS_MAX
+
     # ------------------------------------------------------------------ attempts
 
     def prepare(self, ballot: Stamp) -> None:
@@ -199,6 +232,11 @@ class Proposal:
 
     def look(self) -> None:
         """Ask the owners again which records they hold."""
+        if self.ballot:
+            assert self.reads_expired, "only a prepare shows the outcome of a write"
+            self._lost_ballot = self.ballot
+            self.ballot = NOTHING
+            self.record = NOTHING
         self._looks += 1
         self._ask()
 
@@ -300,10 +338,17 @@ class Proposal:
         voted = self._voted(newest)
         if voted is not None:
             record, self.results = self._execute(voted, _ANY_BALLOT, wall_ms)
-            return Next.DONE if record is None else Next.PREPARE
-        if not is_all:
+            # A record below the lost ballot would leave the promises of that ballot open.
+            if record is None and voted >= self._lost_ballot:
+                return Next.DONE
+        elif not is_all:
             return Next.WAIT
-        if any(step.act is not Act.GET for step in self.steps):
+        self.note_newest(newest, wall_ms)
+        if self.gives_way_to(max(told.promised for told in self.held.values()), wall_ms):
+            return Next.GIVE_WAY
+        if self.reads_expired and not is_seal(newest):
+            return Next.PREPARE
+        if voted is not None or any(step.act is not Act.GET for step in self.steps):
             return Next.PREPARE
         if any(told.promised for told in self.held.values()) or (newest and is_ballot(newest)):
             return Next.LOOK if self._looks < LOOKS_MAX else Next.PREPARE
@@ -400,6 +445,10 @@ _YIELDING: Final = ENDINGS | {Act.ADOPT}
 LOOKS_MAX: Final = 2
 """How often a reader looks again before it prepares, which blocks a writer that is active."""
 
+GIVE_WAY_MAX_S: Final = 1.0
+GIVE_WAY_LOOKS_MAX: Final = 10
+"""The reader of an expired register stops giving way once the other ballot is this old, or half as
+old as the timeout of the read, or after this many looks. The other proposer may have failed."""
 
 _ANY_BALLOT: Final = b"\xff" * 16
 """Stands for the ballot of steps that are only tried."""

@@ -19,10 +19,11 @@ unless the register holds a newer record (`propose_late_write`).
 **Deadlines.** A step that was not proposed before its deadline was not done, and fails. The outcome
 of a step that was proposed is unknown, since it may still be chosen. **Duels.** A proposer that
 meets a higher ballot pauses for a time that is drawn from its own ballot, longer with every
-attempt.
+attempt. Readers of an expired register do not duel: they wait for the seal of the higher ballot.
 """
 
 import heapq
+from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from itertools import islice
@@ -42,12 +43,20 @@ from cluster.core.replication.admission import SeekRoom, why_unavailable
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.replication.reads import ReadCoordinator
 from cluster.core.replication.request import SET, UPKEEP, PendingRequest, RequestPart
-from cluster.core.replication.rounds import Rounds
+from cluster.core.replication.rounds import Rounds, refusals
 from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, ballot, hlc_of, is_ballot
+from cluster.core.storage.clock import (
+    READING_BYTES,
+    STAMP_BYTES,
+    ballot,
+    boot_of,
+    hlc_of,
+    is_ballot,
+)
 from cluster.core.storage.memory.watermarks import is_watermark
+from cluster.core.storage.sealing import is_unsealed_register
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, WALL_MS_MAX, Level, Stamp, hash_of
 
@@ -70,6 +79,10 @@ open steps, or once these steps hold more bytes of values than this."""
 
 DUEL: Final = ExponentialBackoff(0.002, 0.128)
 """The longest pause between two attempts of a proposal is about 0.2 s."""
+
+SEALING_MAX: Final = 1_000
+"""Reads of expired registers that one node has under way; others wait for their turn. So a large
+read that misses its deadline leaves seals for the next try, and not just open promises."""
 
 
 @attrs.define(eq=False)
@@ -119,6 +132,10 @@ class Proposer:
         self.queues: dict[bytes, _KeyQueue] = {}
         self.ready: dict[bytes, None] = {}
         """Keys whose next steps may be proposed."""
+        self._sealing: Final[set[bytes]] = set()
+        """Keys that count towards `SEALING_MAX`."""
+        self._to_seal: Final[OrderedDict[bytes, None]] = OrderedDict()
+        """Keys whose reads wait for room in `_sealing`, oldest first."""
         self._written: Final[dict[bytes, tuple[Stamp, bytes]]] = {}
         """By key, ballot and ancestry of this node's last write. The next needs no prepare."""
         self._pauses: list[tuple[float, int, Proposal]] = []
@@ -335,7 +352,34 @@ class Proposer:
         """Propose the waiting steps of keys that have no proposal under way."""
         for key in list(islice(self.ready, PROPOSALS_MAX - self._under_way)):
             del self.ready[key]
-            self._begin(key, self.queues[key])
+            queue = self.queues[key]
+            if self._may_begin(key, queue.waiting):
+                self._to_seal.pop(key, None)
+                self._begin(key, queue)
+            else:
+                self._to_seal[key] = None
+
+    def _may_begin(self, key: bytes, steps: Sequence[AtomicStep]) -> bool:
+        """Take a place in `_sealing` if the steps need one; False if none is free."""
+        if key in self._sealing or any(step.act is not Act.GET for step in steps):
+            return True
+        known = self._context.table.get(key) or steps[0].request.records[steps[0].index]
+        if not is_unsealed_register(known, self._context.wall_ms):
+            return True
+        if len(self._sealing) >= SEALING_MAX:
+            return False
+        self._sealing.add(key)
+        return True
+
+    def _end_sealing(self, key: bytes) -> None:
+        """Pass the place of a key in `_sealing`, if any, to the key that has waited longest."""
+        if key not in self._sealing:
+            return
+        self._sealing.remove(key)
+        if self._to_seal:
+            following, _ = self._to_seal.popitem(last=False)
+            self._sealing.add(following)
+            self.ready[following] = None
 
     def _begin(self, key: bytes, queue: _KeyQueue) -> None:
         waiting, queue.waiting = queue.waiting, []
@@ -344,6 +388,7 @@ class Proposer:
             waiting, queue.waiting = waiting[:STRIDE], waiting[STRIDE:]
             if not waiting:
                 del self.queues[key]
+                self._end_sealing(key)
                 return
         route = self._context.route_for(key, self._context.routes.of_key(key))
         votes = route.local and route.votes
@@ -352,7 +397,11 @@ class Proposer:
         self._under_way += 1
         queue.duels = 0
         held = self._context.table.get(key) or b""
-        if votes and self._succeed(proposal, held):
+        if waiting[0].act is Act.GET:
+            proposal.note_newest(held, self._context.wall_ms)
+        if self._finds_rival(proposal):
+            self._give_way(proposal)
+        elif votes and self._succeed(proposal, held):
             self._rounds.ask(proposal)
         elif any(step.act in _ALWAYS_WRITE for step in waiting) or (
             votes and proposal.would_write(held, self._context.wall_ms)
@@ -360,6 +409,16 @@ class Proposer:
             self._prepare(proposal)
         else:
             self._rounds.ask(proposal)
+
+    def _finds_rival(self, proposal: Proposal) -> bool:
+        """Whether the local copy is promised to another node that a proposal gives way to."""
+        if not proposal.reads_expired:
+            return False
+        context = self._context
+        promised = context.promises.open_promise(proposal.key)
+        if not promised or boot_of(promised) == context.settings.boot:
+            return False
+        return proposal.gives_way_to(promised, context.wall_ms)
 
     def restart(self) -> None:
         """Make a new attempt of each proposal among the owners of the new ring.
@@ -378,8 +437,15 @@ class Proposer:
                 self._attempt(queue.proposal)
 
     def _attempt(self, proposal: Proposal) -> None:
-        if proposal.ballot:
+        if proposal.reads_expired:  # it gives way only as long as that delays no write
+            waiting = self.queues[proposal.key].waiting
+            must_prepare = any(step.act is not Act.GET for step in waiting)
+        else:
+            must_prepare = bool(proposal.ballot)
+        if must_prepare:
             self._prepare(proposal)
+        elif self._finds_rival(proposal):
+            self._give_way(proposal)
         else:
             proposal.look()
             self._rounds.ask(proposal)
@@ -426,6 +492,8 @@ class Proposer:
             self._pause(proposal)
         elif wanted is Next.LOOK:
             self._rest(proposal, DUEL.first_s)
+        elif wanted is Next.GIVE_WAY:
+            self._give_way(proposal)
         else:
             if wanted is Next.READ:
                 self._read_normally(proposal)
@@ -549,6 +617,7 @@ class Proposer:
         """Remove a completed proposal, and let the next steps on its key be proposed."""
         proposal.listens = False
         self._under_way -= 1
+        self._end_sealing(proposal.key)
         queue = self.queues[proposal.key]
         queue.proposal = None
         if queue.waiting:
@@ -562,9 +631,17 @@ class Proposer:
         context.counters.register_duels += 1
         if context.clock.observe(hlc_of(proposal.blocked_by), context.wall_ms) is not None:
             context.counters.stamps_skewed += 1
+        if proposal.gives_way_to(proposal.blocked_by, context.wall_ms):
+            self._give_way(proposal)
+            return
         drawn = 0.5 + hash_of(proposal.ballot) / (1 << 64)
         self._rest(proposal, drawn * DUEL.pause_s(queue.duels))
         queue.duels += 1
+
+    def _give_way(self, proposal: Proposal) -> None:
+        """Pause for as long as the read has taken, so that its keys go on sharing rounds."""
+        taken_s = self._context.now - proposal.steps[0].request.started
+        self._rest(proposal, min(max(taken_s, DUEL.first_s), proposal.patience_s / 8))
 
     def _rest(self, proposal: Proposal, pause_s: float) -> None:
         proposal.listens = False
@@ -609,8 +686,9 @@ class Proposer:
             else:
                 self._fail(None, step, FailureCode.UNAVAILABLE, _NOT_BEGUN)
             return
-        refusals = self._rounds.refusals(proposal)
-        text = f"{proposal.answers} of {len(proposal.owners)} owners answered in time{refusals}; "
+        codes = proposal.refusal_codes
+        refused = refusals({node: codes[node] for node in proposal.owners if node in codes})
+        text = f"{proposal.answers} of {len(proposal.owners)} owners answered in time{refused}; "
         if step.act is Act.GET:
             self._fail(proposal, step, FailureCode.TIMEOUT, text + "try again")
         elif proposal.may_have_happened(step):

@@ -40,7 +40,7 @@ from cluster.core.paxos.proposal import Next, OwnerAnswer, Proposal
 from cluster.core.replication.context import CoordinatorContext, NodeReply
 from cluster.core.replication.quorum import Round
 from cluster.core.replication.reads import ReadCoordinator
-from cluster.core.replication.rounds import RoundHandler, Rounds, refusals
+from cluster.core.replication.rounds import RoundHandler, Rounds
 from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.reserved_keys import reserved_prefix
 from cluster.core.storage import record as rec
@@ -96,6 +96,7 @@ class PaxosRound(Round):
 
     def join(self, proposal: Proposal, size: int) -> None:
         """Add a proposal in its present state."""
+        proposal.refusal_codes = self.refused
         self.proposals.append(proposal)
         self.keys.append(proposal.key)
         self.ballots.append(proposal.ballot)
@@ -501,9 +502,3 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             if lacking:
                 keys, records = [each.key for each in lacking], [each.record for each in lacking]
                 self.late_accepts.note(node, keys, records)
-
-    def refusals(self, proposal: Proposal) -> str:
-        """Why owners refused to answer a proposal, for an error message; empty if none did."""
-        rounds = [each for each in self._rounds.of(PaxosRound) if proposal in each.proposals]
-        told = [item for each in rounds for item in each.refused.items()]
-        return refusals({node: code for node, code in told if node in proposal.owners})

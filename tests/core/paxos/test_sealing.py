@@ -77,3 +77,87 @@ def test_a_slow_touch_does_not_miss_a_value_that_was_replaced_in_time():
     cluster.run(3.0)
     assert cluster.reply(slow).stamps != [b""]
     assert read(cluster, "n3") == b"newer"
+
+
+MANY = [b"key%d" % number for number in range(100)]
+
+
+def total(cluster, counter):
+    return sum(getattr(node.coordinator.counters, counter) for node in cluster.nodes.values())
+
+
+@pytest.mark.parametrize("nodes", [3, 5])
+@pytest.mark.parametrize("delay_s", [0.002, 0.04])
+@pytest.mark.parametrize("delays_apart", [0, 1.5])
+@pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])
+def test_concurrent_readers_do_not_duel_for_seals(nodes, delay_s, delays_apart, level):
+    cluster = RegisterCluster(nodes)
+    cluster.write("n1", dict.fromkeys(MANY, b"value"), Level.LINEARIZABLE, ttl_ms=1000)
+    cluster.run(12.0)
+    cluster.delay_s = (delay_s, 1.2 * delay_s)
+    prepares_before = total(cluster, "register_prepares")
+    requests = []
+    for node in ("n1", "n2", "n3"):
+        requests.append(cluster.read(node, MANY, level))
+        cluster.run(delays_apart * delay_s)
+    cluster.run(2.0)
+    assert total(cluster, "register_prepares") - prepares_before <= len(requests) * len(MANY)
+    assert total(cluster, "rounds") < 50
+    for reply in map(cluster.reply, requests):
+        assert not reply.failures
+        assert not any(map(value_of, reply.records))
+    assert not any(node.coordinator.acceptor.promises for node in cluster.nodes.values())
+
+
+def left_by_a_sealer():
+    """A cluster in which n3 was cut off between the prepare and the accept of a seal."""
+    cluster = expiring(Level.LINEARIZABLE)
+    cluster.run(1.0)
+    cluster.read("n3", [KEY], Level.LINEARIZABLE)
+    cluster.run(0.0015)
+    cluster.cut = {("n3", "n1"), ("n3", "n2")}
+    assert cluster.nodes["n2"].coordinator.acceptor.promises == 1
+    return cluster
+
+
+@pytest.mark.parametrize("timeout_s", [0.3, 2.0, 60.0])
+def test_a_reader_takes_over_from_a_sealer_that_has_failed(timeout_s):
+    cluster = left_by_a_sealer()
+    request = cluster.read("n2", [KEY], timeout_s=timeout_s)
+    cluster.run(1.5)
+    assert value_of(cluster.reply(request).records[0]) == b""
+
+
+def test_a_reader_stops_giving_way_when_a_write_waits_behind_it():
+    cluster = left_by_a_sealer()
+    cluster.read("n2", [KEY], Level.LINEARIZABLE)
+    cluster.write("n2", {KEY: b"next"}, Level.LINEARIZABLE)
+    cluster.run(0.2)
+    assert value_of(cluster.held(KEY)["n1"]) == b"next"
+
+
+def test_a_read_that_misses_its_deadline_leaves_seals_for_the_next_one(monkeypatch):
+    monkeypatch.setattr("cluster.core.paxos.proposer.SEALING_MAX", 10)
+    cluster = RegisterCluster()
+    cluster.write("n1", dict.fromkeys(MANY, b"value"), Level.LINEARIZABLE, ttl_ms=1000)
+    cluster.run(2.0)
+    failures = []
+    for _ in range(3):
+        request = cluster.read("n2", MANY, timeout_s=0.0195)
+        cluster.run(0.03)
+        failures.append(len(cluster.reply(request).failures))
+        assert cluster.nodes["n2"].coordinator.acceptor.promises <= 10
+    assert failures == [60, 20, 0]
+
+
+def test_a_write_does_not_wait_for_the_seals_of_other_keys(monkeypatch):
+    monkeypatch.setattr("cluster.core.paxos.proposer.SEALING_MAX", 1)
+    cluster = RegisterCluster()
+    cluster.write("n1", dict.fromkeys(MANY, b"value"), Level.LINEARIZABLE, ttl_ms=1000)
+    cluster.run(2.0)
+    reading = cluster.read("n2", MANY, Level.LINEARIZABLE)
+    writing = cluster.write("n2", dict.fromkeys(MANY[50:], b"next"), Level.LINEARIZABLE)
+    cluster.run(0.01)
+    assert not cluster.reply(writing).failures
+    cluster.run(1.0)
+    assert not cluster.reply(reading).failures
