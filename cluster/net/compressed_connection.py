@@ -43,6 +43,15 @@ class CompressedConnection:
         """
         return self._packer.decompress(await self._inner.receive())
 
+    def take_arrived(self) -> bytes | None:
+        """Returns the next frame if it has been read already; see `Connection.take_arrived`.
+
+        Raises:
+            ProtocolError: the frame cannot be decompressed.
+        """
+        frame = self._inner.take_arrived()
+        return None if frame is None else self._packer.decompress(frame)
+
 
 def compressed(connection: Connection, compression: str, frame_bytes_max: int) -> Connection:
     """The connection with the agreed compression; the same object if there is none."""

@@ -80,6 +80,12 @@ class Connection(Protocol):
             ConnectionLost: the connection has ended; the message says why.
         """
 
+    def take_arrived(self) -> bytes | None:
+        """Returns the next frame if it has been read already, without a checkpoint.
+
+        None means that `receive` has to go on. Only that reports the end of the connection.
+        """
+
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
         """Ends the connection and tells the other side why, within `CLOSE_TIMEOUT_S`.
 

@@ -69,6 +69,7 @@ from cluster.errors import ConnectionLost, Forbidden, ProtocolError, Unauthorize
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.low_priority import LowPriorityQueue
 from cluster.gateway.access.permissions import REQUESTS
+from cluster.gateway.websocket.batches import ArrivedBatch
 from cluster.gateway.websocket.call_reports import CallReports
 from cluster.gateway.websocket.client_writer import SendRing
 from cluster.gateway.websocket.request_samples import RequestSamples
@@ -96,6 +97,10 @@ RETRY_AFTER_MS: Final = 50
 SLICE_KEYS: Final = 500
 """Most keys that the replicator gets at once: a few milliseconds of work."""
 
+PEER_TURN_FRAMES: Final = 500
+PEER_TURN_BYTES: Final = 256 * 1024
+"""The turn of a peer ends with the frame that reaches one of these limits."""
+
 LOW_PRIORITY_SLICE_KEYS: Final = 25
 """Most keys of a low-priority client that the replicator gets at once, so others wait briefly."""
 
@@ -114,7 +119,7 @@ SLICED_FRAME_BYTES_MIN: Final = 16 * 1024
 """Smallest frame that is checked for slicing: smaller ones cannot name enough keys."""
 
 BUGGIFY_REFUSE_RATE: Final = 0.03
-"""Share of frames that buggify refuses as overload, in simulation."""
+"""Share of batches that buggify refuses as overload, in simulation."""
 
 _REQUESTS: Final = frozenset(
     (Write, Read, Delete, Touch, Expire, Atomic, Settled, DirectWrite, DirectRead, DirectMissed)
@@ -430,7 +435,11 @@ class ClientReader:
 
 
 class PeerReader:
-    """Reads the connection of one peer. It never waits for room: peers limit their clients."""
+    """Reads the connection of one peer. It never waits for room: peers limit their clients.
+
+    In its turn it hands over all frames that have arrived. They carry probes, and the begun work of
+    many clients: with one frame in a turn, the node would begin requests faster than it ends them.
+    """
 
     def __init__(
         self,
@@ -449,8 +458,8 @@ class PeerReader:
         self._sender: Final = sender
         self._boot: Final = boot
         self._clock = 0
-        self._refuses = False
-        """Whether buggify makes this reader refuse the current frame."""
+        self._batch: ArrivedBatch | None = None
+        """The messages of this turn that the replicator has yet to get."""
 
     async def run(self) -> None:
         """Read until the connection ends.
@@ -459,35 +468,50 @@ class PeerReader:
             ConnectionLost: the connection has ended.
             ProtocolError: the peer sent a message that only clients may send.
         """
-        environment, traffic = self._context.node.environment, self._traffic
-        receive, decode = self._connection.receive, self._codec.decode
-        now, wall_ms = environment.now, environment.wall_ms
-        is_buggified = environment.is_buggified
-        sliced_from = SLICED_FRAME_BYTES_MIN if self._slice_keys == SLICE_KEYS else 0
         try:
             while True:
-                data = await receive()
-                size_bytes = len(data)
-                traffic.frames_in.value += 1
-                traffic.bytes_in.value += size_bytes
-                frame = decode(data, now(), wall_ms)
-                if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
-                    await trio.lowlevel.checkpoint()
-                if is_buggified:
-                    self._refuses = environment.buggify("door_refuses_peers", BUGGIFY_REFUSE_RATE)
-                header, messages = frame.header, frame.messages
-                if header.clock:
-                    self._clock = header.clock
-                if not _REPLICA.issuperset(map(type, messages)):
-                    messages = self._sort(header, messages)
-                if messages and size_bytes < sliced_from:
-                    self._submit(header, messages, size_bytes)
-                elif messages:
-                    await self._submit_slices(header, messages, size_bytes)
-                del data, frame, messages  # or each quiet connection would keep its last frame
+                await self._take_turn(await self._connection.receive())
         except ProtocolError:
-            traffic.protocol_errors.value += 1
+            self._traffic.protocol_errors.value += 1
+            await self._submit_batch()  # the frames before the bad one count
             raise
+
+    async def _take_turn(self, first: bytes) -> None:
+        """Hand over a frame, and those that have arrived behind it."""
+        environment = self._context.node.environment
+        data: bytes | None = first
+        turn_frames = 0
+        turn_bytes = 0
+        while data is not None:
+            size_bytes = len(data)
+            turn_frames += 1
+            turn_bytes += size_bytes
+            self._traffic.frames_in.value += 1
+            self._traffic.bytes_in.value += size_bytes
+            frame = self._codec.decode(data, environment.now(), environment.wall_ms)
+            if size_bytes >= PEER_TURN_BYTES:  # decoding took a while: others first
+                await trio.lowlevel.checkpoint()
+            await self._gather(frame, size_bytes)
+            if turn_frames >= PEER_TURN_FRAMES or turn_bytes >= PEER_TURN_BYTES:
+                break
+            data = self._connection.take_arrived()
+        await self._submit_batch()
+        if turn_bytes >= SLICED_FRAME_BYTES_MIN:  # after a full read, `receive` does not wait
+            await trio.lowlevel.checkpoint()
+
+    async def _gather(self, frame: Frame, size_bytes: int) -> None:
+        """Add a frame to the batch. Its messages for other actors overtake no earlier frame."""
+        header = frame.header
+        is_mixed = not _REPLICA.issuperset(map(type, frame.messages))
+        if self._batch is not None and (is_mixed or not self._batch.accepts(header)):
+            await self._submit_batch()
+        if header.clock:
+            self._clock = header.clock
+        messages = self._sort(header, frame.messages) if is_mixed else frame.messages
+        if self._batch is not None:
+            self._batch.add(header, messages, size_bytes)
+        elif messages:
+            self._batch = ArrivedBatch(header, messages, size_bytes)
 
     def _sort(self, header: FrameHeader, messages: list[Any]) -> list[Any]:
         """Dispatch messages for other actors; returns those for the replicator."""
@@ -503,19 +527,28 @@ class PeerReader:
             detector.hand_over(SwimHeard(self._sender, self._boot, swim))
         return data
 
-    async def _submit_slices(
-        self, header: FrameHeader, messages: list[Any], size_bytes: int
-    ) -> None:
-        """Submit the messages of a large frame, and let other tasks run between two slices."""
-        for number, some in enumerate(slices(messages, self._slice_keys)):
+    async def _submit_batch(self) -> None:
+        """Submit the batch, if any; a large one in slices, between which other tasks run."""
+        batch = self._batch
+        if batch is None:
+            return
+        self._batch = None
+        if batch.size_bytes < SLICED_FRAME_BYTES_MIN and self._slice_keys == SLICE_KEYS:
+            self._submit(batch.header, batch.messages, batch.size_bytes)
+            return
+        for number, some in enumerate(slices(batch.messages, self._slice_keys)):
             if number:
                 await trio.lowlevel.checkpoint()
-            self._submit(header, some, size_bytes * len(some) // len(messages))
+            self._submit(batch.header, some, batch.size_bytes * len(some) // len(batch.messages))
 
     def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:
         """Hand messages to the replicator, or refuse them if it is full."""
         batch = PeerBatch(self._sender, self._boot, header, messages, size_bytes)
-        if self._refuses or not self._context.replicator.hand_over(batch):
+        environment = self._context.node.environment
+        refuses = environment.is_buggified and environment.buggify(
+            "door_refuses_peers", BUGGIFY_REFUSE_RATE
+        )
+        if refuses or not self._context.replicator.hand_over(batch):
             self._refuse(messages)
 
     def _pass_on(self, header: FrameHeader, message: Any) -> None:
@@ -547,7 +580,7 @@ class PeerReader:
     def _refuse(self, messages: list[Any]) -> None:
         """Refuse messages for the replicator, which is full.
 
-        Answers of the peer in the same frame are lost: this node asks for them again.
+        Answers of the peer in the same batch are lost: this node asks for them again.
         """
         boot, code = self._context.node.boot, FailureCode.OVERLOADED
         answers: list[Any] = []

@@ -109,9 +109,14 @@ class MemoryConnection:
                 self._room = trio.Event()
             await self._room.wait()
 
+    @property
+    def has_room(self) -> bool:
+        """Whether the window takes another frame."""
+        return self._unreceived_bytes < WINDOW_BYTES
+
     def send_now(self, frame: bytes) -> bool:
         """Sends a whole frame if there is room for it; see `Connection.send_now`."""
-        fits = self._unreceived_bytes < WINDOW_BYTES and len(frame) <= self._frame_bytes_max
+        fits = self.has_room and len(frame) <= self._frame_bytes_max
         if self._ended is not None or not fits:
             return False
         self._carry(frame)
@@ -141,9 +146,14 @@ class MemoryConnection:
 
     def receive_now(self) -> bytes | None:
         """Returns the next frame, or None if none has come; raises as `receive`."""
+        frame = self.take_arrived()
+        if frame is None and self._ended is not None:
+            raise self._lost()
+        return frame
+
+    def take_arrived(self) -> bytes | None:
+        """Returns the next frame if it has come; see `Connection.take_arrived`."""
         if self._deaf or not self._inbox:
-            if self._ended is not None:
-                raise self._lost()
             return None
         frame = self._inbox.popleft()
         self.peer.received(frame)

@@ -10,6 +10,7 @@ import math
 import random
 from collections.abc import Callable
 from functools import partial
+from itertools import chain
 from typing import Final
 
 import trio
@@ -62,10 +63,18 @@ class FaultyConnection(MemoryConnection):
             while True:
                 frame = await self.peer.receive()
                 async with self._passing:
-                    await inner.send(frame)
+                    await self._send_arrived(frame)
         except ConnectionLost as lost:
             self.end_from_afar(self._reason(lost))
         await inner.aclose()
+
+    async def _send_arrived(self, first: bytes) -> None:
+        """Sends a frame and all that wait behind it, in one step while the kernel takes them."""
+        for frame in chain((first,), iter(self.peer.take_arrived, None)):
+            if not self._inner.send_now(frame):
+                await self._inner.send(frame)
+        if self._inner.has_unsent:
+            await self._inner.flush()
 
     async def read(self) -> None:
         """Sends the frames of the real connection on the lines."""
@@ -73,6 +82,8 @@ class FaultyConnection(MemoryConnection):
             while True:
                 await self.peer.wait_received(WINDOW_BYTES - 1)
                 self.peer.send_now(await self._inner.receive())
+                while self.peer.has_room and (frame := self._inner.take_arrived()) is not None:
+                    self.peer.send_now(frame)
         except ConnectionLost as lost:
             self._carrier.carry_end(self.peer, self._reason(lost))
 

@@ -1,8 +1,8 @@
 """A websocket connection that is read by the task that waits for its next frame.
 
 There is no reader task, queue or lock: `receive` reads from the kernel, decodes frames, and returns
-the first one in the same step of the event loop. Further frames from the same read follow one by
-one, each after a checkpoint that lets other tasks run.
+the first one in the same step of the event loop. `take_arrived` returns further frames of the same
+read at once; `receive` returns each of them after a checkpoint that lets other tasks run.
 
 Two limits protect a node: the other end may send `CONTROL_FRAMES_PER_S` pings and pongs a second in
 the long run, and has `REST_WITHIN_S` for the next bytes of a message that it has begun.
@@ -114,7 +114,7 @@ class WebSocketConnection:
 
     async def receive(self) -> bytes:
         """Waits for the next frame; see `Connection.receive`."""
-        if self._frames:
+        if self._frames or self._websocket.has_more:
             await trio.lowlevel.checkpoint()
             if self._frames:  # another task may have closed it meanwhile
                 return self._frames.popleft()
@@ -140,6 +140,13 @@ class WebSocketConnection:
             if self._received is not None:
                 self._received.set()
         raise self._lost()
+
+    def take_arrived(self) -> bytes | None:
+        """Returns the next frame if it has been read already; see `Connection.take_arrived`."""
+        frames = self._frames
+        if not frames and self._websocket.has_more and not self._ended:
+            frames.extend(self._frames_in(b""))
+        return frames.popleft() if frames else None
 
     def _frames_in(self, data: bytes) -> list[bytes]:
         """The frames that received bytes complete; without bytes, those that have waited."""

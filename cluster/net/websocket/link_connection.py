@@ -236,6 +236,10 @@ class LinkConnection:
             raise self._lost()
         return frame
 
+    def take_arrived(self) -> bytes | None:
+        """Returns None, as the library has no such call. A link receives only its handshake."""
+        return None
+
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
         """Ends the connection; see `Connection.aclose`."""
         if self._ended:

@@ -42,7 +42,7 @@ REASON_BYTES_MAX: Final = 120
 """A close frame carries at most 123 bytes of reason; longer ones are cut."""
 
 FRAMES_AT_ONCE: Final = 100
-"""Most frames that an accepting end decodes from one read before other tasks run: 256 KiB can hold
+"""Most frames that an accepting end decodes in one call: a read of 256 KiB can hold
 40,000 of them."""
 
 PIECES_MAX: Final = 256

@@ -82,7 +82,7 @@ class ClientGone:
 
 @attrs.define  # made for every frame: frozen ones cost three times as much
 class PeerBatch:
-    """All replica messages of one frame of a peer."""
+    """Replica messages of a peer that have arrived together."""
 
     sender: str
     boot: int

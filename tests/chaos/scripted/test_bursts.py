@@ -24,4 +24,4 @@ def replaced_guesses_are_given_up():
 @shows({replaced_guesses_are_given_up: LIVENESS}, **REDIS)
 async def test_writes_meet_the_first_atomic_operations_of_their_keys(world):
     world.busy_nodes(4)
-    await world.burst(calls=1, meetings=40, ways=("redis", "direct"), is_steady=True)
+    await world.burst(calls=1, meetings=100, ways=("redis", "direct"), is_steady=True)

@@ -121,6 +121,12 @@ class Caller:
     async def send(self, *messages, header=NOBODY):
         await self.connection.send(CODEC.encode(header, messages, trio.current_time()))
 
+    def arrive(self, *messages, header=NOBODY):
+        """Let a frame arrive at the node at once, before any of its tasks runs."""
+        frame = CODEC.encode(header, messages, trio.current_time())
+        self.connection.booked(frame)
+        self.connection.peer.deliver(frame)
+
     async def receive(self):
         return CODEC.decode(await self.connection.receive(), trio.current_time()).messages
 

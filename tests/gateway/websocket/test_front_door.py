@@ -250,6 +250,7 @@ async def test_for_a_full_replicator_the_peer_is_answered_by_our_own_link():
             await caller.send(
                 replica_write(number), replica_read(number + 10), ReplicaWriteReply(9, 5, [])
             )
+            await trio.sleep(0.01)
         outgoing = await world.link.wait_for(lambda m: isinstance(m, Outgoing))
         assert outgoing.messages == [
             ReplicaWriteReply(2, 1, [], FailureCode.OVERLOADED),
