@@ -7,6 +7,7 @@ readable line. Memory and steps are proportional to the length of the input.
 import sys
 import tracemalloc
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import attrs
@@ -55,6 +56,8 @@ class Parser:
 
     def _measured(self, data: Any) -> Any:
         """Parse an input, and check the memory and steps that this takes."""
+        with suppress(*self.refusals):
+            self.parse(data)  # imports and tables that are made on first use do not count
         steps = 0
 
         def count(_frame: Any, event: str, _argument: Any) -> Any:
