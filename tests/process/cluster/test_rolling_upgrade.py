@@ -26,7 +26,8 @@ pytestmark = pytest.mark.process
 ROOT = Path(__file__).parents[3]
 FIRST_RELEASE = "a095549"
 RELEASE_WITH_DISKS = "35fed48b"
-LAST_RELEASE = "2d5185de"
+RELEASE_WITH_QUEUES = "2d5185de"
+LAST_RELEASE = "09a92d19"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
 QUEUE_DATABASE = 19
@@ -217,7 +218,12 @@ async def assert_all_replicas_answer_with(cluster, expected):
 
 
 @pytest.mark.parametrize(
-    "release", [pytest.param(RELEASE_WITH_DISKS, marks=pytest.mark.nightly), LAST_RELEASE]
+    "release",
+    [
+        pytest.param(RELEASE_WITH_DISKS, marks=pytest.mark.nightly),
+        pytest.param(RELEASE_WITH_QUEUES, marks=pytest.mark.nightly),
+        LAST_RELEASE,
+    ],
 )
 async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_path, release):
     lay_out(tmp_path, release)
@@ -235,7 +241,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
         await trio.run_process([*earlier, "-m", "cluster", "export", backup, "--target", first.ws])
 
         with Users(cluster, earlier) as users:
-            await trio.to_thread.run_sync(users.start, release == LAST_RELEASE)
+            await trio.to_thread.run_sync(users.start, release != RELEASE_WITH_DISKS)
             await trio.to_thread.run_sync(users.wait_for_turns)
             for node in cluster.nodes:
                 users.redis_node = second if node is first else first
@@ -268,7 +274,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
                     nursery.start_soon(getattr(node, step))
         await assert_all_replicas_answer_with(cluster, expected)
         assert not list(tmp_path.glob("*-data/*.old")), "a node has set its records aside"
-        if release == LAST_RELEASE:
+        if release != RELEASE_WITH_DISKS:
             users.queue.assert_all_tasks_are_there_once(first)
 
         with redis_at(first) as client:
