@@ -29,6 +29,7 @@ from cluster.client.values import (
     check_timeout,
     encode_key,
     encode_keys,
+    has_value,
     prefixed_key,
     ttl_to_ms,
 )
@@ -106,6 +107,13 @@ class Calls:
     ) -> ReadOperation:
         level, deadline = self._how(consistency, timeout_s)
         return ReadOperation(level, deadline, keys)
+
+    async def _read_value(self, key: Key, timeout_s: float | None) -> bytes | None:
+        """Return the record of a key at QUORUM; None if it has no value."""
+        reading = self._reading([self._key(key)], Consistency.QUORUM, timeout_s)
+        await self._run(reading, "get_entry")
+        record = single(reading.outcomes)
+        return record if has_value(record) else None
 
     async def _run_unique(
         self, encoded: list[bytes], operation: BatchOperation, name: str

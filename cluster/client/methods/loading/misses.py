@@ -9,8 +9,6 @@ from typing import TYPE_CHECKING, Final
 
 import attrs
 
-from cluster.client.entry import Consistency
-from cluster.client.methods.calls import single
 from cluster.client.methods.retry_pauses import PAUSE_FIRST_S
 from cluster.client.values import Key, has_stamp, has_value
 from cluster.core.messages.operations import AtomicKind
@@ -75,16 +73,8 @@ async def begin_miss(calls: "Calls", key: Key, timeout_s: float | None = None) -
         try:
             stamp, record = await calls._decide(key, AtomicKind.CLAIM, timeout=timeout_s)
         except InvalidValue:  # from a node of release 0.3.0 or earlier
-            return Miss(calls, key, await read_value(calls, key, timeout_s))
+            return Miss(calls, key, await calls._read_value(key, timeout_s))
         if record is not None:
             return Miss(calls, key, record, has_claimed=bool(stamp))
         await calls._driver.sleep(PAUSE_FIRST_S)
     return Miss(calls, key, _ENDED_CLAIM)
-
-
-async def read_value(calls: "Calls", key: Key, timeout_s: float | None) -> bytes | None:
-    """Return the record of a key at QUORUM; None if it has no value."""
-    reading = calls._reading([calls._key(key)], Consistency.QUORUM, timeout_s)
-    await calls._run(reading, "get_entry")
-    record = single(reading.outcomes)
-    return record if has_value(record) else None

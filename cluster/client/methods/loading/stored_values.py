@@ -9,7 +9,7 @@ from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import kind_of, warn
 from cluster.client.methods.loading.differences import difference
 from cluster.client.methods.loading.load_request import Loading
-from cluster.client.methods.loading.misses import Miss, read_value
+from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import expires_at, has_value
 from cluster.core.storage import record as rec
@@ -65,7 +65,7 @@ class StoredValues:
         elif probe_at is not None:
             self._probe_at = now + timeout_s + PROBE_PAUSE_S
         try:
-            record = await read_value(self._calls, wanted.encoded, timeout_s)
+            record = await self._calls._read_value(wanted.encoded, timeout_s)
         except PASSING as error:
             self.bear(wanted, error)
             if not isinstance(error, Timeout):
