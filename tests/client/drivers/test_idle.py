@@ -31,7 +31,7 @@ def move(town, node):
     wait_for(lambda: is_free(town.addresses[at]))
     town.addresses[at] = town.open(node)
     members = tuple(map(RingMember, (each.node_id for each in town.nodes), town.addresses))
-    ring = RingView(node.ring.epoch + 1, members, 256, 3)
+    ring = RingView(node.ring.epoch + 1, members, 256, 3, founded=node.ring.lineage)
     for each in town.nodes:
         each.ring = ring
 
