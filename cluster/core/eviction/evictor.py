@@ -206,8 +206,9 @@ class Evictor:
         self.free_markers()
         held = memory_limit.held_bytes
         taken = held + self._registers.to_keep_free
-        # A write of a register waits even if it would only just make eviction begin.
-        wanted_max = memory_limit.begins_max if taken > self._start_at else self._start_at
+        wanted_max = memory_limit.begins_max
+        if memory_limit.wanted and held + wanted <= wanted_max and taken <= self._start_at:
+            wanted_max = self._start_at  # only writes of registers still wait: they begin below it
         if wanted and held + wanted > wanted_max:
             found += self._evict([*self._own, *self._others], held + wanted - wanted_max)[0]
         elif taken > self._low:
