@@ -29,13 +29,20 @@ class ArrivedKinds:
         self.by_library, self.otherwise = set(), set()
         sent = set()
         send, receive = trio_websocket.WebSocketConnection.send_message, WebSocketConnection.receive
+        take_arrived = WebSocketConnection.take_arrived
 
         async def sending(websocket, frame):
             sent.add(frame)
             await send(websocket, frame)
 
         async def receiving(connection):
-            frame = await receive(connection)
+            return noted(await receive(connection))
+
+        def taking(connection):
+            frame = take_arrived(connection)
+            return frame and noted(frame)
+
+        def noted(frame):
             kinds = self.by_library if frame in sent else self.otherwise
             for each in Codec().decode(frame, 0.0).messages:
                 kind = type(each)
@@ -44,6 +51,7 @@ class ArrivedKinds:
 
         monkeypatch.setattr(trio_websocket.WebSocketConnection, "send_message", sending)
         monkeypatch.setattr(WebSocketConnection, "receive", receiving)
+        monkeypatch.setattr(WebSocketConnection, "take_arrived", taking)
 
     async def wait_for(self, kinds):
         with trio.move_on_after(PATIENCE_S):
