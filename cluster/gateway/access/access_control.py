@@ -31,6 +31,7 @@ from cluster.core.identity.identity_resolver import (
 )
 from cluster.core.identity.proofs import SESSION_SECRET_BYTES, Transcript, seal_of, session_covered
 from cluster.core.identity.usage import Usages
+from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.telemetry.spans import TRACE_ID_BYTES
@@ -173,6 +174,7 @@ class AccessControl:
         authority: resolves identities.
         usages: connections and requests of each identity at this node, over the whole gateway.
         kept: unfinished messages of clients, and answers that they have not taken yet.
+        busiest_clients: the recent requests of each client, at all ports.
 
     Args:
         node_id: for the audit log.
@@ -196,6 +198,7 @@ class AccessControl:
         self.authority: Final = identities.authority
         self.usages: Final = Usages()
         self.kept: Final = KeptBytes(value_bytes_max)
+        self.busiest_clients: Final = BusiestClients()
         self._identities: Final = identities
         self._environment: Final = environment
         self._limiter: Final = trio.CapacityLimiter(VERIFIED_AT_ONCE_MAX) if threads else None
