@@ -39,6 +39,7 @@ from cluster.process.descriptors import make_budget
 from cluster.process.gc_pauses import collect_rarely_under_load, collector_watched, leave_alone
 from cluster.process.huge_pages import use_huge_pages
 from cluster.process.log import set_up_logging
+from cluster.process.memory import show_memory, system_limits
 from cluster.process.otlp import check_exporter
 from cluster.process.output import count_dropped, output_in_threads
 from cluster.process.service_manager import EXIT_UNSAVED, READY, STOPPING, notify
@@ -94,6 +95,7 @@ async def _as_process(
         await shut_down(node)
 
     count_dropped(node.registry)
+    show_memory(node.registry, system_limits()[0].size_bytes)
     node.registry.counter(
         "hypercache_dist_read_loop_reads_total", "Always 0; kept for dashboards that name it."
     ).labels()

@@ -1,0 +1,111 @@
+"""The limits of the system, read from directories that look like those of Linux."""
+
+import os
+import resource
+
+import pytest
+
+from cluster.core.telemetry.metrics import Registry
+from cluster.process.memory import (
+    CONTAINER_BYTES,
+    RESIDENT_BYTES,
+    resident_bytes,
+    show_memory,
+    system_limits,
+)
+
+MIB = 1 << 20
+PAGE = resource.getpagesize()
+MACHINE = os.sysconf("SC_PHYS_PAGES") * PAGE
+V2 = "30 23 0:26 {} /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw\n"
+V1 = (
+    "37 36 0:33 / /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu\n"
+    "40 36 0:36 {} /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n"
+    "46 36 0:42 / /sys/fs/cgroup/unified rw - cgroup2 cgroup2 rw\n"
+)
+
+
+@pytest.fixture(autouse=True)
+def rlimits(monkeypatch):
+    limits = {}
+    monkeypatch.setattr(
+        resource, "getrlimit", lambda kind: (limits.get(kind, resource.RLIM_INFINITY),) * 2
+    )
+    return limits
+
+
+def write(root, files):
+    for name, text in {"proc/self/statm": "900 200 30 1 0 500 0\n", **files}.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(str(text))
+    return root
+
+
+def found(root):
+    """Size and use of each limit below the machine's memory."""
+    *lower, machine = system_limits(root)
+    assert (machine.name, machine.size_bytes) == ("the machine's memory", MACHINE)
+    return [(each.size_bytes, each.used_bytes()) for each in lower]
+
+
+def test_a_container_of_version_2_counts_all_its_processes_but_no_cached_files(tmp_path):
+    files = {
+        "proc/self/cgroup": "0::/\n",
+        "proc/self/mountinfo": V2.format("/"),
+        "sys/fs/cgroup/memory.max": f"{300 * MIB}\n",
+        "sys/fs/cgroup/memory.current": 250 * MIB,
+        "sys/fs/cgroup/memory.stat": f"anon 5\nactive_file {MIB}\ninactive_file {99 * MIB}\n",
+    }
+    assert found(write(tmp_path, files)) == [(300 * MIB, 150 * MIB)]
+
+
+def test_the_groups_above_count_and_those_beside_do_not(tmp_path):
+    files = {
+        "proc/self/cgroup": "0::/pods/one/node\n",
+        "proc/self/mountinfo": V2.format("/"),
+        "sys/fs/cgroup/pods/memory.max": 200 * MIB,
+        "sys/fs/cgroup/pods/one/memory.max": "max\n",
+        "sys/fs/cgroup/pods/one/node/memory.max": 400 * MIB,
+        "sys/fs/cgroup/pods/other/memory.max": MIB,
+    }
+    assert found(write(tmp_path, files)) == [(200 * MIB, 200 * PAGE), (400 * MIB, 200 * PAGE)]
+
+
+@pytest.mark.parametrize(("mounted", "directory"), [("/", "docker/a:b/"), ("/docker/a:b", "")])
+def test_version_1_is_found_from_the_host_and_from_inside(tmp_path, mounted, directory):
+    group = f"sys/fs/cgroup/memory/{directory}memory"
+    files = {
+        "proc/self/cgroup": "5:cpu:/other\n4:memory:/docker/a:b\n0::/\n",
+        "proc/self/mountinfo": V1.format(mounted),
+        "sys/fs/cgroup/memory/memory.limit_in_bytes": 9223372036854771712,  # no limit
+        f"{group}.limit_in_bytes": 256 * MIB,
+        f"{group}.usage_in_bytes": 100 * MIB,
+        f"{group}.stat": f"active_file 1\ntotal_active_file {MIB}\ntotal_inactive_file {MIB}\n",
+    }
+    assert found(write(tmp_path, files)) == [(256 * MIB, 98 * MIB)]
+
+
+def test_each_resource_limit_has_its_own_measure(tmp_path, rlimits):
+    rlimits.update({resource.RLIMIT_AS: 500 * MIB, resource.RLIMIT_DATA: 300 * MIB})
+    assert found(write(tmp_path, {})) == [(300 * MIB, 500 * PAGE), (500 * MIB, 900 * PAGE)]
+
+
+def test_the_machine_is_used_up_as_far_as_neither_memory_nor_swap_is_left(tmp_path):
+    text = "MemTotal: 9 kB\nMemAvailable:  2048 kB\nSwapFree: 1024 kB\nHugePages_Total: 0\n"
+    (machine,) = system_limits(write(tmp_path, {"proc/meminfo": text}))
+    assert machine.used_bytes() == MACHINE - 3 * MIB
+
+
+def test_a_system_without_these_files_has_the_memory_of_its_machine(tmp_path, rlimits):
+    rlimits[resource.RLIMIT_DATA] = MIB
+    (machine,) = system_limits(tmp_path)
+    assert machine.size_bytes == MACHINE
+    assert 10 * MIB < machine.used_bytes() < MACHINE
+
+
+def test_the_gauges_show_the_resident_memory_and_the_limit(tmp_path):
+    assert resident_bytes(write(tmp_path, {})) == 200 * PAGE
+    registry = Registry()
+    show_memory(registry, 300 * MIB)
+    assert registry.find(CONTAINER_BYTES).labels().value == 300 * MIB
+    assert 10 * MIB < registry.find(RESIDENT_BYTES).labels().value < MACHINE
