@@ -11,8 +11,8 @@ import os
 import random
 import sys
 import time
-from collections.abc import Callable, Iterable
-from functools import partial
+from collections.abc import Awaitable, Callable, Iterable
+from functools import cache, partial
 from types import BuiltinFunctionType
 from typing import Final, Protocol
 
@@ -52,6 +52,9 @@ class Environment(Protocol):
 
     def wall_ms(self) -> int:
         """Return the wall clock in milliseconds since the epoch; it may jump."""
+
+    async def wait_until_idle(self) -> None:
+        """Wait until the node has nothing else to do: no task can run, and nothing has arrived."""
 
     def random(self, name: str) -> random.Random:
         """Return a new generator of a named stream; the same name repeats the same stream."""
@@ -187,6 +190,23 @@ class RealEnvironment(_Seeded):
         """Return the machine's wall clock, plus skew."""
         return self._wall_ns() // 1_000_000 + self.skew_ms
 
+    async def wait_until_idle(self) -> None:
+        """Wait until no task can run, and no connection has received anything."""
+        await _idle_waiter()()
+
+
+@cache
+def _idle_waiter() -> Callable[[], Awaitable[None]]:
+    """Import trio's function that waits for an idle loop. Only busy nodes need it."""
+    # `trio.testing` loads pytest if it can, which would stop the node for 0.2 s.
+    sys.modules.setdefault("pytest", None)  # type: ignore[arg-type]  # None makes an import fail
+    try:
+        from trio.testing import wait_all_tasks_blocked  # noqa: PLC0415 - see above
+    finally:
+        if sys.modules.get("pytest") is None:
+            del sys.modules["pytest"]
+    return wait_all_tasks_blocked
+
 
 class SimulatedEnvironment(_Seeded):
     """A virtual clock and a seed; each simulated node has its own, with its own clock error."""
@@ -215,6 +235,10 @@ class SimulatedEnvironment(_Seeded):
     def wall_ms(self) -> int:
         """Return the wall clock at virtual time 0, plus virtual time, plus skew."""
         return self._wall_start_ms + int(self.now() * 1000) + self.skew_ms
+
+    async def wait_until_idle(self) -> None:
+        """Let other tasks run; their work takes no virtual time."""
+        await trio.lowlevel.checkpoint()
 
 
 def random_stream(seed: int, name: str) -> random.Random:

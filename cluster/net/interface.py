@@ -112,6 +112,12 @@ class AcceptedConnection(Connection, Protocol):
     def limit_frames(self, bytes_max: int | None) -> None:
         """Accepts no larger frames from now on; None restores the limit of the transport."""
 
+    def read_ahead(self) -> bool:
+        """Reads once without waiting, for `take_arrived`; returns whether there was something.
+
+        Only `receive` reads the rest of a large message, since it waits for room (`keep`).
+        """
+
 
 Handler: TypeAlias = Callable[[AcceptedConnection], Awaitable[None]]
 OnError: TypeAlias = Callable[[str, Exception], None]

@@ -45,6 +45,7 @@ class NodeClock:
         self.transport: Final = environment.transport
         self.is_buggified: Final = environment.is_buggified
         self.now: Final = environment.now
+        self.wait_until_idle: Final = environment.wait_until_idle
         self.random: Final = environment.random
         self.entropy: Final = environment.entropy
         self.buggify: Final = environment.buggify

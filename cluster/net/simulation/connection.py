@@ -159,6 +159,10 @@ class MemoryConnection:
         self.peer.received(frame)
         return frame
 
+    def read_ahead(self) -> bool:
+        """Returns False, as `take_arrived` has all frames that have come."""
+        return False
+
     def _leave(self, _: object) -> trio.lowlevel.Abort:
         """Forget the waiting reader, which is cancelled."""
         self._reader = None

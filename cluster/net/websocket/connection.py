@@ -148,6 +148,20 @@ class WebSocketConnection:
             frames.extend(self._frames_in(b""))
         return frames.popleft() if frames else None
 
+    def read_ahead(self) -> bool:
+        """Reads once without waiting; see `AcceptedConnection.read_ahead`."""
+        websocket = self._websocket
+        if self._ended or websocket.ended or websocket.unfinished_bytes > LARGE_READ_BYTES:
+            return False
+        try:
+            data = self._stream.receive_now(self._read_bytes)
+        except STREAM_ERRORS:
+            self._drop(self._stream.trouble or _DROPPED)
+            return False
+        if data:  # at the end of the stream, `receive` reads no bytes either, and reports it
+            self._frames.extend(self._frames_in(data))
+        return bool(data)
+
     def _frames_in(self, data: bytes) -> list[bytes]:
         """The frames that received bytes complete; without bytes, those that have waited."""
         websocket = self._websocket
