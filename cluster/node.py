@@ -35,6 +35,7 @@ from cluster.config import Config, load
 from cluster.environment import MachineClock
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.access.exposed_files import exposure
+from cluster.process.cpu_time import show_cpu_time
 from cluster.process.descriptors import make_budget
 from cluster.process.gc_pauses import collect_rarely_under_load, collector_watched, leave_alone
 from cluster.process.huge_pages import use_huge_pages
@@ -95,6 +96,7 @@ async def _as_process(
         await shut_down(node)
 
     count_dropped(node.registry)
+    show_cpu_time(node.registry)
     show_memory(node.registry, system_limits()[0].size_bytes)
     node.registry.counter(
         "hypercache_dist_read_loop_reads_total", "Always 0; kept for dashboards that name it."

@@ -8,6 +8,7 @@ from cluster.core.ring.waiting import waiting_advice, waiting_text
 from cluster.diagnosis.answers import ALIVE, Answer, ring_text
 from cluster.diagnosis.data_checks import check_data, lacks_ring, ring_advice, start_advice
 from cluster.diagnosis.findings import Finding, Survey, judged, named, nodes_that
+from cluster.diagnosis.load_checks import check_load
 from cluster.diagnosis.node_answers import NodeAnswers
 from cluster.diagnosis.traffic_checks import check_traffic
 
@@ -30,6 +31,7 @@ def diagnose(survey: Survey) -> Iterator[Finding]:
     yield _ready(survey)
     yield _pace(survey)
     nodes = [NodeAnswers.of(survey, each) for each in answered]
+    yield from check_load(nodes)
     yield from check_traffic(nodes)
     yield _rings(answered)
     yield _change(survey.rings)

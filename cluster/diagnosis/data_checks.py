@@ -136,7 +136,7 @@ def _quorums(nodes: Sequence[NodeAnswers], founding: str) -> Finding:
         advice = start_advice(node.away, has_disks=any(each.has_disk for each in nodes))
         if any(map(_has_copies, nodes)):
             advice += "; meanwhile --consistency ONE reads from the remaining replicas"
-        if all(each.has_disk for each in nodes if _is_owner(each)):
+        if all(each.has_disk for each in nodes if each.is_owner):
             advice = _advice_with_disks(node, nodes, advice)
     seen = "no key can" if part == 1 else f"{what} cannot"
     wrong = (
@@ -160,13 +160,9 @@ def _advice_with_disks(node: NodeAnswers, nodes: Sequence[NodeAnswers], starting
     )
 
 
-def _is_owner(node: NodeAnswers) -> bool:
-    return node.status.get("role") != "coordinator"
-
-
 def _has_copies(node: NodeAnswers) -> bool:
     """Whether a node owns keys, and recovers none of them."""
-    return _is_owner(node) and not node.status.get("warming")
+    return node.is_owner and not node.status.get("warming")
 
 
 def _without_quorum(node: NodeAnswers) -> tuple[float, str]:
@@ -319,7 +315,7 @@ def _disks(nodes: Sequence[NodeAnswers]) -> Finding:
             "look for faults of the disk; keep the files that end with .damaged until you know "
             "that no keys are missing"
         )
-    if without := [each.id for each in nodes if _is_owner(each) and not each.has_disk]:
+    if without := [each.id for each in nodes if each.is_owner and not each.has_disk]:
         seen.append(
             f"there is no --data-dir on {named(without, ', ')}, so writes may be lost when all "
             "nodes stop"
@@ -381,7 +377,7 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
 
 def _ownership(nodes: Sequence[NodeAnswers]) -> Finding:
     """Check for nodes that own nothing: on purpose, or since they restarted with another id."""
-    idle = [each.id for each in nodes if not _is_owner(each)]
+    idle = [each.id for each in nodes if not each.is_owner]
     return judged(
         "every node owns keys",
         f"{named(idle, ', ')} owns nothing, and only passes requests on" if idle else "",

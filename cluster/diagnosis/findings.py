@@ -5,6 +5,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.telemetry.history import Sample
 from cluster.diagnosis.answers import Answer
 
 
@@ -55,6 +56,8 @@ class Survey:
     """Their answers to `stats`."""
     databases: Answer | None = None
     """The answer of one of them to `databases`, if it holds records of ordered ones."""
+    samples: Mapping[str, Sequence[Sample]] = attrs.field(factory=dict)
+    """By node id: the samples of its last ten minutes, oldest first."""
 
 
 def named(nodes: Iterable[str], between: str = "; ") -> str:

@@ -5,6 +5,7 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.core.telemetry.history import Sample
 from cluster.diagnosis.answers import ALIVE, Answer
 from cluster.diagnosis.findings import Survey
 
@@ -31,6 +32,8 @@ METRICS: Final = (
     "scripts_without_lua_total",
     "resp_transactions_total",
     "ordered_unprotected_pops_total",
+    "resident_memory_bytes",
+    "container_memory_bytes",
 )
 """The metrics that the checks need, without `hypercache_dist_`."""
 
@@ -52,6 +55,7 @@ class NodeAnswers:
     members: Mapping[str, Any]
     ring: Mapping[str, Any]
     stats: Mapping[str, Any]
+    samples: Sequence[Sample] = ()
 
     @classmethod
     def of(cls, survey: Survey, status: Answer) -> "NodeAnswers":
@@ -61,8 +65,14 @@ class NodeAnswers:
             own = (each.body for each in answers if each.member.id == status.member.id)
             return next(own, None) or {}
 
-        others = (body(each) for each in (survey.members, survey.rings, survey.stats))
-        return cls(status.member.id, status.body, *others)
+        return cls(
+            id=status.member.id,
+            status=status.body,
+            members=body(survey.members),
+            ring=body(survey.rings),
+            stats=body(survey.stats),
+            samples=survey.samples.get(status.member.id, ()),
+        )
 
     @property
     def uptime_s(self) -> float:
@@ -73,6 +83,11 @@ class NodeAnswers:
     def partitions(self) -> int:
         """Number of partitions of the ring; 0 without one."""
         return sum(each["primaries"] for each in self.ring.get("nodes", ()))
+
+    @property
+    def is_owner(self) -> bool:
+        """Whether it is a member of the ring."""
+        return self.status.get("role") != "coordinator"
 
     @property
     def has_disk(self) -> bool:

@@ -296,7 +296,7 @@ async def test_the_command_begins_with_what_is_wrong():
     ran = await world.run("doctor")
     assert ran.code == 1
     words = [line.split("\t")[0] for line in ran.out.decode().splitlines()]
-    assert words == ["", "WRONG", "LOOK", *["ok"] * 20]
+    assert words == ["", "WRONG", "LOOK", *["ok"] * 22]
 
 
 def test_a_wrong_clock_is_found_by_the_nodes_though_their_answers_are_slow():

@@ -1,5 +1,6 @@
 """The overview of a cluster: every member reports, and what is wrong is found."""
 
+import json
 import re
 
 import attrs
@@ -10,20 +11,21 @@ from actors.calls import call_diagram
 from actors.testing import virtual
 from cluster.assembly.wiring import Wiring
 from cluster.client import Consistency
-from cluster.core.telemetry.history import STEP_S
+from cluster.core.telemetry.history import STEP_S, sample_of
 from cluster.diagnosis.answers import Answer, SurveyedMember
 from cluster.errors import InvalidValue
 from cluster.gateway.control.overview import (
     INTERVAL_S,
     findings_of,
     row_of,
-    sample_of,
     shown,
     summary_of,
 )
 from cluster.gateway.control.sequence import call_of
 from tests.cli.backups.test_ordered import call
 from tests.cli.commands.test_survey import RING
+from tests.cli.kit.simulated_shell import SimulatedShell
+from tests.cli.test_load_checks import HEADROOM
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.core.telemetry.test_history import sample
 
@@ -76,6 +78,28 @@ def with_history(monkeypatch):
     """Let simulated nodes keep samples, as real ones do."""
     absent = Wiring.absent.fget
     monkeypatch.setattr(Wiring, "absent", property(lambda wiring: absent(wiring) - {"history"}))
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("with_history")
+@virtual()
+async def test_the_doctor_and_top_read_the_load_from_the_samples_of_nodes():
+    async with memory_cluster(3) as cluster:
+        shell = SimulatedShell(cluster)
+        await trio.sleep(40)
+        findings = json.loads((await shell.run("doctor", "--json")).out)["findings"]
+        assert "The load is not known" in [each["headline"] for each in findings]
+
+        for name in cluster.names:
+            busy = cluster[name].node.registry.counter("hypercache_dist_busy_seconds_total", "x")
+            busy.follow(lambda: 0.8 * trio.current_time())
+        await trio.sleep(70)
+        findings = json.loads((await shell.run("doctor", "--json")).out)["findings"]
+        overview = json.loads((await shell.run("top", "--json")).out)["overview"]
+        assert [row["busy"] for row in overview["nodes"]] == [0.8] * 3
+        for found in (findings, overview["findings"]):
+            [headroom] = [each for each in found if each["check"] == HEADROOM]
+            assert headroom["headline"] == "The cluster could not bear the loss of a node"
 
 
 @pytest.mark.slow
@@ -251,7 +275,7 @@ def test_a_node_of_the_first_release_has_a_row_and_findings():
     answer = Answer(SurveyedMember("n1", "n1:1"), body, sent_s=1000.0, took_s=0.01)
     shown_row = row_of(row, answer, [], RING)
     assert (shown_row["hints"], shown_row["keys"], shown_row["ready"]) == (2, None, True)
-    assert "WRONG" not in {each["word"] for each in findings_of([answer])}
+    assert "WRONG" not in {each["word"] for each in findings_of([answer], None, {})}
 
 
 def test_a_sample_in_figures_for_people():

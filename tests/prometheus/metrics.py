@@ -10,9 +10,11 @@ from cluster.gateway.redis.records.own_copy import OWN_READS_TOTAL
 from cluster.gateway.redis.transactions.execution import TRANSACTIONS_TOTAL
 from cluster.net.tls.certificates import EXPIRY
 from cluster.net.tls.plain_connections import PLAIN_HOSTS
+from cluster.process.cpu_time import BUSY_SECONDS, CPU_SECONDS
 from cluster.process.descriptors import CONNECTIONS_MAX
 from cluster.process.gc_pauses import PAUSE_MAX
 from cluster.process.loop_steps import STEP_CPU, STEP_CPU_MAX, STEP_MAX
+from cluster.process.memory import CONTAINER_BYTES, RESIDENT_BYTES
 from cluster.process.output import DROPPED
 from cluster.process.trace_recording import TRACE_FAILURES
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -20,7 +22,8 @@ from tests.cluster.kit.memory_cluster import memory_cluster
 OF_PROCESSES = {
     **dict.fromkeys((PAUSE_MAX, STEP_CPU_MAX, STEP_MAX, EXPIRY, PLAIN_HOSTS), ("gauge", ())),
     **dict.fromkeys((CONNECTIONS_TOTAL, ENDED_TOTAL, OWN_READS_TOTAL), ("counter", ("outcome",))),
-    **dict.fromkeys((TRACE_FAILURES, SLOW_TOTAL), ("counter", ())),
+    **dict.fromkeys((TRACE_FAILURES, SLOW_TOTAL, CPU_SECONDS, BUSY_SECONDS), ("counter", ())),
+    **dict.fromkeys((RESIDENT_BYTES, CONTAINER_BYTES), ("gauge", ())),
     STEP_CPU: ("histogram", ()),
     CONNECTIONS_MAX: ("gauge", ("kind",)),
     DROPPED: ("counter", ("stream",)),

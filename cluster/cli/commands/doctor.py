@@ -14,6 +14,7 @@ from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
 from cluster.core.messages.operations import FailureDetail
+from cluster.core.telemetry.history import sample_of
 from cluster.diagnosis.answers import Answer, SurveyedMember, holder_of_ordered, span_text
 from cluster.diagnosis.checks import diagnose
 from cluster.diagnosis.findings import WORDS, Survey
@@ -99,4 +100,9 @@ async def take_survey(shell: Shell) -> Survey:
     holder = holder_of_ordered(statuses)
     databases = (await ask_all(shell, [holder], "databases", check=True))[0] if holder else None
     unreachable = {each.member.address: each.error for each in answers if each.body is None}
-    return Survey(unreachable, statuses, members, rings, stats, databases)
+    samples = {
+        each.member.id: [sample_of(row) for row in each.body["history"]["samples"]]
+        for each in await ask_all(shell, there, "report")
+        if each.body is not None
+    }
+    return Survey(unreachable, statuses, members, rings, stats, databases, samples)

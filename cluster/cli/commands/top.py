@@ -22,6 +22,7 @@ from cluster.cli.commands.top_page import (
     PIPED_COLUMNS,
     SORTS,
     View,
+    clients_of_all,
     page,
     piped_rows,
 )
@@ -29,7 +30,7 @@ from cluster.cli.exits import DONE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
 from cluster.core.messages.operations import FailureDetail
-from cluster.diagnosis.answers import ALIVE, Answer
+from cluster.diagnosis.answers import ALIVE, Answer, SurveyedMember
 from cluster.errors import ClusterError, Forbidden, InvalidValue, Unauthorized, Unavailable
 from cluster.process.signals import STOPS, receive_signals
 
@@ -42,7 +43,7 @@ def add_commands(commands: Commands) -> None:
     top = commands.add(
         "top",
         _top,
-        "watch requests, latency, memory, queues and hot keys",
+        "watch requests, latency, load, memory, queues, clients and hot keys",
         without_level=EACH_BY_ITSELF,
     )
     top.add_argument("--once", action="store_true", help="print it once and end, as in a pipe")
@@ -76,16 +77,25 @@ async def look(shell: Shell) -> View:
     except InvalidValue as error:
         raise Unavailable(f"nodes of an earlier release do not know this: {error}") from None
     members = [each for each in await find_members(shell) if each.state == ALIVE]
+    clients = await _busiest_clients(shell, members)
     try:
         hot = await ask_all(shell, members, "hot_keys")
         slow = await ask_all(shell, members, "slow_requests")
         queues = await ask_all(shell, members, "queues") if overview.get("databases") else []
     except (Unauthorized, Forbidden):  # this identity may not read keys
-        return View(overview)
+        return View(overview, busiest_clients=clients)
     rows = [row for body in _bodies(queues) for row in body["queues"]]
     rows.sort(key=lambda row: -row["length"])
     gaps = [gap for each in queues for gap in _gaps(each)]
-    return View(overview, busiest_keys(_bodies(hot)), slowest_requests(_bodies(slow)), rows, gaps)
+    keys = busiest_keys(_bodies(hot))
+    return View(overview, keys, slowest_requests(_bodies(slow)), rows, gaps, clients)
+
+
+async def _busiest_clients(shell: Shell, members: Sequence[SurveyedMember]) -> list[dict[str, Any]]:
+    try:
+        return clients_of_all(_bodies(await ask_all(shell, members, "busiest_clients")))
+    except (Unauthorized, Forbidden):  # only admins may see clients
+        return []
 
 
 def _gaps(answer: Answer) -> list[str]:

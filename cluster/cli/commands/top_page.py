@@ -1,10 +1,11 @@
 """The text that `hypercache top` shows, made by pure functions from the answers of the nodes.
 
-The answers are those to the control topics `overview`, `queues`, `hot_keys` and `slow_requests`.
+The answers are those to the control topics `overview`, `queues`, `busiest_clients`, `hot_keys` and
+`slow_requests`.
 """
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
 import attrs
@@ -22,19 +23,22 @@ SORTS: Final[Mapping[str, str]] = {
     "keys": "keys",
     "memory": "memory_bytes",
     "hints": "hints",
+    "busy": "busy",
 }
 """Ways to sort the nodes, each with its field in a row of the overview. The first letter of each is
 the key to press."""
 COLUMNS: Final = (
     *("node", "state", "requests/s", "p99", "keys", "memory", "hints", "safe to restart"),
 )
+LOAD_COLUMNS: Final = ("load", "busy", "CPU cores", "wait p99", "refused/s", "resident memory")
 PIPED_COLUMNS: Final = (
     *("node", "state", "requests/s", "p99 s", "keys", "memory", "limit", "hints"),
     "safe to restart",
+    *("busy", "CPU cores", "wait p99 s", "refused/s", "resident memory", "container limit"),
 )
 """Columns for scripts, with plain numbers: each keeps its name and place in later releases."""
 LINES_MAX: Final = 8
-"""Most queues, hot keys and slow requests on the page."""
+"""Most queues, clients, hot keys and slow requests on the page."""
 CURVE_MS: Final = 600_000
 """Time span of the curves."""
 CURVE_CHARS: Final = 60
@@ -56,6 +60,8 @@ class View:
     queues: Sequence[Mapping[str, Any]] = ()
     gaps: Sequence[str] = ()
     """The queues of all ordered databases, the longest first, and why some may be missing."""
+    busiest_clients: Sequence[Mapping[str, Any]] = ()
+    """See `clients_of_all`."""
 
     def nodes(self, sort: str) -> list[Mapping[str, Any]]:
         """Return the rows of the nodes: by name, or the greatest first; silent ones last."""
@@ -68,11 +74,32 @@ class View:
 
 def piped_rows(view: View, sort: str) -> list[list[Any]]:
     """Return the cells of `PIPED_COLUMNS`."""
-    fields = ("requests_per_s", "p99_s", "keys", "memory_bytes", "memory_max", "hints")
-    return [
-        [row["id"], _state(row), *(row.get(field) for field in fields), row.get("safe_to_restart")]
-        for row in view.nodes(sort)
+    fields = (
+        *("requests_per_s", "p99_s", "keys", "memory_bytes", "memory_max", "hints"),
+        "safe_to_restart",
+        *("busy", "cpu_cores", "wait_p99_s", "shed_per_s", "resident_bytes", "container_bytes"),
+    )
+    return [[row["id"], _state(row), *map(row.get, fields)] for row in view.nodes(sort)]
+
+
+def clients_of_all(bodies: Iterable[Any]) -> list[dict[str, Any]]:
+    """Add up the answers to `busiest_clients`, the busiest client first.
+
+    Each row has the `client`, its `requests_per_s` at all nodes, and the `node` that gets most.
+    """
+    rates: dict[str, dict[str, float]] = {}
+    for body in bodies:
+        for row in body["clients"]:
+            rates.setdefault(row["client"], {})[body["node"]] = row["requests_per_s"]
+    rows: list[dict[str, Any]] = [
+        {
+            "client": client,
+            "requests_per_s": round(sum(by_node.values()), 2),
+            "node": max(by_node, key=by_node.__getitem__),
+        }
+        for client, by_node in rates.items()
     ]
+    return sorted(rows, key=lambda row: -row["requests_per_s"])
 
 
 def page(view: View, sort: str, width: int | None = None) -> str:
@@ -84,6 +111,8 @@ def page(view: View, sort: str, width: int | None = None) -> str:
         _problems(overview["findings"]),
         _ring_change(overview["ring"]["change"]),
         drawn(COLUMNS, [_node_cells(row) for row in view.nodes(sort)], width=width),
+        _loads(view.nodes(sort), width),
+        _clients(view, width),
         _queues(view, width),
         _curves(overview["history"], overview["at_ms"], width or CURVE_CHARS + CURVE_ROOM),
     ]
@@ -103,6 +132,32 @@ def page(view: View, sort: str, width: int | None = None) -> str:
         columns = ["slow requests", "took", "at", "node", "outcome", "keys"]
         parts.append(drawn(columns, cells, width=width))
     return "\n\n".join(filter(None, parts))
+
+
+def _loads(rows: Sequence[Mapping[str, Any]], width: int | None) -> str:
+    """Return the load of the nodes that answer. An overview of an earlier release has none."""
+    cells = [
+        [
+            readable(row["id"]),
+            _percent(row["busy"]),
+            "-" if row["cpu_cores"] is None else f"{row['cpu_cores']:.2f}",
+            _duration(row["wait_p99_s"]),
+            _rate(row["shed_per_s"]),
+            _memory(row["resident_bytes"], row["container_bytes"]),
+        ]
+        for row in rows
+        if "busy" in row
+    ]
+    return drawn(LOAD_COLUMNS, cells, width=width) if cells else ""
+
+
+def _clients(view: View, width: int | None) -> str:
+    cells = [
+        [readable(row["client"]), _rate(row["requests_per_s"]), readable(row["node"])]
+        for row in view.busiest_clients[:LINES_MAX]
+    ]
+    columns = ["busiest clients", "requests/s, at all nodes", "most at"]
+    return drawn(columns, cells, width=width) if cells else ""
 
 
 def _queues(view: View, width: int | None) -> str:
@@ -176,7 +231,7 @@ def _curves(history: Sequence[Mapping[str, Any]], now_ms: int, width: int) -> st
         highest: dict[int, float] = {}  # by character, counted from the right
         for sample in history:
             at = max(0, now_ms - sample["at_ms"]) * chars // CURVE_MS
-            if sample[field] is not None and at < chars:
+            if sample.get(field) is not None and at < chars:
                 highest[at] = max(sample[field], highest.get(at, 0))
         if highest:
             top = max(highest.values())
@@ -192,14 +247,13 @@ def _bar(value: float | None, top: float) -> str:
 def _node_cells(row: Mapping[str, Any]) -> list[str]:
     if row["error"]:
         return [readable(row["id"]), _state(row), *["-"] * (len(COLUMNS) - 2)]
-    held, limit = size_text(row["memory_bytes"]), row["memory_max"]
     return [
         readable(row["id"]),
         _state(row),
         _rate(row["requests_per_s"]),
         _duration(row["p99_s"]),
         f"{row['keys']:,}",
-        f"{held} of {size_text(limit)}" if limit else held,
+        _memory(row["memory_bytes"], row["memory_max"]),
         f"{row['hints']:,}",
         "yes" if row["safe_to_restart"] else "no",
     ]
@@ -228,6 +282,17 @@ def _keys(shown: Sequence[Any]) -> str:
     return " ".join(readable(bytes_of(key)) for key in shown)
 
 
+def _memory(used_bytes: int | None, limit_bytes: int | None) -> str:
+    if used_bytes is None:
+        return "-"
+    used = size_text(used_bytes)
+    return f"{used} of {size_text(limit_bytes)}" if limit_bytes else used
+
+
+def _percent(share: float | None) -> str:
+    return "-" if share is None else f"{100 * share:.0f} %"
+
+
 def _rate(per_s: float | None) -> str:
     if per_s is None:
         return "-"
@@ -247,6 +312,8 @@ def _clock(at_ms: int) -> str:
 CURVES: Final[Sequence[tuple[str, str, Callable[[Any], str]]]] = (
     ("requests/s", "requests_per_s", _rate),
     ("p99", "p99_s", _duration),
+    ("busy", "busy", _percent),
+    ("refused/s", "shed_per_s", _rate),
     ("memory", "memory_bytes", size_text),
     ("evicted/s", "evicted_per_s", _rate),
     ("hints", "hints", _rate),

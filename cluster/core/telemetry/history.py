@@ -8,8 +8,8 @@ This module reads a `Registry`, and knows no clock.
 """
 
 from collections import deque
-from collections.abc import Iterable, Sequence
-from typing import Final, TypeAlias
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
 
@@ -22,6 +22,7 @@ SAMPLES_MAX: Final = 120
 """Samples that are kept: ten minutes."""
 
 _PREFIX: Final = "hypercache_dist_"
+_Number = TypeVar("_Number", int, float)
 
 Buckets: TypeAlias = tuple[tuple[int, int], ...]
 """A histogram as pairs of a bucket of `SECONDS_BOUNDS` and its count, without empty buckets."""
@@ -30,6 +31,9 @@ Buckets: TypeAlias = tuple[tuple[int, int], ...]
 @attrs.frozen(kw_only=True)
 class Sample:
     """The work of one node, or of several together, in one step.
+
+    None stands for a figure that is not measured: by an earlier release, or by a node that has no
+    process of its own.
 
     Attributes:
         number: the wall clock at its end, in steps since the epoch.
@@ -45,6 +49,11 @@ class Sample:
         hints: hints that wait for peers, at its end.
         memory_bytes: memory of the records at its end.
         latency: time from reading a request to answering it, unless it was refused as unavailable.
+        busy: the share of the time in which the node was busy; of several, that of the busiest.
+        cpu_s: CPU time of the process.
+        resident_bytes: resident memory of the process at its end.
+        shed: requests that were refused as overloaded.
+        waits: how long requests waited for their turn.
     """
 
     number: int
@@ -60,6 +69,11 @@ class Sample:
     hints: int
     memory_bytes: int
     latency: Buckets
+    busy: float | None = None
+    cpu_s: float | None = None
+    resident_bytes: float | None = None
+    shed: int | None = None
+    waits: Buckets = ()
 
     def asked(self, copies: int) -> float:
         """The number of requests of clients, given the number of copies of each key.
@@ -69,6 +83,14 @@ class Sample:
         """
         owners = max(1, copies)
         return self.requests + self.direct_reads / quorum(owners) + self.direct_writes / owners
+
+
+def sample_of(row: Mapping[str, Any]) -> Sample:
+    """A sample as a node has sent it; other releases may send more or fewer fields."""
+    fields = {name: row[name] for name in attrs.fields_dict(Sample) if name in row}
+    for name in ("latency", "waits"):
+        fields[name] = tuple((bucket, count) for bucket, count in row.get(name, ()))
+    return Sample(**fields)
 
 
 @attrs.frozen
@@ -89,6 +111,11 @@ class _Totals:
     latency: Sequence[int]
     direct_latency: Sequence[int]
     """Only some requests on the direct path are timed."""
+    busy_s: float | None
+    cpu_s: float | None
+    resident_bytes: float | None
+    shed: int
+    waits: Sequence[int]
 
     @classmethod
     def read(cls, registry: Registry) -> "_Totals":
@@ -109,6 +136,11 @@ class _Totals:
             unavailable=total_of(registry, "operations_total", "unavailable"),
             latency=_counts(registry, "operation_seconds"),
             direct_latency=_counts(registry, "direct_request_seconds"),
+            busy_s=_measured(registry, "busy_seconds_total"),
+            cpu_s=_measured(registry, "cpu_seconds_total"),
+            resident_bytes=_measured(registry, "resident_memory_bytes"),
+            shed=total_of(registry, "requests_shed_total"),
+            waits=_counts(registry, "request_wait_seconds"),
         )
 
 
@@ -135,10 +167,11 @@ class SampleHistory:
             self._samples.pop()
         before, self._before = self._before, _Totals.read(self._registry)
         after = self._before
+        seconds = now - self._taken_at
         self._samples.append(
             Sample(
                 number=number,
-                seconds=round(now - self._taken_at, 3),
+                seconds=round(seconds, 3),
                 requests=after.requests - before.requests,
                 failures=after.failures - before.failures,
                 direct_reads=after.direct_reads - before.direct_reads,
@@ -150,6 +183,11 @@ class SampleHistory:
                 hints=after.hints,
                 memory_bytes=after.memory_bytes,
                 latency=_latency(before, after),
+                busy=_share(_seconds_between(before.busy_s, after.busy_s), seconds),
+                cpu_s=_seconds_between(before.cpu_s, after.cpu_s),
+                resident_bytes=after.resident_bytes,
+                shed=after.shed - before.shed,
+                waits=_buckets(_growth(before.waits, after.waits)),
             )
         )
         self._taken_at = now
@@ -178,10 +216,6 @@ def percentile(latency: Buckets, fraction: float) -> float | None:
 def _sum_of(samples: Sequence[Sample]) -> Sample:
     if len(samples) == 1:
         return samples[0]
-    latency: dict[int, int] = {}
-    for each in samples:
-        for bucket, count in each.latency:
-            latency[bucket] = latency.get(bucket, 0) + count
     return Sample(
         number=samples[0].number,
         seconds=max(each.seconds for each in samples),
@@ -195,8 +229,35 @@ def _sum_of(samples: Sequence[Sample]) -> Sample:
         repaired=sum(each.repaired for each in samples),
         hints=sum(each.hints for each in samples),
         memory_bytes=sum(each.memory_bytes for each in samples),
-        latency=tuple(sorted(latency.items())),
+        latency=_merged(each.latency for each in samples),
+        busy=max((each.busy for each in samples if each.busy is not None), default=None),
+        cpu_s=_sum_of_known(each.cpu_s for each in samples),
+        resident_bytes=_sum_of_known(each.resident_bytes for each in samples),
+        shed=_sum_of_known(each.shed for each in samples),
+        waits=_merged(each.waits for each in samples),
     )
+
+
+def _sum_of_known(values: Iterable[_Number | None]) -> _Number | None:
+    known = [each for each in values if each is not None]
+    return sum(known) if known else None
+
+
+def _merged(histograms: Iterable[Buckets]) -> Buckets:
+    counts: dict[int, int] = {}
+    for each in histograms:
+        for bucket, count in each:
+            counts[bucket] = counts.get(bucket, 0) + count
+    return tuple(sorted(counts.items()))
+
+
+def _seconds_between(before_s: float | None, after_s: float | None) -> float | None:
+    return None if before_s is None or after_s is None else round(after_s - before_s, 4)
+
+
+def _share(part_s: float | None, seconds: float) -> float | None:
+    """The share of a time, at most 1: the kernel counts a long wait for a core when it ends."""
+    return None if part_s is None or not seconds else round(min(1.0, part_s / seconds), 4)
 
 
 def _latency(before: _Totals, after: _Totals) -> Buckets:
@@ -208,7 +269,10 @@ def _latency(before: _Totals, after: _Totals) -> Buckets:
     timed = _growth(before.direct_latency, after.direct_latency)
     direct = after.direct_reads + after.direct_writes - before.direct_reads - before.direct_writes
     weight = direct / max(1, sum(timed))
-    counts = [a + round(b * weight) for a, b in zip(counts, timed, strict=True)]
+    return _buckets([a + round(b * weight) for a, b in zip(counts, timed, strict=True)])
+
+
+def _buckets(counts: Sequence[int]) -> Buckets:
     return tuple((bucket, count) for bucket, count in enumerate(counts) if count)
 
 
@@ -218,13 +282,20 @@ def _growth(before: Sequence[int], after: Sequence[int]) -> list[int]:
 
 def total_of(registry: Registry, name: str, label: str = "") -> int:
     """The sum of a counter or gauge over its series, or over those with a label value."""
+    return int(_measured(registry, name, label) or 0)
+
+
+def _measured(registry: Registry, name: str, label: str = "") -> float | None:
+    """The exact sum of `total_of`; None if the node has no such metric."""
     family = registry.find(_PREFIX + name)
+    if family is None:
+        return None
     total = 0.0
-    for values, each in () if family is None else family.series.items():
+    for values, each in family.series.items():
         assert not isinstance(each, Histogram), "the name ends with its kind"
         if not label or label in values:
             total += each.value
-    return int(total)
+    return total
 
 
 def _counts(registry: Registry, name: str) -> Sequence[int]:

@@ -105,6 +105,7 @@ TOPICS: Final[Mapping[str, Permission]] = {
     "actors": _needs(ADMIN),
     "trace": _needs(ADMIN),
     "clients": _needs(ADMIN),
+    "busiest_clients": _needs(ADMIN),
     "sequence": _needs(ADMIN),
     "plan": _needs(ADMIN),
     "sync": _needs(ADMIN, changes=True),

@@ -44,7 +44,7 @@ from cluster.gateway.control.channels import Channels
 from cluster.gateway.control.drain_topic import DrainTopic
 from cluster.gateway.control.fault_topic import FaultsTopic, NodeFaults
 from cluster.gateway.control.forwarding import MEMBER, pass_on
-from cluster.gateway.control.live_topics import LiveTopics
+from cluster.gateway.control.live_topics import LiveTopics, client_family, scraped_clients
 from cluster.gateway.control.ordered.queues import queue_families, queues_topic, scrape
 from cluster.gateway.control.ordered.reading import OrderedTopics
 from cluster.gateway.control.ordered.storing import OrderedImport
@@ -117,7 +117,6 @@ class ControlAccess:
 
     Attributes:
         registry: metrics of the node.
-        scrape: returns them as text, as an identity may see them.
         events: event log of the node.
         access_control: checks permissions.
         web_names: names under which browsers may use this node.
@@ -136,7 +135,6 @@ class ControlAccess:
         self._node: Final = node
         self._config: Final = config
         self.registry: Final = node.registry
-        self.scrape: Final = partial(scrape, node)
         self.events: Final = events
         self.timeout_s: Final = config.request_timeout_s
         self.wall_ms: Final = node.environment.wall_ms
@@ -154,6 +152,12 @@ class ControlAccess:
     def ordered(self) -> OrderedTopics:
         """Reads the ordered databases."""
         return OrderedTopics(self._node, self._config.value_max_bytes)
+
+    async def scrape(self, asker: Identity) -> str:
+        """Return the metrics as text, as an identity may see them."""
+        busiest = self.access_control.busiest_clients
+        clients = scraped_clients(busiest, self._node.environment.now(), asker)
+        return await scrape(self._node, asker, clients)
 
     async def answer_to(
         self, principal: Principal, topic: str, arguments: Mapping[str, Any], timeout_s: float
@@ -281,7 +285,9 @@ class ControlApi(ControlAccess):
         self._started_at = node.environment.now()
         self._drain: Final = DrainTopic(node, self._own_status, end)
         self._ring: Final = RingTopics(node, self._own_status)
-        self._live: Final = LiveTopics(node, self.answer, config.virtual_nodes, self.ordered)
+        self._live: Final = LiveTopics(
+            node, self.answer, config.virtual_nodes, self.ordered, access_control.busiest_clients
+        )
         self._overview: Final = Overview(node, self.answer, config.cluster_name)
         self._sequence: Final = SequenceTopic(node, self.answer)
         self._topics: Final = self._all_topics()
@@ -289,6 +295,7 @@ class ControlApi(ControlAccess):
             config, access_control.authority, certificates, node.registry
         )
         queue_families(node.registry)
+        client_family(node.registry)
         node.registry.gauge(
             "hypercache_dist_access_unrestricted",
             "1: other machines can reach this node, and it has no access control or accepts "

@@ -8,12 +8,14 @@ from typing import Any, Final
 import attrs
 import trio
 
-from cluster.core.identity.identity import Scope
+from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.ordered.pieces import name_of
 from cluster.core.ordered.snapshots import Snapshot
 from cluster.core.reserved_keys import INNER_PREFIXES
+from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.history import STEP_S, Sample
+from cluster.core.telemetry.metrics import Gauge, MetricFamily, Registry
 from cluster.diagnosis.node_answers import METRICS
 from cluster.errors import ClusterError, Timeout
 from cluster.gateway.arguments import Arguments
@@ -29,6 +31,8 @@ from cluster.services.node_context import NodeContext
 
 CLIENTS_MAX: Final = 1_000
 """Most clients in one answer: the latest ones."""
+SCRAPED_CLIENTS_MAX: Final = 10
+"""The busiest clients that have series at /metrics."""
 SEARCH_AGE_S: Final = 60.0
 """How long after the beginning of a search for the largest records its results are used."""
 REPORTED: Final = ("status", "members", "ring", "hints", "stats")
@@ -44,6 +48,7 @@ class LiveTopics:
         answer: answers another topic, given its name, arguments and a timeout in seconds.
         partitions: number of partitions of the ring.
         ordered: reads the ordered databases.
+        busiest: the recent requests of its clients.
     """
 
     def __init__(
@@ -52,7 +57,9 @@ class LiveTopics:
         answer: Callable[[str, Mapping[str, Any], float], Awaitable[Any]],
         partitions: int,
         ordered: OrderedTopics,
+        busiest: BusiestClients,
     ) -> None:
+        self._busiest: Final = busiest
         self._node: Final = node
         self._answer: Final = answer
         self._largest: Final = LargestKeys(node, partitions, ordered)
@@ -62,6 +69,7 @@ class LiveTopics:
             "hot_keys": self._hot_keys,
             "large_keys": self._large_keys,
             "clients": self._clients,
+            "busiest_clients": self._busiest_clients,
         }
 
     async def _report(self, given: Arguments, timeout_s: float) -> Any:
@@ -143,6 +151,33 @@ class LiveTopics:
             for each in found[:CLIENTS_MAX]
         ]
         return {"node": self._node.node_id, "count": len(found), "clients": rows}
+
+    async def _busiest_clients(self, given: Arguments, _timeout_s: float) -> Any:
+        """The clients that have sent this node the most requests in the last 10 to 20 seconds."""
+        found = self._busiest.top(self._node.environment.now(), _limit(given))
+        rows = [
+            {"client": each.client, "requests_per_s": round(each.requests_per_s, 2)}
+            for each in found
+        ]
+        return {"node": self._node.node_id, "clients": rows}
+
+
+def client_family(registry: Registry) -> MetricFamily[Gauge]:
+    """Register the metric of the busiest clients. It gets series only for a scrape."""
+    return registry.gauge(
+        "hypercache_dist_client_requests_per_second",
+        "Requests of the ten busiest clients in the last 10 to 20 seconds. Only at /metrics.",
+        ("client",),
+    )
+
+
+def scraped_clients(busiest: BusiestClients, now: float, asker: Identity) -> MetricFamily[Gauge]:
+    """Return that metric with its series. Only admins see names and addresses; others see ranks."""
+    family = client_family(Registry())
+    for rank, each in enumerate(busiest.top(now, SCRAPED_CLIENTS_MAX), 1):
+        name = each.client if Scope.ADMIN in asker.scopes else f"#{rank}"
+        family.labels(name).set(round(each.requests_per_s, 2))
+    return family
 
 
 class LargestKeys:

@@ -21,10 +21,13 @@ from cluster.core.telemetry.history import (
     Sample,
     added_up,
     percentile,
+    sample_of,
 )
+from cluster.core.telemetry.load import RECENT, load_of
 from cluster.diagnosis.answers import ALIVE, Answer, SurveyedMember, holder_of_ordered, memory_of
 from cluster.diagnosis.checks import diagnose
 from cluster.diagnosis.findings import WORDS, Survey
+from cluster.diagnosis.node_answers import NodeAnswers
 from cluster.errors import ClusterError, InvalidValue
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.control.forwarding import AnswerTopic, ask_member
@@ -46,8 +49,6 @@ STATUS_FIELDS: Final = (
     *("warming", "uptime_s", "release", "ending", "disk"),
 )
 """Fields of a member's status that its row has; None if its release does not report one."""
-RECENT: Final = 12
-"""Samples of a node that its row is about: the last minute."""
 
 
 @attrs.define
@@ -129,8 +130,9 @@ class Overview:
         events = await self._answer("events", {"after": last}, timeout_s)
         self._events.extend(events["events"])
         environment = self._node.environment
+        samples = {node_id: [*each.samples.values()] for node_id, each in self._watched.items()}
         rows = [
-            row_of(row, answer, self._watched[row["id"]].samples.values(), ring)
+            row_of(row, answer, samples[row["id"]], ring)
             for row, answer in zip(members, reports, strict=True)
         ]
         databases = ordered.body["databases"] if ordered and ordered.body else []
@@ -143,7 +145,7 @@ class Overview:
             "node": self._node.node_id,
             "at_ms": environment.wall_ms(),
             "interval_s": max(INTERVAL_S, INTERVAL_PER_NODE_S * len(members)),
-            "findings": findings_of(reports, ordered),
+            "findings": findings_of(reports, ordered, samples),
             "databases": databases,
             "summary": summary,
             "nodes": rows,
@@ -223,13 +225,6 @@ class Overview:
         self._history = {number: self._history[number] for number in newest}
 
 
-def sample_of(row: Mapping[str, Any]) -> Sample:
-    """A sample as a node has sent it; later releases may send more fields."""
-    latency = tuple((bucket, count) for bucket, count in row["latency"])
-    fields = {each.name: row[each.name] for each in attrs.fields(Sample)}
-    return Sample(**{**fields, "latency": latency})
-
-
 def shown(sample: Sample, copies: int) -> dict[str, Any]:
     """A sample of all nodes for people: rates and percentiles; None where there is no data.
 
@@ -249,6 +244,18 @@ def shown(sample: Sample, copies: int) -> dict[str, Any]:
         "repaired_per_s": round(sample.repaired / seconds, 1),
         "hints": sample.hints,
         "memory_bytes": sample.memory_bytes,
+        "resident_bytes": sample.resident_bytes,
+        **_load_fields([sample]),
+    }
+
+
+def _load_fields(samples: Sequence[Sample]) -> dict[str, float | None]:
+    load = load_of(samples)
+    return {
+        "busy": load.busy,
+        "cpu_cores": load.cpu_cores,
+        "wait_p99_s": load.wait_p99_s,
+        "shed_per_s": load.shed_per_s,
     }
 
 
@@ -256,14 +263,16 @@ def _part(reports: Sequence[Answer], topic: str) -> list[Answer]:
     return [attrs.evolve(each, body=each.body[topic]) for each in reports if each.body is not None]
 
 
-def findings_of(reports: Sequence[Answer], ordered: Answer | None = None) -> list[dict[str, str]]:
+def findings_of(
+    reports: Sequence[Answer], ordered: Answer | None, samples: Mapping[str, Sequence[Sample]]
+) -> list[dict[str, str]]:
     """The findings of all checks, the gravest first."""
     statuses = [
         each if each.body is None else attrs.evolve(each, body=each.body["status"])
         for each in reports
     ]
     members, rings, stats = (_part(reports, topic) for topic in ("members", "ring", "stats"))
-    found = diagnose(Survey({}, statuses, members, rings, stats, ordered))
+    found = diagnose(Survey({}, statuses, members, rings, stats, ordered, samples))
     return [
         {name: getattr(each, name) for name in ("word", "headline", "check", "seen", "advice")}
         for each in sorted(found, key=lambda each: WORDS.index(each.word))
@@ -327,10 +336,14 @@ def row_of(
     latency: Buckets = tuple(each for sample in recent for each in sample.latency)
     seconds = sum(each.seconds for each in recent)
     requests = sum(each.asked(copies_per_key(ring)) for each in recent)
+    metrics = NodeAnswers(row["id"], status, {}, {}, answer.body["stats"])
     return body | {
         **{name: status.get(name) for name in STATUS_FIELDS},
         "memory_bytes": memory_of(status),
         "hints": answer.body["hints"]["total"],
         "requests_per_s": round(requests / seconds, 1) if seconds else None,
         "p99_s": percentile(latency, 0.99),
+        **_load_fields(recent),
+        "resident_bytes": int(metrics.metric("resident_memory_bytes")) or None,
+        "container_bytes": int(metrics.metric("container_memory_bytes")) or None,
     }

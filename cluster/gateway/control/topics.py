@@ -112,6 +112,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "slow_requests": (_LIMIT,),
     "queues": (_LIMIT,),
     "hot_keys": (_LIMIT,),
+    "busiest_clients": (_LIMIT,),
     "large_keys": (_LIMIT,),
     "sequence": (
         Parameter("chain", "hexadecimal id of a request that a client has made"),

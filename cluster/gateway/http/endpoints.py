@@ -146,6 +146,11 @@ ENDPOINTS: Final = (
     _question("/dist/databases", "The ordered databases that were used.", "databases"),
     _question("/dist/queues", "The longest queues of the databases that it leads.", "queues"),
     _question("/dist/clients", "The clients that are connected to this node.", "clients"),
+    _question(
+        "/dist/busiest_clients",
+        "The clients that send this node the most requests.",
+        "busiest_clients",
+    ),
     _question("/dist/config", "Every option of this node.", "config"),
     Endpoint(
         "/dist/faults",

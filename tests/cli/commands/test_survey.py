@@ -34,6 +34,7 @@ def three_nodes(**keys_of):
             "status": status(node_id),
             "ring": RING,
             "stats": {"metrics": {}},
+            "report": {"history": {"samples": []}},
             "keys": pages(keys_of.get(node_id, ())),
         }
         for node_id in ids

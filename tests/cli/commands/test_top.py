@@ -9,7 +9,7 @@ import trio
 from actors.testing import virtual
 from cluster.cli.commands.activity import busiest_keys, slowest_requests
 from cluster.cli.commands.top import look, with_members
-from cluster.cli.commands.top_page import PIPED_COLUMNS, View, page, piped_rows
+from cluster.cli.commands.top_page import PIPED_COLUMNS, View, clients_of_all, page, piped_rows
 from cluster.cli.main import parse_line
 from cluster.errors import Unavailable
 from tests.cli.kit.simulated_shell import SimulatedShell
@@ -103,6 +103,41 @@ def test_of_each_key_the_busiest_node_counts():
 
     answers = [{"keys": [row("a", 5, 1), row("b", 9, 0)]}, {"keys": [row("a", 20, 1)]}]
     assert busiest_keys(answers) == [row("a", 20, 1), row("b", 9, 0)]
+
+
+def test_the_load_of_each_node_is_shown_unless_its_release_does_not_measure_it():
+    load = {
+        "busy": 0.62,
+        "cpu_cores": 0.31,
+        "wait_p99_s": 0.25,
+        "shed_per_s": 40.0,
+        "resident_bytes": 90 << 20,
+        "container_bytes": 1 << 30,
+    }
+    seen = view(node("n1", **dict.fromkeys(load)), node("n2", **load))
+    table = page(seen, "busy", 80).split("\n\n")[2]
+    assert [" ".join(line.replace("│", "").split()) for line in table.splitlines()[-2:]] == [
+        "n2 62 % 0.31 250.0 ms 40 90.0 MiB of 1.0 GiB",
+        "n1 - - - - -",
+    ]
+    assert piped_rows(seen, "busy")[0][8:] == [True, *load.values()]
+    assert "busy" not in page(view(node("n1")), "busy", 80), "the overview of an earlier release"
+
+
+def test_the_requests_of_a_client_at_all_nodes_add_up_and_its_name_stays_text():
+    def answer(node_id, rates):
+        rows = [{"client": client, "requests_per_s": rate} for client, rate in rates.items()]
+        return {"node": node_id, "clients": rows}
+
+    name = "\x1b[2J[bold]"
+    clients = clients_of_all([answer("n1", {"shop": 50, name: 20}), answer("n2", {name: 40})])
+    assert clients == [
+        {"client": name, "requests_per_s": 60, "node": "n2"},
+        {"client": "shop", "requests_per_s": 50, "node": "n1"},
+    ]
+    text = page(view(node("n1"), busiest_clients=clients), "node", 200)
+    assert "[2J[bold]" in text
+    assert "\x1b" not in text
 
 
 def test_keys_cannot_control_the_terminal():

@@ -12,6 +12,7 @@ from cluster.core.telemetry.history import (
     SampleHistory,
     added_up,
     percentile,
+    sample_of,
 )
 from cluster.core.telemetry.metrics import SECONDS_BOUNDS, Registry
 
@@ -39,7 +40,9 @@ class Node:
 
 
 def sample(number, **fields):
-    empty = dict.fromkeys((each.name for each in attrs.fields(Sample)), 0)
+    empty = dict.fromkeys(
+        (it.name for it in attrs.fields(Sample) if it.default is attrs.NOTHING), 0
+    )
     return Sample(**{**empty, "number": number, "seconds": 5.0, "latency": (), **fields})
 
 
@@ -70,11 +73,12 @@ def test_a_sample_counts_what_has_happened_since_the_one_before():
             repaired=6,
             hints=8,
             memory_bytes=1000,
+            shed=0,
             latency=((SECONDS_BOUNDS.index(1.5e-3), 9),),
         ),
     )
     history.take(2, 20.5)
-    assert history.after(1) == (sample(2, seconds=5.5, hints=8, memory_bytes=1000),)
+    assert history.after(1) == (sample(2, seconds=5.5, hints=8, memory_bytes=1000, shed=0),)
 
 
 def test_the_timed_requests_of_the_direct_path_stand_for_all_of_them():
@@ -102,7 +106,7 @@ def test_each_owner_counts_its_share_of_a_request_on_the_direct_path():
 def test_a_node_that_has_no_metrics_yet_has_empty_samples():
     history = SampleHistory(Registry(), 0.0)
     history.take(1, 5.0)
-    assert history.after(0) == (sample(1),)
+    assert history.after(0) == (sample(1, shed=0),)
 
 
 def test_ten_minutes_are_kept():
@@ -160,3 +164,44 @@ def test_refusals_do_not_make_the_latency_look_low():
     refused, mixed = history.after(0)
     assert percentile(refused.latency, 0.5) is None
     assert percentile(mixed.latency, 0.5) >= 1
+
+
+def test_a_sample_has_the_load_of_a_process():
+    registry = Registry()
+    cpu = registry.counter("hypercache_dist_cpu_seconds_total", "x").labels()
+    busy = registry.counter("hypercache_dist_busy_seconds_total", "x").labels()
+    shed = registry.counter("hypercache_dist_requests_shed_total", "x", ("port",))
+    waits = registry.histogram("hypercache_dist_request_wait_seconds", "x", ("port",))
+    registry.gauge("hypercache_dist_resident_memory_bytes", "x").labels().set(7000)
+    cpu.add(9.75)
+    history = SampleHistory(registry, 10.0)
+    cpu.add(1.5)
+    busy.add(2.0)
+    for port in ("redis", "http"):
+        shed.labels(port).add(3)
+        waits.labels(port).observe(0.01)
+    history.take(3, 15.0)
+    busy.add(6.0)
+    history.take(4, 20.0)
+    first, second = history.after(0)
+    assert (first.cpu_s, first.busy, first.shed, first.resident_bytes) == (1.5, 0.4, 6, 7000)
+    assert first.waits == ((SECONDS_BOUNDS.index(0.01), 2),)
+    assert (second.cpu_s, second.busy, second.shed, second.waits) == (0, 1, 0, ())
+
+
+def test_a_node_without_a_process_of_its_own_does_not_pass_for_idle():
+    history = SampleHistory(Registry(), 10.0)
+    history.take(3, 15.0)
+    [found] = history.after(0)
+    assert (found.cpu_s, found.busy, found.resident_bytes) == (None, None, None)
+
+
+def test_a_sum_has_the_busiest_node_and_leaves_out_what_earlier_releases_lack():
+    new = ("busy", "cpu_s", "resident_bytes", "shed", "waits")
+    old = sample_of({name: it for name, it in attrs.asdict(sample(3)).items() if name not in new})
+    first = sample(3, busy=0.7, cpu_s=3.0, resident_bytes=10, shed=1, waits=((2, 5),))
+    second = sample(3, busy=0.2, cpu_s=1.0, resident_bytes=20, shed=2, waits=((2, 1), (4, 1)))
+    assert added_up([old, first, second]) == [
+        sample(3, busy=0.7, cpu_s=4.0, resident_bytes=30, shed=3, waits=((2, 6), (4, 1)))
+    ]
+    assert added_up([old, old]) == [sample(3)]

@@ -4,13 +4,15 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.identity.identity import Identity, Scope
+from cluster.core.identity.identity import UNRESTRICTED, Identity, Scope
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import stamp
+from cluster.core.telemetry.busiest_clients import PERIOD_S
 from cluster.errors import InvalidValue, Timeout
+from cluster.gateway.access.permissions import permission_of_topic
 from cluster.gateway.control.forwarding import ROWS, permitted
-from cluster.gateway.control.live_topics import SEARCH_AGE_S
+from cluster.gateway.control.live_topics import SCRAPED_CLIENTS_MAX, SEARCH_AGE_S
 from tests.gateway.kit.fake_node import WALL_MS, fake_node
 
 OWN = Identity("web", frozenset((Scope.READ,)), (b"own:",))
@@ -145,3 +147,34 @@ async def test_an_identity_sees_its_own_keys_only():
             assert [each["key"] for each in body["keys"]] == ["own:k"]
         body = await node.control.answer("slow_requests", {}, 1, OWN)
         assert [each["keys"] for each in body["requests"]] == [["own:k"]]
+
+
+def scraped(text):
+    return [
+        line for line in text.splitlines() if line.startswith("hypercache_dist_client_requests")
+    ]
+
+
+@virtual()
+async def test_the_busiest_clients_are_named_to_admins_only():
+    async with fake_node() as node:
+        await trio.sleep(PERIOD_S - trio.current_time() % PERIOD_S)
+        busiest = node.control.access_control.busiest_clients
+        busiest.add('a"\n\\', 500, trio.current_time())
+        for number in range(30):
+            busiest.add(f"10.0.0.{number}", 100 - number, trio.current_time())
+        body = await node.control.answer("busiest_clients", {"limit": 2}, 1)
+        assert body["clients"] == [
+            {"client": 'a"\n\\', "requests_per_s": 50.0},
+            {"client": "10.0.0.0", "requests_per_s": 10.0},
+        ]
+        assert permission_of_topic("busiest_clients").scopes == {Scope.ADMIN}
+        named = scraped(await node.control.scrape(UNRESTRICTED))
+        assert named[0].endswith(r'{client="a\"\n\\"} 50.0')
+        ranked = scraped(await node.control.scrape(OWN))
+        assert ranked[1].endswith('{client="#2"} 10.0')
+        assert len(named) == len(ranked) == SCRAPED_CLIENTS_MAX
+        for topic in ("stats", "report"):
+            assert "10.0.0." not in str(await node.control.answer(topic, {}, 1, OWN))
+        await trio.sleep(2 * PERIOD_S)
+        assert scraped(await node.control.scrape(UNRESTRICTED)) == []

@@ -10,7 +10,7 @@ import trio
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.ordered.leading.queues import DatabaseQueues
 from cluster.core.ordered.pieces import name_of
-from cluster.core.telemetry.metrics import Gauge, MetricFamily, Registry
+from cluster.core.telemetry.metrics import AnyFamily, Gauge, MetricFamily, Registry
 from cluster.core.telemetry.prometheus_text import render_prometheus
 from cluster.errors import ClusterError
 from cluster.gateway.arguments import Arguments
@@ -71,13 +71,16 @@ def queue_families(registry: Registry) -> list[MetricFamily[Gauge]]:
     ]
 
 
-async def scrape(node: NodeContext, asker: Identity) -> str:
-    """All metrics as text. Queues without a series of their own add up under an empty name."""
+async def scrape(node: NodeContext, asker: Identity, *instead: AnyFamily) -> str:
+    """All metrics as text. Queues without a series of their own add up under an empty name.
+
+    The families of `instead` replace those of the node that have their names.
+    """
     lengths, waiting, leader = families = queue_families(Registry())
     try:
         found = await reported_by(node, SCRAPE_S)
     except ClusterError as error:
-        return f"{render_prometheus(node.registry)}# no queues: {type(error).__name__}\n"
+        return f"{render_prometheus(node.registry, instead)}# no queues: {type(error).__name__}\n"
     for each in found:
         database, sees = str(each.database), seen_by(asker, each.database, b"")
         # Sorted sets that nobody waits for are mostly rankings or indexes, and come last.
@@ -88,4 +91,4 @@ async def scrape(node: NodeContext, asker: Identity) -> str:
         for queue in each.queues:
             lengths.labels(database, names.get(queue.key, "")).add(queue.length)
             waiting.labels(database, names.get(queue.key, "")).add(queue.waiting)
-    return render_prometheus(node.registry, families)
+    return render_prometheus(node.registry, (*families, *instead))

@@ -16,9 +16,12 @@ const EVENTS_SHOWN = 4;
 const compact = new Intl.NumberFormat("en", { notation: "compact" });
 
 const TERMS = [
-  ["Requests/s", "Requests of clients, and how many of them failed."],
+  ["Requests/s", "Requests of clients, how many of them failed, and how many more were refused as overloaded."],
   ["Latency", "From reading a request to answering it, without the network to the client. Requests that were refused as unavailable do not count. Half of the requests were faster than p50, and 99 of 100 were faster than p99. The scale is logarithmic."],
   ["Hit ratio", "How many of the keys that clients read had a value."],
+  ["Busy", "Share of the time in which the busiest node worked or waited for a core. At 100 % it can do no more."],
+  ["Waiting time", "99 of 100 requests waited less for their turn. It grows before nodes refuse requests."],
+  ["Resident memory", "Memory of the whole processes, without nodes of earlier releases."],
   ["Memory", "Memory of the records, with all their replicas. The dashed line is the current limit."],
   ["Evictions/s", "Keys that were dropped because the memory was full."],
   ["Missed writes", "A node that was down or slow has missed writes. The others keep them for it as hints, and repair what is still missing later."],
@@ -30,9 +33,12 @@ const TERMS = [
 export class Charts {
   constructor() {
     this.charts = [
-      new Chart(this, "Requests/s", [{ label: "total", of: (each) => each.requests_per_s }, { label: "failed", of: (each) => each.failures_per_s, class: "bad", quietAt: 0 }], { format: number }),
+      new Chart(this, "Requests/s", [{ label: "total", of: (each) => each.requests_per_s }, { label: "failed", of: (each) => each.failures_per_s, class: "bad", quietAt: 0 }, { label: "refused", of: (each) => each.shed_per_s, class: "second", quietAt: 0 }], { format: number }),
       new Chart(this, "Latency", [{ label: "p50", of: (each) => each.p50_s }, { label: "p99", of: (each) => each.p99_s, class: "second" }], { format: seconds, logarithmic: true }),
       new Chart(this, "Hit ratio", [{ label: "hits", of: (each) => each.hit_ratio }], { format: percent, top: 1 }),
+      new Chart(this, "Busy", [{ label: "busy", of: (each) => each.busy }], { format: percent, top: 1, none: "Not measured" }),
+      new Chart(this, "Waiting time", [{ label: "p99", of: (each) => each.wait_p99_s }], { format: seconds, logarithmic: true }),
+      new Chart(this, "Resident memory", [{ label: "resident", of: (each) => each.resident_bytes }], { format: bytes, base: 2, none: "Not measured" }),
       new Chart(this, "Memory", [{ label: "used", of: (each) => each.memory_bytes }], { format: bytes, limit: () => this.memoryMax, base: 2 }),
       new Chart(this, "Evictions/s", [{ label: "evicted", of: (each) => each.evicted_per_s }], { format: number }),
       new Chart(this, "Missed writes", [{ label: "hints waiting", of: (each) => each.hints }, { label: "repairs/s", of: (each) => each.repaired_per_s, class: "second", quietAt: 0 }], { format: number }),
@@ -88,11 +94,12 @@ export class Charts {
 /**
  * One chart of `group`: `lines` are { label, of: (sample) => number or null, class, quietAt }.
  *
- * `format` shows a value, `limit()` is a line of its own, `logarithmic` is for latencies.
+ * `format` shows a value, `limit()` is a line of its own, `logarithmic` is for latencies, and
+ * `none` is the text for samples without values.
  */
 class Chart {
-  constructor(group, title, lines, { format, limit = () => 0, logarithmic = false, top = 0, base = 10 }) {
-    Object.assign(this, { group, lines, format, limit, logarithmic, top, base });
+  constructor(group, title, lines, { format, limit = () => 0, logarithmic = false, top = 0, base = 10, none = "No requests to measure" }) {
+    Object.assign(this, { group, lines, format, limit, logarithmic, top, base, none });
     this.paths = lines.map((line) => shape("path", { class: `curve ${line.class ?? ""}` }));
     [this.shade, this.grid, this.area, this.limitPath, this.marks, this.cursor] = ["shade", "grid", "area", "limit", "marks", "cursor"].map((name) => shape("path", { class: name }));
     const svg = shape(
@@ -146,7 +153,7 @@ class Chart {
     });
     fill(this.labels, values.length ? [this.high, this.low].map((each) => element("span", {}, (this.format === number ? compact.format : this.format)(each))) : []);
     fill(this.axis, ticks.map(tickLabel));
-    fill(this.empty, values.length ? "" : samples.length ? "No requests to measure" : "No data yet");
+    fill(this.empty, values.length ? "" : samples.length ? this.none : "No data yet");
     fill(this.summary, this.lines.map((line, at) => `${line.label}: ${this.range(series[at])}`).join("; "));
   }
 

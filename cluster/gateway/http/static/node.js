@@ -4,7 +4,7 @@ import { get, post } from "./api.js";
 import { Charts } from "./chart.js";
 import { element, fill, meter, Table } from "./dom.js";
 import { bytes, number, percent, seconds, span, UNKNOWN, visible } from "./format.js";
-import { memoryOf, stateMark } from "./overview.js";
+import { LOAD, memoryOf, stateMark } from "./overview.js";
 import { confirmed, Loader } from "./parts.js";
 import { diskTrouble } from "./summary.js";
 
@@ -113,7 +113,8 @@ function factsOf(row, nodes) {
     ["Weight", number(row.weight)],
     ["Hints", row.error ? null : number(row.hints)],
   ];
-  return [card("Node", node), card("Data", data), card("Disk", diskFacts(row))];
+  const load = row.error ? [["State", "unknown: the node does not answer"]] : LOAD.map((each) => [each.label, each.of(row)]);
+  return [card("Node", node), card("Data", data), card("Load", load), card("Disk", diskFacts(row))];
 }
 
 function diskFacts({ disk, error }) {

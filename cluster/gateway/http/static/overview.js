@@ -1,4 +1,4 @@
-// The first page: what is wrong and what to do, the members, the last ten minutes.
+// The first page: what is wrong and what to do, the members and their load, the last ten minutes.
 
 import { Charts } from "./chart.js";
 import { compare, element, fill, meter, Table } from "./dom.js";
@@ -7,6 +7,7 @@ import { keyLink, Part } from "./requests.js";
 import { diskTrouble } from "./summary.js";
 
 const FULL = 0.9;
+const CONTAINER_FULL = 0.8;
 
 export class OverviewPage {
   constructor() {
@@ -15,6 +16,7 @@ export class OverviewPage {
     this.well = element("ul", { class: "checks" });
     this.change = element("section", { class: "change card", hidden: true, "aria-label": "Ring change" });
     this.members = new Table("Members", COLUMNS);
+    this.loads = new Table("Load", LOAD_COLUMNS, { empty: "No node answers." });
     this.queues = new Part("Queues", "/dist/queues", QUEUE_COLUMNS, longest, "No ordered database has a queue.");
     this.queues.root.hidden = true;
     this.charts = new Charts();
@@ -25,6 +27,7 @@ export class OverviewPage {
       element("section", { "aria-label": "Findings" }, this.trouble, element("details", {}, this.count, this.well)),
       this.change,
       element("section", { class: "card members" }, this.members.root),
+      element("section", { class: "card loads" }, this.loads.root),
       this.queues.root,
       this.charts.root,
       element("section", { class: "card events" }, this.events.root),
@@ -38,6 +41,7 @@ export class OverviewPage {
     const rows = body.nodes.map((each) => ({ ...each, of_copies: copies }));
     const isInTrouble = (row) => Boolean(stateOf(row)[1] || (row.disk && diskTrouble(row.disk)));
     this.members.update(rows.sort((a, b) => isInTrouble(b) - isInTrouble(a) || compare(a.id, b.id)));
+    this.loads.update(rows.filter((each) => !each.error));
     const limits = body.nodes.filter((each) => !each.error).map((each) => each.memory_max ?? 0);
     this.charts.update(body, limits.every(Boolean) ? limits.reduce((a, b) => a + b, 0) : 0);
     this.events.update([...body.events].reverse());
@@ -96,12 +100,14 @@ export function changeProgress(change) {
 
 const STATES = { unreachable: ["unreachable", "bad"], suspect: ["suspect", "warn"], dead: ["dead", "bad"], left: ["shut down", "bad"] };
 
+const NODE = {
+  label: "Node",
+  sort: (row) => row.id,
+  of: (row) => element("a", { href: `#/node/${encodeURIComponent(row.id)}`, title: row.address }, row.id),
+};
+
 const COLUMNS = [
-  {
-    label: "Node",
-    sort: (row) => row.id,
-    of: (row) => element("a", { href: `#/node/${encodeURIComponent(row.id)}`, title: row.address }, row.id),
-  },
+  NODE,
   { label: "State", sort: (row) => stateOf(row)[0], of: stateMark },
   { label: "Replicas", means: "Each key has replicas on several nodes. This share of all replicas is on the node.", number: true, sort: (row) => row.copies, of: (row) => meter(row.copies, row.of_copies, row.of_copies ? percent(row.copies / row.of_copies) : UNKNOWN, `replicas of ${row.copies} partitions`) },
   { label: "Keys", means: "Keys of which the node has a replica.", number: true, sort: (row) => row.keys, of: (row) => number(row.keys) },
@@ -112,6 +118,27 @@ const COLUMNS = [
   { label: "Hints", means: "Writes that other nodes have missed. The node keeps them until the others have them.", number: true, sort: (row) => row.hints, of: (row) => number(row.hints) },
   { label: "Uptime", number: true, sort: (row) => row.uptime_s, of: (row) => span(row.uptime_s) },
 ];
+
+/** The figures of a member's load. A node of an earlier release has none. */
+export const LOAD = [
+  { label: "Busy", means: "Share of the last minute in which the node worked or waited for a core. At 100 % it can do no more.", number: true, sort: (row) => row.busy, of: busyOf },
+  { label: "CPU cores", means: "CPU time of the process in each second of the last minute. A node can use about one core.", number: true, sort: (row) => row.cpu_cores, of: (row) => row.cpu_cores?.toFixed(2) ?? UNKNOWN },
+  { label: "Wait p99", means: "99 of 100 requests of the last minute waited less for their turn.", number: true, sort: (row) => row.wait_p99_s, of: (row) => seconds(row.wait_p99_s) },
+  { label: "Refused/s", means: "Requests that had waited too long and were refused as overloaded, on average over the last minute.", number: true, sort: (row) => row.shed_per_s, of: (row) => element("span", { class: row.shed_per_s ? "state bad" : "" }, number(row.shed_per_s)) },
+  { label: "Resident memory", means: "Memory of the whole process, and the limit of its container, or else the memory of its machine.", number: true, sort: (row) => row.resident_bytes, of: residentOf },
+];
+
+const LOAD_COLUMNS = [NODE, ...LOAD];
+
+function busyOf({ busy = null }) {
+  return busy === null ? UNKNOWN : meter(busy, 1, percent(Math.round(100 * busy) / 100), "share of the time", busy > FULL ? "warn" : "");
+}
+
+function residentOf({ resident_bytes: resident, container_bytes: limit }) {
+  if (!resident || !limit) return bytes(resident);
+  const level = resident > CONTAINER_FULL * limit ? "warn" : "";
+  return meter(resident, limit, `${bytes(resident)} of ${bytes(limit)}`, "memory of the process, and the limit of its container", level);
+}
 
 export function memoryOf(row) {
   if (!row.memory_max) return bytes(row.memory_bytes);

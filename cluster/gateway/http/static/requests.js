@@ -1,8 +1,8 @@
-// What clients do: hot keys, slow requests, large keys, from all nodes together.
+// What clients do: the busiest ones, hot keys, slow requests, large keys, from all nodes together.
 
 import { get } from "./api.js";
 import { element, fill, Table } from "./dom.js";
-import { bytes, clock, keyBase64, keyFrom, keyText, number, seconds, UNKNOWN } from "./format.js";
+import { bytes, clock, keyBase64, keyFrom, keyText, number, seconds, UNKNOWN, visible } from "./format.js";
 import { Loader } from "./parts.js";
 
 const ROWS = 20;
@@ -10,15 +10,16 @@ const ROWS = 20;
 export class RequestsPage {
   constructor() {
     this.parts = [
+      new Part("Busiest clients", "/dist/busiest_clients", BUSIEST, busiest, "No client has sent requests in the last seconds."),
       new Part("Hot keys", "/dist/hot_keys", HOT, hottest, "No hot keys: there are too few requests."),
       new Part("Slow requests", "/dist/slow_requests", SLOW, slowest, "No node has coordinated a request in the last ten minutes."),
       new Part("Large keys", "/dist/large_keys", LARGE, largest, "There are no keys."),
     ];
     this.button = element("button", { type: "button", on: { click: () => this.load() } }, "Refresh");
-    const [hot, slow, large] = this.parts.map((each) => each.root);
+    const [clients, hot, slow, large] = this.parts.map((each) => each.root);
     const pair = element("div", { class: "pair" }, hot, large);
     this.when = element("span", { class: "quiet" });
-    this.root = element("div", {}, element("div", { class: "page-head" }, element("h2", {}, "Requests"), this.when, this.button), pair, slow);
+    this.root = element("div", {}, element("div", { class: "page-head" }, element("h2", {}, "Requests"), this.when, this.button), clients, pair, slow);
   }
 
   update(body) {
@@ -60,6 +61,17 @@ export class Part {
   }
 }
 
+/** Adds up the rates of each client over the nodes. */
+function busiest(answers) {
+  const rows = answers.flatMap((each) => each.clients.map((row) => ({ ...row, node: each.node })));
+  const found = new Map();
+  for (const { client, node, requests_per_s: rate } of rows.sort((a, b) => b.requests_per_s - a.requests_per_s)) {
+    const sum = found.get(client) ?? { id: client, node, rate: 0 };
+    found.set(client, { ...sum, rate: sum.rate + rate });
+  }
+  return [...found.values()].sort((a, b) => b.rate - a.rate);
+}
+
 /** Adds up the rates of each key over the nodes. */
 function hottest(answers) {
   const found = new Map();
@@ -83,6 +95,12 @@ function largest(answers) {
 }
 
 const KEY = { label: "Key", wide: true, of: (row) => keyLink(row.key) };
+
+const BUSIEST = [
+  { label: "Client", means: "An identity, or the address of clients without one.", wide: true, of: (row) => visible(row.id, /[\n\t]/g) },
+  { label: "Requests/s", means: "Requests that all nodes together got from it, on average over the last 10 to 20 s. On the direct path, a call is a request to each of several owners.", number: true, of: (row) => number(row.rate) },
+  { label: "Most at", means: "The node that gets most of them.", of: (row) => row.node },
+];
 
 const HOT = [
   KEY,

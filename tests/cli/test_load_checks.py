@@ -1,0 +1,103 @@
+"""The doctor's findings about load: refusals, headroom, and the memory of processes."""
+
+import attrs
+import pytest
+
+from cluster.diagnosis.answers import Answer, SurveyedMember
+from cluster.diagnosis.checks import diagnose
+from cluster.diagnosis.findings import Survey
+from tests.cli.commands.test_survey import status
+from tests.cli.test_data_checks import MIB, seen_by
+from tests.core.telemetry.test_history import sample
+
+HEADROOM = "the others can take the load of a node"
+REFUSALS = "no requests are refused for overload"
+CONTAINERS = "nodes fit into their containers"
+
+
+def minutes(count, **fields):
+    return [sample(number, **fields) for number in range(round(12 * count))]
+
+
+def with_samples(*samples):
+    """Return a survey of as many nodes as there are lists of samples."""
+    by_id = {f"n{number}": each for number, each in enumerate(samples, 1)}
+    statuses = [Answer(SurveyedMember(each, f"{each}:1"), status(each)) for each in by_id]
+    return Survey({}, statuses, [], samples=by_id)
+
+
+def loaded(*busy):
+    return with_samples(*(minutes(1, busy=each) for each in busy))
+
+
+def finding(asked, check):
+    [found] = [each for each in diagnose(asked) if each.check == check]
+    return found
+
+
+LOADS = [
+    ("ok", [0.4] * 3),
+    ("LOOK", [0.7] * 3),
+    ("ok", [0.7] * 12),
+    ("LOOK", [0.88] * 12),
+    ("LOOK", [0.55] * 2),
+    ("ok", [0.95]),
+    ("ok", [0.7, 0.1, 0.1]),
+    ("LOOK", [0.95, 0.1, 0.1]),
+    ("LOOK", [0.6, 0.6, 0.6, *[0.05] * 9]),
+    ("LOOK", [0.7, None, None]),
+    ("ok", [0.7, *[None] * 11]),
+    ("ok", [None] * 3),
+]
+"""The doctor's word for nodes that are this busy. None: a node of 0.3.0, which does not tell."""
+
+
+@pytest.mark.parametrize(("word", "busy"), LOADS)
+def test_the_headroom_of_clusters_of_any_size_and_load(word, busy):
+    assert finding(loaded(*busy), HEADROOM).word == word
+
+
+def test_the_finding_names_the_busiest_node_and_those_that_do_not_tell():
+    found = finding(loaded(0.7, 0.8, None), HEADROOM)
+    assert found.headline == "The cluster could not bear the loss of a node"
+    assert found.seen.startswith("n2 was 80 % busy in the last minute; after the loss of a node")
+    assert found.seen.endswith("; not measured: n3")
+    assert finding(loaded(None, None), HEADROOM).headline == "The load is not known"
+    assert finding(loaded(0.95), HEADROOM).headline == "No other node shares the load"
+
+
+def test_nodes_that_own_nothing_give_no_headroom():
+    asked = loaded(*[0.7] * 12)
+    gateways = [
+        attrs.evolve(each, body=each.body | {"role": "coordinator"}) for each in asked.statuses[3:]
+    ]
+    asked = attrs.evolve(asked, statuses=[*asked.statuses[:3], *gateways])
+    assert finding(asked, HEADROOM).word == "LOOK"
+
+
+def test_neither_a_past_load_nor_the_start_of_a_node_is_a_reason_to_look():
+    past = [*minutes(9, busy=1.0), *minutes(1, busy=0.1)]
+    starting = minutes(0.25, busy=1.0)
+    assert finding(with_samples(past, past, starting), HEADROOM).word == "ok"
+
+
+def test_refusals_are_wrong_for_a_minute_and_then_worth_a_look():
+    calm = minutes(1, shed=0)
+    burst = minutes(0.5, shed=500)
+    old = minutes(1)
+    now = finding(with_samples(calm, [*calm, *burst], old), REFUSALS)
+    assert (now.word, now.seen) == ("WRONG", "n2 refused 3,000 in the last minute")
+    later = finding(with_samples(calm, [*burst, *calm], old), REFUSALS)
+    assert (later.word, later.seen) == ("LOOK", "n2 refused 3,000 in the last ten minutes")
+    assert finding(with_samples(calm, calm, old), REFUSALS).word == "ok"
+
+
+def in_container(resident_mib):
+    sizes = {"resident_memory_bytes": resident_mib * MIB, "container_memory_bytes": 500 * MIB}
+    return seen_by("n1", metrics=sizes.items())
+
+
+def test_a_process_near_the_limit_of_its_container():
+    assert finding(in_container(390), CONTAINERS).word == "ok"
+    found = finding(in_container(410), CONTAINERS)
+    assert (found.word, found.seen) == ("LOOK", "n1 takes 410.0 MiB of 500.0 MiB")
