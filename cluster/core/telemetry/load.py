@@ -62,7 +62,7 @@ def _per_second(amounts: Sequence[tuple[float | None, float]]) -> float | None:
 def busy_after_loss(busy: Collection[float], owners: int) -> float:
     """Estimate how busy the busiest node would be after the loss of another one.
 
-    The load that is typical of all nodes spreads evenly over the remaining ones. AverageLoad beyond that
+    The load that is typical of all nodes spreads evenly over the remaining ones. Load beyond that
     comes from a hot key or from clients that use few nodes, and may all go to one node.
 
     Args:
