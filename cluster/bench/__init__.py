@@ -9,11 +9,11 @@
 | `kpi`, `kpi_latency` | `kpi`: the key figures of the project |
 | `atomic`, `throughput` | `--atomic`: level LINEARIZABLE next to QUORUM |
 | `elastic` | `--elastic`: a ring that changes |
-| `isolation` | `--isolation`: a client next to others that behave badly |
 | `resilience` | `--resilience`: a cluster with injected faults |
 | `option_costs` | `--tls`, `--compression`: a cluster with the option next to one without |
 
-The folder `growth` has `--growth`: the cost of a key by the number of nodes.
+The folder `growth` has `--growth`: the cost of a key by the number of nodes. The folder
+`overload` has `--overload`: a cluster beyond its capacity, and a client beside others that flood.
 
 They share the load generators (`load`), the nodes and their counters (`nodes`), the stack that the
 product is compared with (`bare`), and figures with their bounds (`findings`, `results`, `report`).

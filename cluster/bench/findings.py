@@ -99,12 +99,16 @@ def tables_of(curves: Sequence[Curve]) -> list[list[list[str]]]:
 
 @attrs.frozen
 class Findings:
-    """All figures of a run, in the order in which they were measured."""
+    """All figures of a run, in the order in which they were measured.
+
+    `is_complete` is False if figures lack because the machine could not generate their load.
+    """
 
     title: str
     setup: dict[str, Any]
     figures: list[Figure]
     curves: Sequence[Curve] = ()
+    is_complete: bool = True
 
     @property
     def missed(self) -> list[Figure]:

@@ -1,8 +1,9 @@
 """The command line of the benchmark: turns options into a plan, shows progress, prints the results.
 
-Exit codes: 0 measured; 1 a bound of `kpi`, `--resilience`, `--elastic`, `--isolation`, `--atomic`
+Exit codes: 0 measured; 1 a bound of `kpi`, `--resilience`, `--elastic`, `--overload`, `--atomic`
 or `--growth` was missed; 2 a bad option; 3 a cluster did not start or answer, or an operation
-failed; 130 ended with Ctrl-C. Also `hypercache bench`.
+failed; 4 the load of `--overload` fell behind, and the other figures are within their bounds; 130
+ended with Ctrl-C. Also `hypercache bench`.
 """
 
 import argparse
@@ -24,7 +25,6 @@ from cluster.bench.measurements.atomic import AtomicPlan, run_atomic
 from cluster.bench.measurements.contest import ContestPlan, run
 from cluster.bench.measurements.disk import DiskPlan, run_disk
 from cluster.bench.measurements.elastic import ElasticPlan, run_elastic
-from cluster.bench.measurements.isolation import IsolationPlan, run_isolation
 from cluster.bench.measurements.kpi import OUTAGE_S, KpiPlan, run_kpi
 from cluster.bench.measurements.option_costs import (
     CompressionPlan,
@@ -33,6 +33,7 @@ from cluster.bench.measurements.option_costs import (
     run_tls,
 )
 from cluster.bench.measurements.resilience import PARTS, ResiliencePlan, run_resilience
+from cluster.bench.overload.command import add_overload, overload_job_of
 from cluster.bench.parsing import Parser, address, directory, seconds, whole
 from cluster.bench.report import print_findings, print_report
 from cluster.bench.results import Results
@@ -40,6 +41,7 @@ from cluster.errors import ClusterError
 
 EXIT_MISSED: Final = 1
 EXIT_UNAVAILABLE: Final = 3
+EXIT_INCOMPLETE: Final = 4
 EXIT_STOPPED: Final = 130
 IN_FLIGHT: Final = (1, 32, 128)
 BATCHES: Final = (100, 1_000)
@@ -60,6 +62,8 @@ _ALONE: Final = (
     "resilience", "atomic", "elastic", "isolation", "tls", "compression", "disk", "growth",
 )  # fmt: skip
 """Options that measure one thing and nothing else."""
+_WITH_OVERLOAD: Final = ("tls", "compression")
+"""Those of them that are settings of `--overload` if that is given."""
 BATCH_MAX: Final = 10_000
 VALUE_BYTES_MAX: Final = 1024 * 1024
 BENCH_KEYS_MAX: Final = 10_000_000
@@ -77,6 +81,7 @@ def make_parser() -> argparse.ArgumentParser:
     )
     _add_load(parser.add_argument)
     _add_stages(parser.add_argument)
+    add_overload(parser.add_argument)
     add_growth(parser.add_argument)
     return parser
 
@@ -156,12 +161,6 @@ def _add_stages(add: Callable[..., object]) -> None:
         help="let a private cluster grow and shrink under load, nothing else; about 2 minutes",
     )
     add(
-        "--isolation",
-        action="store_true",
-        help="measure what a client notices of others that flood a node, do not read or say "
-        "nothing, and what idle ones cost, nothing else",
-    )
-    add(
         "--tls",
         action="store_true",
         help="measure what TLS costs, next to a cluster without it, nothing else",
@@ -227,11 +226,17 @@ def job_of(options: argparse.Namespace) -> Job:
     """
     check_growth(options)
     wanted = [name for name in _ALONE if getattr(options, name)]
+    if options.overload is not None:
+        wanted = ["overload", *(name for name in wanted if name not in _WITH_OVERLOAD)]
+    elif options.slowdown:
+        raise ValueError("--slowdown needs --overload")
     if not wanted:
         return run, make_plan(options)
     for name in (*wanted[1:], *_CONTEST):
         if getattr(options, name):
             raise ValueError(f"--{wanted[0]} does not go with --{name.replace('_', '-')}")
+    if wanted[0] in ("overload", "isolation"):
+        return overload_job_of(options)
     if options.growth:
         return growth_job_of(options)
     return _job_alone(wanted[0], options)
@@ -247,8 +252,6 @@ def _job_alone(name: str, options: argparse.Namespace) -> Job:
             return run_atomic, AtomicPlan(seconds=both_s, log_dir=log_dir)
         case "elastic":
             return run_elastic, ElasticPlan(log_dir=log_dir)
-        case "isolation":
-            return run_isolation, IsolationPlan(seconds=options.seconds, log_dir=log_dir)
         case "tls":
             plan = TlsPlan(seconds=both_s, value_bytes=options.value_size, log_dir=log_dir)
             return run_tls, plan
@@ -320,7 +323,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
             write_growth(options, results)
         except OSError as error:
             return _fail(error)
-    return EXIT_MISSED if isinstance(results, Findings) and results.missed else 0
+    return _exit_code(results) if isinstance(results, Findings) else 0
+
+
+def _exit_code(findings: Findings) -> int:
+    if findings.missed:
+        return EXIT_MISSED
+    return 0 if findings.is_complete else EXIT_INCOMPLETE
 
 
 def _measure(do: Callable[..., Awaitable[Results | Findings]], plan: Any) -> Results | Findings:

@@ -27,7 +27,7 @@ REDIS: Final = "Redis Cluster"
 
 
 @attrs.frozen
-class CallKind:
+class LoadKind:
     """One kind of call.
 
     Attributes:
@@ -49,14 +49,14 @@ class CallKind:
 
 
 LOADS: Final = (
-    CallKind("set_many of 1,000", Measurement(Access.SET, 1, 1_000), ratio_max=2.0),
-    CallKind("get_many of 100", Measurement(Access.GET, 1, 100), ratio_max=5.0),
-    CallKind("32 sets in flight", Measurement(Access.SET, 32, 0), ratio_max=5.0),
-    CallKind("sequential set", Measurement(Access.SET, 1, 0)),
-    CallKind(
+    LoadKind("set_many of 1,000", Measurement(Access.SET, 1, 1_000), ratio_max=2.0),
+    LoadKind("get_many of 100", Measurement(Access.GET, 1, 100), ratio_max=5.0),
+    LoadKind("32 sets in flight", Measurement(Access.SET, 32, 0), ratio_max=5.0),
+    LoadKind("sequential set", Measurement(Access.SET, 1, 0)),
+    LoadKind(
         "pipeline of 1,000 SET", Measurement(Access.SET, 1, 1_000), is_redis=True, ratio_max=2.0
     ),
-    CallKind("MGET of 100", Measurement(Access.GET, 1, 100), is_redis=True, ratio_max=5.0),
+    LoadKind("MGET of 100", Measurement(Access.GET, 1, 100), is_redis=True, ratio_max=5.0),
 )
 
 

@@ -28,7 +28,7 @@ from cluster.bench.growth.curves import (
     OURS,
     REDIS,
     SERVED,
-    CallKind,
+    LoadKind,
     bounds,
     served,
 )
@@ -165,7 +165,7 @@ class _Ours:
         asked = len(nodes)  # for their metrics
         return self._frames - frames - asked, self._read_s - read_s
 
-    async def slice(self, load: CallKind, data: Data, seconds: float, sum_: _Sum) -> None:
+    async def slice(self, load: LoadKind, data: Data, seconds: float, sum_: _Sum) -> None:
         """Run a load after a pause that is at least as long, and add what it has cost."""
         await trio.sleep_until(self._read_s + seconds)
         others, paused_s = await self.lap()
@@ -212,7 +212,7 @@ async def _idle(seconds: float, pids: dict[str, dict[int, list[int]]]) -> list[C
 
 
 async def _slice(
-    store: Store, pids: Sequence[int], load: CallKind, data: Data, seconds: float, sum_: _Sum
+    store: Store, pids: Sequence[int], load: LoadKind, data: Data, seconds: float, sum_: _Sum
 ) -> float:
     """Run a load for a while, add its CPU time, and return the number of calls."""
     counts = await measure(store, data, load.cell, seconds * WARM_SHARE, seconds, pids)
@@ -222,7 +222,7 @@ async def _slice(
     return (counts.operations + counts.warm_operations) / (load.cell.batch or 1)
 
 
-def _curves(load: CallKind, ours: dict[int, _Sum], theirs: dict[int, _Sum]) -> list[Curve]:
+def _curves(load: LoadKind, ours: dict[int, _Sum], theirs: dict[int, _Sum]) -> list[Curve]:
     cpu_us = {size: each.cpu_us for size, each in ours.items()}
     curves = [
         Curve(CPU, load.name, cpu_us, is_relative=True),

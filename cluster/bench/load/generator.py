@@ -47,11 +47,16 @@ class DataShape:
 
 
 class Generator:
-    """A load process that is connected to its cluster."""
+    """A load process that is connected to its cluster.
+
+    Attributes:
+        pid: its process id.
+    """
 
     def __init__(self, process: trio.Process) -> None:
         assert process.stdin is not None
         assert process.stdout is not None
+        self.pid = process.pid
         self._stdin = process.stdin
         self._stdout = process.stdout
         self._buffer = bytearray()
@@ -126,16 +131,32 @@ async def open_generator(
     options = ["--side", side.value]
     options += [part for target in targets for part in ("--target", target)]
     options += [part for pid in pids for part in ("--pid", str(pid))]
-    process = await trio.lowlevel.open_process(
-        [sys.executable, "-m", "cluster.bench.load.process", *options],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        start_new_session=True,
-    )
-    try:
+    async with load_process("cluster.bench.load.process", options, has_session=True) as process:
         generator = Generator(process)
         await generator.connected()
         yield generator
+
+
+@asynccontextmanager
+async def load_process(
+    module: str, options: Sequence[str], *, has_session: bool = False
+) -> AsyncIterator[trio.Process]:
+    """Run a module during the block, with pipes for its input and output. Ctrl-C does not reach it.
+
+    Args:
+        module: its name.
+        options: its command line.
+        has_session: whether it gets a session of its own, and so its own share of the processors.
+    """
+    process = await trio.lowlevel.open_process(
+        [sys.executable, "-m", module, *options],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        start_new_session=has_session,
+        process_group=None if has_session else 0,
+    )
+    try:
+        yield process
     finally:
         with trio.CancelScope(shield=True):
             await _end(process)

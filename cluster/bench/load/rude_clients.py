@@ -1,9 +1,10 @@
 """Badly behaved clients: `python -m cluster.bench.load.rude_clients KIND HOST:PORT...`.
 
-The kinds `flood`, `deaf` and `idle` speak the protocol, so the node accepts them. The others do not
-complete the handshake.
+The kinds `flood`, `deaf` and `idle` speak the protocol, so the node accepts them. `pipeline` is a
+client of the Redis port. The others do not complete the handshake.
 
 * `flood` sends requests as fast as the node takes them, and discards the answers;
+* `pipeline` does the same with commands of Redis;
 * `deaf` sends requests with large answers, and reads none;
 * `idle` completes the handshake, and sends nothing more;
 * `silent` opens a connection and sends nothing, not even its handshake;
@@ -30,12 +31,14 @@ from cluster.core.values import Level
 from cluster.environment import RealEnvironment
 from cluster.errors import ClusterError
 from cluster.net.addresses import parse_address
+from cluster.net.compressed_connection import compressed
 from cluster.net.handshake import dial_handshake
 from cluster.net.interface import Connection
 from cluster.net.tls.trust import ClientTrust
 from cluster.net.websocket.transport import WebSocketTransport
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
+from cluster.wire.formats.limits import offered
 from cluster.wire.handshake import client_hello
 
 DIAL_S: Final = 10.0
@@ -50,6 +53,9 @@ FRAMES: Final = 20
 """Number of different frames, which are sent again and again."""
 
 KEYS: Final = 1_000
+VALUE_BYTES: Final = 2_000
+"""Size of the values that are read."""
+
 REQUEST_S: Final = 2.0
 NOBODY: Final = FrameHeader(0, 0, 0)
 
@@ -91,6 +97,22 @@ def key_of(number: int) -> bytes:
     return b"rude-%d" % number
 
 
+def pipeline(number: int) -> bytes:
+    """Encode commands of Redis that write one key, and then read it again and again."""
+    key = key_of(number)
+    return b"SET %b %b\r\n" % (key, b"x" * VALUE_BYTES) + b"GET %b\r\n" % key * (REQUESTS - 1)
+
+
+async def flood_redis(stream: trio.abc.Stream, database: int, counts: Counts) -> None:
+    """Send pipelines without end, and discard the answers."""
+    await stream.send_all(b"SELECT %d\r\n" % database)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_hear, stream)
+        for commands in itertools.cycle(map(pipeline, range(FRAMES))):
+            await stream.send_all(commands)
+            counts.requests += REQUESTS
+
+
 async def send_all(connection: Connection, counts: Counts) -> None:
     """Send requests without end, and read nothing."""
     for frame in itertools.cycle(frames()):
@@ -116,6 +138,7 @@ BEHAVIOURS: Final[dict[str, Behave | None]] = {
     "flood": flood,
     "deaf": send_all,
     "idle": hear_all,
+    "pipeline": None,
     "silent": None,
     "stranger": None,
 }
@@ -131,11 +154,14 @@ class Crowd:
         counts: their results so far.
     """
 
-    def __init__(self, kind: str, tls: str | None) -> None:
+    def __init__(self, kind: str, tls: str | None, database: int = 0) -> None:
         self.counts: Final = Counts()
+        self._kind: Final = kind
+        self._database: Final = database
+        self._trust: Final = None if tls is None else ClientTrust(tls)
         self._behave: Final = BEHAVIOURS[kind]
         self._beginning: Final = BEGINNINGS.get(kind, b"")
-        self._transport: Final = WebSocketTransport(trust=None if tls is None else ClientTrust(tls))
+        self._transport: Final = WebSocketTransport(trust=self._trust)
         self._sessions: Final = RealEnvironment(None, self._transport).random("sessions")
         self._dialling: Final = trio.Semaphore(DIALLING_MAX)
 
@@ -161,17 +187,25 @@ class Crowd:
     async def _enter(self, stack: AsyncExitStack, address: str) -> Callable[[], Awaitable[None]]:
         """Open a connection, and return the function that uses it until it ends."""
         if self._behave is None:
-            stream = await trio.open_tcp_stream(*parse_address(address))
+            host, port = parse_address(address)
+            stream: trio.abc.Stream = await trio.open_tcp_stream(host, port)
             await stack.enter_async_context(stream)
+            if self._kind == "pipeline":
+                if self._trust is not None:
+                    context = self._trust.context_for(address)
+                    stream = trio.SSLStream(stream, context, server_hostname=host)
+                return functools.partial(flood_redis, stream, self._database, self.counts)
             await stream.send_all(self._beginning)
             return functools.partial(_hear, stream)
         dialled = self._transport.dial(address, timeout_s=DIAL_S)
         connection = await stack.enter_async_context(dialled)
-        await dial_handshake(connection, client_hello(self._sessions.getrandbits(64)), Codec())
-        return functools.partial(self._behave, connection, self.counts)
+        hello = client_hello(self._sessions.getrandbits(64), compression=offered())
+        welcome = await dial_handshake(connection, hello, Codec())
+        carrier = compressed(connection, welcome.compression, welcome.frame_max)
+        return functools.partial(self._behave, carrier, self.counts)
 
 
-async def _hear(stream: trio.SocketStream) -> None:
+async def _hear(stream: trio.abc.Stream) -> None:
     """Read until the node closes the connection."""
     while await stream.receive_some():
         pass
@@ -179,7 +213,7 @@ async def _hear(stream: trio.SocketStream) -> None:
 
 async def run(options: argparse.Namespace) -> None:
     """Run all clients until standard input ends."""
-    crowd = Crowd(options.kind, options.tls_ca)
+    crowd = Crowd(options.kind, options.tls_ca, options.database)
     async with trio.open_nursery() as nursery:
         async with trio.open_nursery() as dialling:
             for address in options.address * options.count:
@@ -197,6 +231,7 @@ def main() -> None:
     parser.add_argument("address", nargs="+", metavar="HOST:PORT")
     parser.add_argument("--count", type=int, default=1, help="clients for each address")
     parser.add_argument("--tls-ca", help="whom to trust, where nodes speak TLS")
+    parser.add_argument("--database", type=int, default=0, help="of the kind pipeline")
     trio.run(run, parser.parse_args())
 
 

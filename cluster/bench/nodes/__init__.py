@@ -1,1 +1,4 @@
-"""The measured nodes: a cluster for injected faults (`stage`), its counters and its neighbours."""
+"""The measured nodes, their counters and their neighbours.
+
+`stage` is a cluster for injected faults, and `slowed` one that a single process can overload.
+"""

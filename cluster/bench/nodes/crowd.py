@@ -57,15 +57,22 @@ def alone(pid: int) -> Iterator[None]:
             os.sched_setaffinity(0, allowed)
 
 
+def share_processors(pid: int) -> None:
+    """Let a child use the same processors as this process.
+
+    It may have others, since a thread older than the call of `alone` may have started it.
+    """
+    if hasattr(os, "sched_setaffinity"):
+        os.sched_setaffinity(pid, os.sched_getaffinity(0))
+
+
 def give_way(pid: int) -> None:
     """Let a child use only the processor time that this process leaves, on the same processors.
 
     The child must be in the same session: Linux gives each session an equal part of a processor,
-    whatever the priorities within are. Its processors are set explicitly, since a thread older than
-    the call of `alone` may have started it.
+    whatever the priorities within are.
     """
-    if hasattr(os, "sched_setaffinity"):
-        os.sched_setaffinity(pid, os.sched_getaffinity(0))
+    share_processors(pid)
     if hasattr(os, "SCHED_IDLE"):
         os.sched_setscheduler(pid, os.SCHED_IDLE, os.sched_param(0))
     else:

@@ -1,24 +1,19 @@
-"""The effect of bad clients on others: which figures are measured, and that those clients
-misbehave.
-"""
+"""The badly behaved clients of the benchmark misbehave as they should."""
 
 import pytest
 import trio
 
-from cluster.bench.load.rude_clients import BEHAVIOURS, REQUESTS, Crowd, frames
-from cluster.bench.main import job_of, make_parser
-from cluster.bench.measurements import isolation
-from cluster.bench.measurements.isolation import CROWDS, IsolationPlan, rude_clients, run_isolation
+from cluster.bench.load.rude_clients import REQUESTS, VALUE_BYTES, Crowd, frames, pipeline
+from cluster.bench.overload import neighbours
+from cluster.bench.overload.neighbours import rude_clients
 from cluster.net.websocket.transport import WebSocketTransport
 from cluster.wire.codec import Codec
 
 
-def test_a_plan_has_a_step_for_each_crowd():
-    do, plan = job_of(make_parser().parse_args(["--isolation", "--seconds", "2"]))
-    assert do is run_isolation
-    assert plan == IsolationPlan(seconds=2.0)
-    assert plan.steps == len(CROWDS) + 3
-    assert {kind for kind, _, _ in CROWDS} < set(BEHAVIOURS)
+def test_a_pipeline_reads_the_large_value_that_it_has_written():
+    write, *reads = (line.split() for line in pipeline(7).splitlines())
+    assert write == [b"SET", b"rude-7", b"x" * VALUE_BYTES]
+    assert reads == [[b"GET", b"rude-7"]] * (REQUESTS - 1)
 
 
 def test_frames_ask_for_much_and_have_time_left_whenever_they_are_sent():
@@ -49,7 +44,7 @@ async def test_an_idle_client_reconnects_after_it_is_disconnected():
 
 @pytest.mark.process
 async def test_clients_that_say_nothing_are_a_process_that_ends_with_its_block(monkeypatch):
-    monkeypatch.setattr(isolation, "give_way", lambda _: None)  # other tests would leave it nothing
+    monkeypatch.setattr(neighbours, "give_way", lambda _: None)  # other tests would starve it
     came = trio.Event()
 
     async def handle(_connection):
@@ -59,7 +54,7 @@ async def test_clients_that_say_nothing_are_a_process_that_ends_with_its_block(m
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             address = await nursery.start(WebSocketTransport().serve, "127.0.0.1:0", handle)
-            async with rude_clients("idle", [address], 1) as rude:
+            async with rude_clients("idle", address, 1) as rude:
                 await came.wait()
                 assert await rude.requests() == 0
             nursery.cancel_scope.cancel()

@@ -1,0 +1,126 @@
+"""The options of `--overload` and of its alias `--isolation`, and the run of a plan."""
+
+import argparse
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+import attrs
+
+from cluster.bench.accounting import machine
+from cluster.bench.findings import Begin, Figure, Findings, left_out
+from cluster.bench.overload.callers import set_up
+from cluster.bench.overload.neighbours import measure_floods, measure_idle, measure_stalled
+from cluster.bench.overload.plan import FOR_EACH_LOAD, SLOWDOWN, LoadKind, OverloadPlan, Trouble
+from cluster.bench.overload.trials import NODES, measure_burst, measure_outage, measure_slow_node
+from cluster.bench.parsing import whole
+
+SLOWDOWN_MAX: Final = 50
+
+_BUSY: Final = "8 keep the node busy: its CPU time beside a light one, by that without"
+"""A figure that `--isolation` has always listed."""
+
+
+def add_overload(add: Callable[..., object]) -> None:
+    """Add the options."""
+    loads = [each.value for each in LoadKind]
+    troubles = [each.value for each in Trouble]
+    usual = [each.value for each in FOR_EACH_LOAD]
+    add(
+        "--overload",
+        nargs="*",
+        action="extend",
+        choices=[*loads, *troubles],
+        metavar="PART",
+        help="measure private clusters beyond their capacity and with a node in trouble, nothing "
+        f"else; about 10 minutes. Name loads ({', '.join(loads)}) or events ({', '.join(usual)}) "
+        "to measure only those. The events stalled and idle, clients that read or say nothing, "
+        "run only if named. --tls and --compression turn those on",
+    )
+    add(
+        "--slowdown",
+        type=partial(whole, 1, SLOWDOWN_MAX),
+        metavar="N",
+        help="with --overload: a node gets one part in N of a processor, so that one process can "
+        f"overload three; without it {SLOWDOWN}",
+    )
+    add(
+        "--isolation",
+        action="store_true",
+        help="like --overload cache flood stalled idle, with one and four clients that flood",
+    )
+
+
+def overload_job_of(
+    options: argparse.Namespace,
+) -> tuple[Callable[..., Awaitable[Findings]], OverloadPlan]:
+    """Return the measurement with its plan."""
+    plan = OverloadPlan(
+        seconds=options.seconds,
+        slowdown=options.slowdown or SLOWDOWN,
+        value_bytes=options.value_size,
+        has_tls=options.tls,
+        has_compression=options.compression,
+        log_dir=options.log_dir,
+    )
+    if options.isolation:
+        troubles = (Trouble.FLOOD, Trouble.STALLED, Trouble.IDLE)
+        alias = attrs.evolve(plan, loads=(LoadKind.CACHE,), troubles=troubles, floods=(1, 4))
+        return run_isolation, alias
+    return run_overload, attrs.evolve(
+        plan,
+        loads=tuple(each for each in LoadKind if each.value in options.overload) or plan.loads,
+        troubles=tuple(each for each in Trouble if each.value in options.overload) or plan.troubles,
+    )
+
+
+async def run_overload(plan: OverloadPlan, begin: Begin) -> Findings:
+    """Measure the parts of a plan; the name of each figure begins with its load.
+
+    Raises:
+        ConfigError: the tool that creates certificates is missing.
+        LaunchError: a node did not start.
+        ClusterError: the load could not be set up.
+    """
+    setup = {
+        "nodes": NODES,
+        "seconds": plan.seconds,
+        "slowdown": plan.slowdown,
+        "value_bytes": plan.value_bytes,
+        "tls": plan.has_tls,
+        "compression": plan.has_compression,
+    }
+    figures: list[Figure] = []
+    for kind, trouble in plan.parts:
+        begin(f"{kind.value}: {trouble.value}")
+        found = await _measure(plan, kind, trouble)
+        figures += [attrs.evolve(each, name=f"{kind.value}: {each.name}") for each in found]
+    is_complete = all(each.value is not None for each in figures)
+    return Findings("overload", setup | machine(), figures, is_complete=is_complete)
+
+
+async def run_isolation(plan: OverloadPlan, begin: Begin) -> Findings:
+    """Measure as `run_overload` does, and give the results the names of `--isolation`."""
+    figures = [
+        attrs.evolve(each, name=each.name.partition(": ")[2])
+        for each in (await run_overload(plan, begin)).figures
+    ]
+    figures += left_out("see --overload burst for what a busy node achieves", _BUSY)
+    return Findings("isolation", {"nodes": 1, "seconds": plan.seconds, **machine()}, figures)
+
+
+async def _measure(plan: OverloadPlan, kind: LoadKind, trouble: Trouble) -> list[Figure]:
+    async with set_up(plan, kind, trouble) as setup:
+        match trouble:
+            case Trouble.BURST:
+                return await measure_burst(setup)
+            case Trouble.KILLED | Trouble.RESTART:
+                return await measure_outage(setup, restarts=trouble is Trouble.RESTART)
+            case Trouble.SLOW:
+                return await measure_slow_node(setup)
+            case Trouble.FLOOD:
+                return await measure_floods(setup)
+            case Trouble.STALLED:
+                return await measure_stalled(setup)
+            case Trouble.IDLE:
+                return await measure_idle(plan)

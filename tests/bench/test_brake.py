@@ -1,0 +1,33 @@
+import pytest
+
+from cluster.bench.nodes import brake
+
+
+class Clocks:
+    """Stands in for the module `time`."""
+
+    def __init__(self):
+        self.cpu_s = 0.0
+        self.now_s = 100.0
+
+    def thread_time(self):
+        return self.cpu_s
+
+    def perf_counter(self):
+        return self.now_s
+
+    def sleep(self, seconds):
+        self.now_s += seconds
+
+
+@pytest.mark.parametrize("slowdown", [1, 10, 40])
+def test_steps_take_a_multiple_of_their_cpu_time_even_after_a_long_rest(monkeypatch, slowdown):
+    clocks = Clocks()
+    monkeypatch.setattr(brake, "time", clocks)
+    instrument = brake.Brake(lambda: slowdown)
+    clocks.sleep(900)
+    for _ in range(1_000):
+        clocks.cpu_s += 0.001
+        clocks.now_s += 0.001
+        instrument.after_task_step(None)
+    assert clocks.now_s - 1_000 == pytest.approx(slowdown, abs=0.03)
