@@ -18,7 +18,7 @@ import attrs
 from cluster.bench.load.process import describe, say
 from cluster.bench.overload.calls import FAILURES, MakeCall, name_of, open_calls
 from cluster.bench.overload.judging import SKIPPED, LoadPeriod, TimedCall
-from cluster.bench.overload.plan import LoadKind
+from cluster.bench.overload.plan import CallMix
 from cluster.environment import random_stream
 
 SEED: Final = 1
@@ -131,7 +131,7 @@ async def serve(options: argparse.Namespace) -> None:
 def main() -> None:
     """Entry point of the process."""
     parser = argparse.ArgumentParser(prog="python -m cluster.bench.overload.arrivals")
-    parser.add_argument("kind", type=LoadKind)
+    parser.add_argument("kind", type=CallMix)
     parser.add_argument("address", nargs="+", metavar="HOST:PORT")
     parser.add_argument("--clients", type=int, required=True)
     parser.add_argument("--value-size", type=int, required=True)

@@ -10,7 +10,7 @@ import attrs
 
 from cluster.bench.load.generator import Generator, load_process
 from cluster.bench.overload.judging import LoadPeriod, TimedCall
-from cluster.bench.overload.plan import LoadKind, OverloadPlan, Trouble
+from cluster.bench.overload.plan import CallMix, OverloadPlan, Trouble
 from cluster.launch import NodeProcess
 from cluster.launch.certificate import make_certificate
 
@@ -28,7 +28,7 @@ class PartSetup:
     """
 
     plan: OverloadPlan
-    kind: LoadKind
+    kind: CallMix
     options: Sequence[str]
     tls_ca: str | None
     log_dir: Path | None
@@ -39,7 +39,7 @@ class PartSetup:
 
 
 @asynccontextmanager
-async def set_up(plan: OverloadPlan, kind: LoadKind, trouble: Trouble) -> AsyncIterator[PartSetup]:
+async def set_up(plan: OverloadPlan, kind: CallMix, trouble: Trouble) -> AsyncIterator[PartSetup]:
     """Yield the setup of a part; its certificate exists during the block.
 
     Raises:

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing
 from functools import partial
 from typing import Final, TypeAlias
 
-from cluster.bench.overload.plan import CALL_TIMEOUT_S, LoadKind
+from cluster.bench.overload.plan import CALL_TIMEOUT_S, CallMix
 from cluster.bench.overload.redis_pools import PoolExhausted, RedisPools, RefusedCommand
 from cluster.client.asyncio import Cache, connect
 from cluster.client.machine.core import KEYS_BEFORE_DIRECT
@@ -33,7 +33,7 @@ def name_of(failure: Exception) -> str:
 
 @asynccontextmanager
 async def open_calls(
-    kind: LoadKind,
+    kind: CallMix,
     addresses: Sequence[str],
     *,
     clients: int,
@@ -65,10 +65,10 @@ async def open_calls(
                 keys = [_key(number) for number in range(KEYS_BEFORE_DIRECT + 1)]
                 await cache.get_many(keys, timeout=SETUP_TIMEOUT_S)
             call = partial(_at_any, _CLIENT_CALLS[kind], caches, value, rng)
-        if kind is LoadKind.CACHE:
+        if kind is CallMix.CACHE:
             items = dict.fromkeys(map(_key, range(KEYS)), value)
             await caches[0].set_many(items, timeout=SETUP_TIMEOUT_S)
-        elif kind is LoadKind.REDIS:
+        elif kind is CallMix.REDIS:
             for first in range(0, KEYS, FILL_BATCH):
                 pairs = ((_key(number), value) for number in range(first, first + FILL_BATCH))
                 await pools.ask(b"MSET", *(word for pair in pairs for word in pair))
@@ -113,8 +113,8 @@ async def _push_or_pop(pools: RedisPools, value: bytes, rng: random.Random) -> N
 
 
 _CLIENT_CALLS: Final = {
-    LoadKind.CACHE: _get_or_set,
-    LoadKind.COUNTERS: _count,
-    LoadKind.LOCKS: _lock,
+    CallMix.CACHE: _get_or_set,
+    CallMix.COUNTERS: _count,
+    CallMix.LOCKS: _lock,
 }
-_REDIS_CALLS: Final = {LoadKind.REDIS: _redis_get_or_set, LoadKind.QUEUE: _push_or_pop}
+_REDIS_CALLS: Final = {CallMix.REDIS: _redis_get_or_set, CallMix.QUEUE: _push_or_pop}

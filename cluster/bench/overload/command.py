@@ -11,7 +11,7 @@ from cluster.bench.accounting import machine
 from cluster.bench.findings import Begin, Figure, Findings, left_out
 from cluster.bench.overload.callers import set_up
 from cluster.bench.overload.neighbours import measure_floods, measure_idle, measure_stalled
-from cluster.bench.overload.plan import FOR_EACH_LOAD, SLOWDOWN, LoadKind, OverloadPlan, Trouble
+from cluster.bench.overload.plan import FOR_EACH_LOAD, SLOWDOWN, CallMix, OverloadPlan, Trouble
 from cluster.bench.overload.trials import NODES, measure_burst, measure_outage, measure_slow_node
 from cluster.bench.parsing import whole
 
@@ -23,7 +23,7 @@ _BUSY: Final = "8 keep the node busy: its CPU time beside a light one, by that w
 
 def add_overload(add: Callable[..., object]) -> None:
     """Add the options."""
-    loads = [each.value for each in LoadKind]
+    loads = [each.value for each in CallMix]
     troubles = [each.value for each in Trouble]
     usual = [each.value for each in FOR_EACH_LOAD]
     add(
@@ -65,11 +65,11 @@ def overload_job_of(
     )
     if options.isolation:
         troubles = (Trouble.FLOOD, Trouble.STALLED, Trouble.IDLE)
-        alias = attrs.evolve(plan, loads=(LoadKind.CACHE,), troubles=troubles, floods=(1, 4))
+        alias = attrs.evolve(plan, loads=(CallMix.CACHE,), troubles=troubles, floods=(1, 4))
         return run_isolation, alias
     return run_overload, attrs.evolve(
         plan,
-        loads=tuple(each for each in LoadKind if each.value in options.overload) or plan.loads,
+        loads=tuple(each for each in CallMix if each.value in options.overload) or plan.loads,
         troubles=tuple(each for each in Trouble if each.value in options.overload) or plan.troubles,
     )
 
@@ -109,7 +109,7 @@ async def run_isolation(plan: OverloadPlan, begin: Begin) -> Findings:
     return Findings("isolation", {"nodes": 1, "seconds": plan.seconds, **machine()}, figures)
 
 
-async def _measure(plan: OverloadPlan, kind: LoadKind, trouble: Trouble) -> list[Figure]:
+async def _measure(plan: OverloadPlan, kind: CallMix, trouble: Trouble) -> list[Figure]:
     async with set_up(plan, kind, trouble) as setup:
         match trouble:
             case Trouble.BURST:

@@ -19,7 +19,7 @@ from cluster.bench.load.rude_clients import KEYS, VALUE_BYTES, key_of
 from cluster.bench.nodes.crowd import alone, give_way, share_processors
 from cluster.bench.overload.callers import LoadCallers, PartSetup, open_callers, set_up
 from cluster.bench.overload.judging import LoadPeriod, if_punctual, wait_factor
-from cluster.bench.overload.plan import LoadKind, OverloadPlan, Trouble
+from cluster.bench.overload.plan import CallMix, OverloadPlan, Trouble
 from cluster.client import connect
 from cluster.launch import NodeProcess, launch_cluster
 
@@ -125,7 +125,7 @@ async def _wait_until_calm(node: NodeProcess) -> None:
 
 async def _idle(plan: OverloadPlan) -> Figure:
     async with (
-        set_up(plan, LoadKind.CACHE, Trouble.IDLE) as setup,
+        set_up(plan, CallMix.CACHE, Trouble.IDLE) as setup,
         launch_cluster(1, options=setup.options, log_dir=setup.log_dir) as cluster,
     ):
         [node] = cluster.nodes

@@ -14,7 +14,7 @@ CALL_TIMEOUT_S: Final = 2.0
 ORDERED_DATABASE: Final = 16
 
 
-class LoadKind(enum.Enum):
+class CallMix(enum.Enum):
     """The calls of a load."""
 
     CACHE = "cache"
@@ -31,12 +31,12 @@ class LoadKind(enum.Enum):
     @property
     def uses_redis(self) -> bool:
         """Whether the calls go to the Redis port."""
-        return self in (LoadKind.REDIS, LoadKind.QUEUE)
+        return self in (CallMix.REDIS, CallMix.QUEUE)
 
     @property
     def database(self) -> int:
         """The Redis database of the calls."""
-        return ORDERED_DATABASE if self is LoadKind.QUEUE else 0
+        return ORDERED_DATABASE if self is CallMix.QUEUE else 0
 
 
 class Trouble(enum.Enum):
@@ -78,7 +78,7 @@ class OverloadPlan:
         log_dir: folder for the nodes' logs; None: they are not kept.
     """
 
-    loads: Sequence[LoadKind] = tuple(LoadKind)
+    loads: Sequence[CallMix] = tuple(CallMix)
     troubles: Sequence[Trouble] = FOR_EACH_LOAD
     seconds: float = 4.0
     slowdown: int = SLOWDOWN
@@ -89,14 +89,14 @@ class OverloadPlan:
     log_dir: Path | None = None
 
     @property
-    def parts(self) -> list[tuple[LoadKind, Trouble]]:
+    def parts(self) -> list[tuple[CallMix, Trouble]]:
         """The measurements in their order; each starts nodes of its own."""
         troubles = [each for each in FOR_EACH_LOAD if each in self.troubles]
         if Trouble.RESTART in troubles and Trouble.KILLED in troubles:
             troubles.remove(Trouble.KILLED)  # a restart measures it on its way
         once = [each for each in (Trouble.IDLE, Trouble.STALLED) if each in self.troubles]
         return [
-            *((LoadKind.CACHE, trouble) for trouble in once),
+            *((CallMix.CACHE, trouble) for trouble in once),
             *((load, trouble) for load in self.loads for trouble in troubles),
         ]
 

@@ -30,7 +30,7 @@ from cluster.bench.overload.judging import (
     if_punctual,
     recovery,
 )
-from cluster.bench.overload.plan import LoadKind, Trouble
+from cluster.bench.overload.plan import CallMix, Trouble
 from cluster.client import connect
 from cluster.launch import NodeProcess
 
@@ -85,7 +85,7 @@ class _Trial:
 @asynccontextmanager
 async def _open_trial(setup: PartSetup, trouble: Trouble) -> AsyncIterator[_Trial]:
     plan = setup.plan
-    count = CACHE_CALLERS if setup.kind is LoadKind.CACHE else CALLERS
+    count = CACHE_CALLERS if setup.kind is CallMix.CACHE else CALLERS
     async with (
         launch_slowed(NODES, setup.options, setup.log_dir) as nodes,
         open_callers(setup, nodes.cluster.nodes, CLIENTS) as callers,
@@ -112,7 +112,7 @@ async def _open_trial(setup: PartSetup, trouble: Trouble) -> AsyncIterator[_Tria
 
 
 async def _choose_victim(setup: PartSetup, nodes: Sequence[NodeProcess]) -> NodeProcess:
-    if setup.kind is not LoadKind.QUEUE:
+    if setup.kind is not CallMix.QUEUE:
         return nodes[-1]
     async with connect(*(node.ws for node in nodes), tls=setup.tls_ca) as cache:
         for node in nodes:

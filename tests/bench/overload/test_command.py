@@ -9,7 +9,7 @@ from cluster.bench.nodes.slowed import launch_slowed
 from cluster.bench.overload import command
 from cluster.bench.overload.callers import open_callers, set_up
 from cluster.bench.overload.judging import LoadPeriod
-from cluster.bench.overload.plan import LoadKind, OverloadPlan, Trouble
+from cluster.bench.overload.plan import CallMix, OverloadPlan, Trouble
 from tests.process.kit.raw import PATIENCE_S
 
 
@@ -72,7 +72,7 @@ def test_isolation_keeps_its_fields(values, capsys):
 
 @pytest.mark.nightly
 @pytest.mark.process
-@pytest.mark.parametrize("kind", LoadKind)
+@pytest.mark.parametrize("kind", CallMix)
 async def test_each_load_succeeds_with_tls_and_compression(kind):
     plan = OverloadPlan(has_tls=True, has_compression=True, value_bytes=2_000)
     async with (
