@@ -36,6 +36,13 @@ class Clock(Protocol):
         """The time, from an arbitrary start; it never goes back."""
 
 
+class Processor(Clock, Protocol):
+    """The processor of a simulated host; `cluster.net.simulation.processor` has it."""
+
+    async def wait_until_idle(self) -> None:
+        """Wait until it has nothing else to do."""
+
+
 class Environment(Protocol):
     """The clocks, randomness and network of a node or client."""
 
@@ -219,9 +226,11 @@ class SimulatedEnvironment(_Seeded):
         wall_start_ms: int,
         skew_ms: int = 0,
         buggify_sites: BuggifySites | None = None,
+        processor: Processor | None = None,
     ) -> None:
         super().__init__(seed, transport, skew_ms, buggify_sites)
-        self.now: Final = clock.current_time
+        self.now: Final = (processor or clock).current_time
+        self._processor: Final = processor
         self._clock: Final = clock
         self._wall_start_ms: Final = wall_start_ms
         self.entropy: Final = self.random("entropy").randbytes
@@ -230,15 +239,18 @@ class SimulatedEnvironment(_Seeded):
         """Return an environment on the same host, whose random streams are others at each call."""
         seed = int.from_bytes(self.entropy(_SEED_BYTES), "big")
         host = self.transport, self._clock, self._wall_start_ms, self.skew_ms
-        return SimulatedEnvironment(seed, *host, self._buggify_sites)
+        return SimulatedEnvironment(seed, *host, self._buggify_sites, self._processor)
 
     def wall_ms(self) -> int:
         """Return the wall clock at virtual time 0, plus virtual time, plus skew."""
         return self._wall_start_ms + int(self.now() * 1000) + self.skew_ms
 
     async def wait_until_idle(self) -> None:
-        """Let other tasks run; their work takes no virtual time."""
-        await trio.lowlevel.checkpoint()
+        """Wait for the host's processor. Without one, work takes no time: let other tasks run."""
+        if self._processor is None:
+            await trio.lowlevel.checkpoint()
+        else:
+            await self._processor.wait_until_idle()
 
 
 def random_stream(seed: int, name: str) -> random.Random:

@@ -17,8 +17,9 @@ import math
 import signal
 import threading
 from collections.abc import Awaitable, Callable
+from contextvars import ContextVar
 from types import FrameType
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final, ParamSpec, Protocol, TypeVar
 
 import attrs
 import trio
@@ -34,6 +35,17 @@ INTERRUPTED_S: Final = 60.0  # that a run may take to clean up after Ctrl-C
 IDLE_PASSES: Final = 3  # passes of trio's loop in which nothing can happen, to be sure
 ABANDON_PASSES: Final = 300
 SPIN_PASSES: Final = 200_000  # passes of trio's loop without time moving: the tasks never wait
+
+
+class Machine(Protocol):
+    """A simulated machine whose work takes virtual time; see `VirtualClock.follow`."""
+
+    @property
+    def busy_until(self) -> float:
+        """When the work that it has done so far ends. It never goes back."""
+
+
+_MACHINE: Final[ContextVar[Machine | None]] = ContextVar("machine", default=None)
 
 
 class InterruptWatch(trio.abc.Instrument):
@@ -157,8 +169,11 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         """The run begins."""
 
     def current_time(self) -> float:
-        """Virtual seconds since the start."""
-        return self._now
+        """Virtual seconds since the start; in the task of a busy machine, the end of its work."""
+        machine = _MACHINE.get()
+        if machine is None or machine.busy_until <= self._now:
+            return self._now
+        return machine.busy_until
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
         """Fire a timer or move the time, since no task can run; never sleep."""
@@ -203,7 +218,15 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
 
     def call_later(self, delay_s: float, fn: Callable[[], None]) -> TimerHandle:
         """Call `fn` after `delay_s` seconds; see `call_at`."""
-        return self.call_at(self._now + delay_s, fn)
+        return self.call_at(self.current_time() + delay_s, fn)
+
+    def follow(self, machine: Machine) -> None:
+        """Let the calling task, and all that it starts, see the time of a machine.
+
+        Time stands still while a task runs. So a machine does its work at once, and its tasks are
+        ahead of the others until that work would have ended.
+        """
+        _MACHINE.set(machine)
 
     def alarm(self) -> ClockAlarm:
         """An alarm that needs no cancel scope; see `actors._runtime.alarm`."""

@@ -268,7 +268,7 @@ class Workload:
             try:
                 level = mixed.choice(levels)
                 first = plan.first_key(trio.current_time() - self._began_s)
-                await _perform(plan, client, choices, keys, level, first)
+                await perform(plan, client, choices, keys, level, first)
                 self.done += 1
             except ClusterError:
                 self.failed += 1  # the history has the operation and its error
@@ -288,13 +288,13 @@ class _Runner:
     is_connected: bool = False
 
 
-async def _perform(
+async def perform(
     plan: WorkloadPlan,
     client: AnyClient,
     choices: random.Random,
     keys: random.Random,
     level: str,
-    first: int,
+    first: int = 1,
 ) -> None:
     """Perform one operation of the mix, on keys from the number `first` on."""
     kind = plan.draw_kind(choices)

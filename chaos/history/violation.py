@@ -58,6 +58,8 @@ BOUNDED_QUEUES: Final = "bounded queues"
 IDLE_SILENCE: Final = "idle silence"
 UNDISTURBED: Final = "undisturbed"
 """While no fault is injected, no operation fails or has an unknown outcome."""
+SATURATION: Final = "saturation"
+"""An overloaded cluster serves most of its capacity, takes no node for dead, and recovers."""
 LIVENESS: Final = "liveness"
 NO_CRASH: Final = "no crash"
 
@@ -92,6 +94,7 @@ PROPERTIES: Final = (
     HINTS_DRAINED,
     BOUNDED_QUEUES,
     IDLE_SILENCE,
+    SATURATION,
     LIVENESS,
     NO_CRASH,
 )

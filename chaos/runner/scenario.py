@@ -37,6 +37,7 @@ from chaos.simulated.world import DISK_LATENCY_S, SimulatedWorld, checked_option
 from chaos.world import Client, Workload, World
 from chaos.world.bursts import Bursts
 from chaos.world.faults import Faults
+from chaos.world.open_loads import OpenLoads
 from chaos.world.settling import Settling
 from cluster.environment import BuggifySites
 from cluster.errors import ConfigError, WrongContext
@@ -434,7 +435,9 @@ def _traceback_of(error: BaseException) -> str:
 
 def _offers(thing: object) -> list[str]:
     """List what a scenario may use of a world, a client or a workload."""
-    kinds = (Faults, Bursts, Settling, World) if isinstance(thing, World) else (type(thing),)
+    kinds = (
+        (Faults, Bursts, OpenLoads, Settling, World) if isinstance(thing, World) else (type(thing),)
+    )
     names = {name for kind in kinds for name in vars(kind)} | {"cache", "client"}
     return sorted(name for name in names if not name.startswith("_"))
 

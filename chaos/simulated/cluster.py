@@ -293,6 +293,7 @@ class SimulatedCluster:
             WALL_START_MS,
             skew_ms,
             self._buggify_sites if has_sites else None,
+            self.network.processor(host),
         )
 
     async def _load(self, config: Config) -> LoadedJournal | None:
@@ -343,6 +344,7 @@ class SimulatedCluster:
         life: Life,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
+        self.clock.follow(self.network.processor(life.host))
         with life.scope:
             try:
                 await self._run_boots(life, task_status)

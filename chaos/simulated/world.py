@@ -6,6 +6,7 @@ is suspended again and again. Clock faults use the simulated environment, and ma
 actor runtime.
 """
 
+import math
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, suppress
@@ -129,6 +130,7 @@ class SimulatedWorld(World):
         self._founders: Final = len(cluster.names)
         self._grips: Final[dict[str, _NodeHolds]] = {}
         self._busy_s: Final[dict[str, list[float]]] = {}
+        self._cpu_limits: Final[list[tuple[Selection, float]]] = []
         self._clogs: Final[dict[str, NetworkFault]] = {}
         super().__init__(seed, tuple(cluster.names), nursery)
         self.may_evict = bool(options.get("memory_max_bytes"))
@@ -301,6 +303,7 @@ class SimulatedWorld(World):
         super()._joined(name)
         for clog in self._clogs.values():
             clog.joined(name, self.everyone())
+        self._set_cpu_shares()
 
     def _grip(self, node: str) -> _NodeHolds:
         life = self.cluster[node]
@@ -343,6 +346,21 @@ class SimulatedWorld(World):
             busy_s[node] = sum(times_s)
 
         return end
+
+    def _limit_cpu(self, nodes: Selection, share: float) -> Stop:
+        self._cpu_limits.append((nodes, share))
+        self._set_cpu_shares()
+
+        def end() -> None:
+            self._cpu_limits.remove((nodes, share))
+            self._set_cpu_shares()
+
+        return end
+
+    def _set_cpu_shares(self) -> None:
+        for node in self.nodes:
+            shares = [share for nodes, share in self._cpu_limits if nodes.matches(node)]
+            self.cluster.network.processor(node).share = math.prod(shares) if shares else None
 
     def _take_backlog(self, host: Host) -> None:
         """Let a replicator wait until all frames of this instant are in its mailbox."""

@@ -19,15 +19,16 @@ from chaos.checkers.key_history import CLOCK_ERROR_S
 from chaos.checkers.nodes import bounds, shares, undisturbed
 from chaos.checkers.promises import check_history
 from chaos.clients.hypercache import Client
+from chaos.clients.open_load import OpenLoad, Period
 from chaos.clients.redis.client import RedisClient
 from chaos.clients.redis.subscriber import Subscriber
 from chaos.clients.workload import Workload, WorkloadPlan
 from chaos.errors import NotPossible, ScenarioError, UnknownName
 from chaos.world.base import CRASHED, FAILED, PAUSED, STARTING, STOPPED, UP
-from chaos.world.bursts import Bursts
 from chaos.world.changes import Changes
 from chaos.world.faults import FaultHandle
 from chaos.world.gauges import BASELINE, INSIDE_ONLY, LIMITS
+from chaos.world.open_loads import OpenLoads
 from chaos.world.settling import NOT_LOOKED_AT, Settling
 from cluster.environment import random_stream
 
@@ -35,16 +36,16 @@ __all__ = [
     "Client",
     "FaultHandle",
     "NotPossible",
+    "OpenLoad",
+    "Period",
     "ScenarioError",
     "UnknownName",
     "Workload",
     "World",
 ]
 
-MS_PER_S: Final = 1000
 
-
-class World(Bursts, Changes, Settling):
+class World(OpenLoads, Changes, Settling):
     """The object that a scenario gets.
 
     Attributes:
@@ -245,11 +246,6 @@ class World(Bursts, Changes, Settling):
 
     # ------------------------------------------------------------------ what must hold
 
-    @property
-    def clocks_apart_s(self) -> float:
-        """Seconds between the clock that was furthest ahead so far and the one furthest behind."""
-        return (max(self._all_skews) - min(self._all_skews)) / MS_PER_S
-
     def check_all(self) -> None:
         """Check everything that has happened so far, and record violations.
 
@@ -269,6 +265,7 @@ class World(Bursts, Changes, Settling):
             )
         )
         self._check_transactions()
+        self._check_locks()
         self.found(self._recorder.wrong)
         self.found(channels.check(self._recorder.published, self._recorder.subscriptions))
         if self.at_rest is not None:

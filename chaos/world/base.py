@@ -202,6 +202,10 @@ class WorldBase(abc.ABC):
 
     # ------------------------------------------------------------------ what happened
 
+    def moment_s(self) -> float:
+        """Return the time, later than any that the history has recorded so far."""
+        return self.history.moment(self.now_s())
+
     def event(self, kind: str, text: str, *subjects: str, lasting: bool = False) -> int:
         """Record an event that begins now, and return its number for `event_over`."""
         at_s = self.now_s()
@@ -361,6 +365,12 @@ class WorldBase(abc.ABC):
     def _busy(self, node: str, ms: float) -> Stop:
         """Let a node take its frames only once in this time."""
         raise NotPossible(f"only a simulated {node} can be busy for {ms:g} ms: use lag")
+
+    def _limit_cpu(self, nodes: Selection, share: float) -> Stop:
+        """Multiply the share of a core that these nodes get."""
+        raise NotPossible(
+            f"only simulated nodes can be limited to {share:g} of a core: let {nodes} lag"
+        )
 
     def _note_stall(self, node: str) -> Stop:
         """Note that a node cannot save anything until the returned function is called."""

@@ -68,7 +68,7 @@ class Bursts(Faults):
             for way in plan.ways:
                 if way == REDIS:
                     for node in islice(cycle(ports), plan.callers + plan.readers + len(nodes)):
-                        redis = self._plain_redis_client(node, rng, plan.timeout_s)
+                        redis = self._plain_redis_client(rng, plan.timeout_s, node)
                         nursery.start_soon(_lend, redis, clients)
                 else:
                     python = self.client(timeout_s=plan.timeout_s, direct=way == DIRECT)
@@ -115,11 +115,13 @@ class Bursts(Faults):
 
     @asynccontextmanager
     async def _plain_redis_client(
-        self, node: str, rng: random.Random, timeout_s: float
+        self, rng: random.Random, timeout_s: float, node: str = ""
     ) -> AsyncIterator[RedisClient]:
+        """Create a client that is connected to this node; without one, it connects when used."""
         name = self.new_client()
         async with self.redis_link(name) as link:
-            await link.open(node)
+            if node:
+                await link.open(node)
             yield RedisClient(
                 name, link, self._recorder, rng, timeout_s,
                 begins_readonly=self.begins_readonly, is_plain=True,

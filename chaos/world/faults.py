@@ -2,7 +2,8 @@
 
 A network fault concerns frames from some hosts to others. Patterns of names are resolved when the
 fault begins, and again for each host that joins while it lasts. Faults of a node end when its
-process ends, except for those of the machine: the error of its clock, and a slow or full disk.
+process ends, except for those of the machine: the error of its clock, the limit of its processor,
+and a slow or full disk.
 """
 
 import errno
@@ -20,6 +21,7 @@ from cluster.environment import random_stream
 from cluster.net.simulation.fault_rules import FaultRule, FaultTally
 
 MS: Final = 0.001
+MS_PER_S: Final = 1000
 WRONG_CLOCK_MS: Final = 7_200_000
 _NOBODY: Final = frozenset(("nobody",))
 """Placeholder for both ends of a rule template."""
@@ -229,6 +231,19 @@ class Faults(WorldBase):
         self.node(node, UP, PAUSED)
         return self._stalling(f"lag {node} by {ms:g} ms", self._lag(node, ms), node)
 
+    def limit_cpu(self, nodes: Names, share: float) -> FaultHandle:
+        """Give nodes this share of a core, so that their work takes time and load saturates them.
+
+        Without this fault, simulated work takes no time. The shares of several faults multiply.
+        """
+        if not 0 < share <= 1:
+            raise NotPossible(f"limit_cpu: a share above 0 and at most 1, not {share!r}")
+        chosen = self.select(nodes)
+        if not chosen.among(self.nodes):
+            raise NotPossible(f"limit_cpu: only nodes have a processor, and {chosen} is none")
+        text = f"limit {chosen} to {share:g} of a core"
+        return self._handle(text, self._limit_cpu(chosen, share))
+
     def skew(self, node: str, ms: int) -> FaultHandle:
         """Set how far a node's wall clock is ahead.
 
@@ -318,6 +333,11 @@ class Faults(WorldBase):
         self.node(node, CRASHED, STOPPED)
         self._wrong_ms[node] = WRONG_CLOCK_MS
         self.event("fault", f"the clock of {node} is two hours ahead", node)
+
+    @property
+    def clocks_apart_s(self) -> float:
+        """Seconds between the clock that was furthest ahead so far and the one furthest behind."""
+        return (max(self._all_skews) - min(self._all_skews)) / MS_PER_S
 
     def _skew_of(self, node: str) -> int:
         return self._skews.get(node, 0) + self._wrong_ms.get(node, 0)

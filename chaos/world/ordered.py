@@ -94,8 +94,7 @@ class Transacting(Faults):
             raise ScenarioError(f"transactions: {error}") from None
         if not self.has_redis:
             raise ScenarioError("transactions: they need simulated nodes with the option resp")
-        keys = OrderedKeys(plan.database, may_lose=self.may_lose_commits)
-        used = self._used.setdefault(plan.database, _Used(keys))
+        used = self._use(plan.database)
         stopping = trio.Event()
         start = partial(self._start_client, used.keys, plan.timeout_s)
         ended = [
@@ -118,6 +117,11 @@ class Transacting(Faults):
             stopping.set()
         for each in ended:
             await each.wait()
+
+    def _use(self, database: int) -> _Used:
+        """Return the keys and sleepers of a database, which is checked from now on."""
+        keys = OrderedKeys(database, may_lose=self.may_lose_commits)
+        return self._used.setdefault(database, _Used(keys))
 
     async def _sweep(self, every_s: float, stopping: trio.Event) -> None:
         while not stopping.is_set():

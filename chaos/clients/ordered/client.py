@@ -87,11 +87,20 @@ class OrderedClient:
         """The queues from which this connection has had a task. The first needs a record, or the
         word of all nodes, since nothing tells yet whether the client records its tasks."""
         self.successes = 0
+        self._error: ClusterError | None = None
+        """The error of the last failed transaction, until it is raised."""
 
     def new_element(self) -> str:
         """Return an element that no other step writes."""
         self._elements += 1
         return f"{self.name}-{self._elements}"
+
+    def raise_error(self) -> None:
+        """Raise the error of a transaction that has failed since the last call of this method."""
+        error = self._error
+        self._error = None
+        if error is not None:
+            raise error
 
     async def connect(self, node: str = "") -> None:
         """Connect to this node or a random one, unless it is connected.
@@ -258,6 +267,7 @@ class OrderedClient:
                 piece.learn(list(islice(left, len(piece.commands))))
 
     def _fail(self, record: RecordedTransaction, error: ClusterError) -> None:
+        self._error = error
         record.complete_s = self._now_s()
         record.error, record.chain = str(error), self.link.chain
         if error.executed is False:

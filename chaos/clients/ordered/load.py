@@ -108,11 +108,6 @@ class OrderedWorker:
     async def work(self, stopping: trio.Event) -> None:
         """Call until the event is set. Half of the calls wait for a rush, so that they meet."""
         plan, rng = self._plan, self._rng
-        calls = {
-            "transaction": self._transaction, "pipeline": self._pipeline, "watch": self._watch,
-            "move": self._move, "group": self._group, "push": self._push, "pop": self._pop,
-            "leave": self._leave, "read": self._read,
-        }  # fmt: skip
         rate, began, successes = plan.rate / plan.clients, trio.current_time(), 0
         while True:
             now, before, successes = trio.current_time(), successes, self._client.successes
@@ -125,9 +120,24 @@ class OrderedWorker:
                 return
             if rng.random() < MOVE_RATE:
                 await self._client.link.close()
-            with suppress(ClusterError):  # it could not connect or watch, so nothing was sent
-                await self._client.connect()
-                await calls[rng.choices(list(plan.mix), list(plan.mix.values()))[0]]()
+            with suppress(ClusterError):  # all that was sent is recorded, with its error
+                await self.call()
+
+    async def call(self) -> None:
+        """Make one call of the mix.
+
+        Raises:
+            ClusterError: it could not connect or watch, or a transaction has failed.
+        """
+        calls = {
+            "transaction": self._transaction, "pipeline": self._pipeline, "watch": self._watch,
+            "move": self._move, "group": self._group, "push": self._push, "pop": self._pop,
+            "leave": self._leave, "read": self._read,
+        }  # fmt: skip
+        mix = self._plan.mix
+        await self._client.connect()
+        await calls[self._rng.choices(list(mix), list(mix.values()))[0]]()
+        self._client.raise_error()
 
     def _key(self, *kinds: str) -> str:
         kind = self._rng.choice(kinds or (TEXT, TEXT, GUARDED, LIST, LIST, MEMBERS, MEMBERS))

@@ -132,6 +132,10 @@ class RedisClient(RecordingClient):
         is_readonly = self._begins_readonly if is_as_new else mode == "READONLY"
         return OWN_COPY if is_readonly and way in (PLAIN, PIPELINE) else ORDINARY
 
+    def forget_node(self) -> None:
+        """Let a plain client choose any node when it connects again."""
+        self._link.node = ""
+
     def seen(self, key: str) -> str | None:
         """Return the last value that this client has read by a single-key call."""
         return self._seen.get(key)

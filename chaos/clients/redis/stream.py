@@ -19,6 +19,8 @@ from cluster.gateway.redis.port import Handle, RespStream
 from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.interface import Connection, Transport
 from cluster.net.simulation.connection import MemoryConnection
+from cluster.net.simulation.network import MemoryTransport
+from cluster.net.simulation.processor import Contents, Processor
 
 RESP_PORT: Final = 6379
 CUT_RATE: Final = 0.15
@@ -36,6 +38,7 @@ class MemoryStream:
     def __init__(self, end: Connection, rng: random.Random) -> None:
         assert isinstance(end, MemoryConnection), "the network is simulated"
         self.end: Final = end
+        end.contents_of = _contents_of
         self._rng: Final = rng
         self.remote: Final = end.remote
         self._sent = 0
@@ -141,10 +144,18 @@ def _frame(number: int, data: bytes) -> bytes:
     return head + zlib.crc32(head + data).to_bytes(_FIELD_BYTES) + data
 
 
+def _contents_of(frame: bytes) -> Contents:
+    """Count each array as a message, and each text and number as a key."""
+    data = b"\r\n" + frame[2 * _FIELD_BYTES :]
+    items = sum(data.count(b"\r\n" + kind) for kind in (b"$", b"+", b":"))
+    return Contents(max(data.count(b"\r\n*"), 1), items, len(frame))
+
+
 class MemoryPoller:
     """A `Poller` of simulated connections. Like a system, it does not see what streams buffer."""
 
-    def __init__(self) -> None:
+    def __init__(self, processor: Processor) -> None:
+        self._processor: Final = processor
         self._readable: dict[MemoryStream, None] = {}
         """The watched streams that may have data, in the order of its arrival."""
         self._has_news = trio.Event()
@@ -169,6 +180,9 @@ class MemoryPoller:
     async def wait(self) -> list[RespStream]:
         """Wait for streams that have data or have ended."""
         await self._has_news.wait()
+        has_data = any(each.end.is_readable for each in self._readable)
+        if has_data and self._processor.share is not None:
+            await self._processor.wait_for_turn()
         self._readable = {each: None for each in self._readable if each.end.is_readable}
         if not self._readable:
             self._has_news = trio.Event()
@@ -188,6 +202,7 @@ class MemoryPort:
     """
 
     def __init__(self, transport: Transport, host: str, rng: random.Random) -> None:
+        assert isinstance(transport, MemoryTransport), "the network is simulated"
         self._transport: Final = transport
         self._rng: Final = rng
         self.address: Final = f"{host}:{RESP_PORT}"
@@ -220,7 +235,7 @@ class MemoryPort:
 
     def poller(self) -> MemoryPoller:
         """Return a new poller for the connections of this port."""
-        return MemoryPoller()
+        return MemoryPoller(self._transport.processor)
 
     @staticmethod
     def session_of(remote: str) -> int:

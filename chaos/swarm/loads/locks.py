@@ -1,8 +1,7 @@
 """Clients that compete for one lock by `cache.lock`; `chaos.checkers.locks` judges their blocks."""
 
 import math
-from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, ExitStack, suppress
 from typing import Final
 
 import attrs
@@ -10,6 +9,7 @@ import trio
 
 from chaos.checkers import locks
 from chaos.clients.hypercache import Client
+from chaos.clients.locks import recorded_lock
 from chaos.history.violation import LIVENESS, Violation
 from chaos.world import World
 from cluster.environment import random_stream
@@ -67,26 +67,12 @@ class LockLoad:
                         await trio.sleep(LONG_TTLS * self.ttl_s if is_long else SHORT_S)
                 await trio.sleep(rng.expovariate(self.rate / self.clients))
 
-    @asynccontextmanager
-    async def held_by(self, client: Client, wait_s: float = WAIT_S) -> AsyncIterator[None]:
+    def held_by(self, client: Client, wait_s: float = WAIT_S) -> AbstractAsyncContextManager[None]:
         """Hold the lock while a block runs, and record that."""
-        asked_s = self._moment_s()
-        async with client.cache.lock(self.lock, ttl=self.ttl_s, timeout=wait_s) as lock:
-            entered_s = self._moment_s()
-            try:
-                yield
-            finally:
-                hold = locks.Hold(
-                    client=client.name,
-                    token=str(lock.token),
-                    asked_s=asked_s,
-                    entered_s=entered_s,
-                    left_s=self._moment_s(),
-                )
-                self.holds.append(hold)
-
-    def _moment_s(self) -> float:
-        return self.world.history.moment(self.world.now_s())
+        moment_s = self.world.moment_s
+        return recorded_lock(
+            client, self.lock, self.holds, moment_s, ttl_s=self.ttl_s, wait_s=wait_s
+        )
 
     async def judge(self) -> None:
         """Demand that the lock is free and can be renewed after the faults; check all blocks."""

@@ -2,6 +2,9 @@
 
 Whatever comes from the other end comes by a plain call of the clock (`deliver`, `end_from_afar`),
 outside of any task. A task that waits is woken.
+
+If the processor of its host has a limit, an end behaves like a socket: frames wait until the reader
+gets a turn, which reads those that have arrived by then. The processor is charged for all frames.
 """
 
 from collections import deque
@@ -13,10 +16,13 @@ import trio
 from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG
 from cluster.net.interface import SEND_TIMEOUT_S, Keep
+from cluster.net.simulation.processor import READ_S, RECEIVING, SENDING, Processor, contents_of
 
 WINDOW_BYTES: Final = 1024 * 1024
 """Most bytes of frames that are sent but not received yet; beyond it the sender waits."""
 _FRAME_COST_BYTES: Final = 64
+READ_BYTES: Final = 64 * 1024
+"""A read ends with the frame that reaches this size."""
 
 
 class Carrier(Protocol):
@@ -41,6 +47,8 @@ class MemoryConnection:
         peer: the other end.
         last_arrival: when the last frame sent so far arrives; later frames do not arrive earlier.
         greeting: the first frame that either end has sent.
+        processor: that of its host; None if the host is real.
+        contents_of: counts what a frame carries, for the processor.
     """
 
     has_unsent: Final = False
@@ -50,13 +58,21 @@ class MemoryConnection:
     """There are no certificates, as nothing is encrypted here."""
 
     def __init__(
-        self, carrier: Carrier, number: int, host: str, remote: str, frame_bytes_max: int
+        self,
+        carrier: Carrier,
+        number: int,
+        host: str,
+        remote: str,
+        frame_bytes_max: int,
+        processor: Processor | None = None,
     ) -> None:
         self.number: Final = number
         self.host: Final = host
         self.peer: MemoryConnection
         self.last_arrival = 0.0
         self.greeting = b""
+        self.processor: Final = processor
+        self.contents_of = contents_of
         self._carrier = carrier
         self.remote: Final = remote
         """The other end, as `host:port`."""
@@ -65,6 +81,8 @@ class MemoryConnection:
         self.keep: Keep | None = None
         """Unused, since frames arrive whole here; see `AcceptedConnection`."""
         self._inbox: deque[bytes] = deque()
+        self._read_frames = 0
+        """How many frames of the inbox a limited processor has read already."""
         self._reader: trio.lowlevel.Task | None = None
         """The task that waits for a frame or the end; None if there is none."""
         self.on_readable: Callable[[], object] | None = None
@@ -94,7 +112,15 @@ class MemoryConnection:
     def _carry(self, frame: bytes) -> None:
         if not self.greeting:
             self.greeting = self.peer.greeting = frame
+        if processor := self.limited_processor:
+            processor.charge(SENDING.seconds(self.contents_of(frame)))
         self._carrier.carry(self, frame)
+
+    @property
+    def limited_processor(self) -> Processor | None:
+        """The processor of its host, while that has a limit."""
+        processor = self.processor
+        return None if processor is None or processor.share is None else processor
 
     async def _wait_for_room(self) -> None:
         with trio.move_on_after(SEND_TIMEOUT_S):
@@ -134,10 +160,13 @@ class MemoryConnection:
         """Waits for the next frame; see `Connection.receive`."""
         if self._inbox:
             await trio.lowlevel.checkpoint()  # waiting for the event below is a checkpoint, too
-        while (frame := self.receive_now()) is None:
+        while True:
+            if self._inbox and (processor := self.limited_processor):
+                await processor.wait_for_turn()
+            if (frame := self.receive_now()) is not None:
+                return frame
             self._reader = trio.lowlevel.current_task()
             await trio.lowlevel.wait_task_rescheduled(self._leave)
-        return frame
 
     @property
     def is_readable(self) -> bool:
@@ -146,6 +175,8 @@ class MemoryConnection:
 
     def receive_now(self) -> bytes | None:
         """Returns the next frame, or None if none has come; raises as `receive`."""
+        if not self._read_frames:
+            self.read_ahead()
         frame = self.take_arrived()
         if frame is None and self._ended is not None:
             raise self._lost()
@@ -155,13 +186,26 @@ class MemoryConnection:
         """Returns the next frame if it has come; see `Connection.take_arrived`."""
         if self._deaf or not self._inbox:
             return None
+        if processor := self.limited_processor:
+            if not self._read_frames:
+                return None
+            processor.charge(RECEIVING.seconds(self.contents_of(self._inbox[0])))
+        self._read_frames = max(self._read_frames - 1, 0)
         frame = self._inbox.popleft()
         self.peer.received(frame)
         return frame
 
     def read_ahead(self) -> bool:
-        """Returns False, as `take_arrived` has all frames that have come."""
-        return False
+        """Reads the frames that have come; only a limited processor leaves any unread."""
+        processor = self.limited_processor
+        if processor is None or self._deaf or self._read_frames == len(self._inbox):
+            return False
+        processor.charge(READ_S)
+        read_bytes = 0
+        while self._read_frames < len(self._inbox) and read_bytes < READ_BYTES:
+            read_bytes += len(self._inbox[self._read_frames])
+            self._read_frames += 1
+        return True
 
     def _leave(self, _: object) -> trio.lowlevel.Abort:
         """Forget the waiting reader, which is cancelled."""

@@ -28,6 +28,7 @@ from cluster.net.interface import DEFAULT_LIMITS, Connection, ConnectionLimits, 
 from cluster.net.simulation.connection import MemoryConnection
 from cluster.net.simulation.fault_rules import FaultTable
 from cluster.net.simulation.frame_delivery import FrameDelivery, LatencyS, Scheduler
+from cluster.net.simulation.processor import ACCEPT_S, Processor
 from cluster.net.tcp.accept_loop import turned_away
 
 LATENCY_S_DEFAULT: Final[LatencyS] = (0.0002, 0.001)
@@ -67,6 +68,7 @@ class MemoryNetwork:
         self._on_frame = on_frame
         self._on_lost = on_lost
         self._hosts: dict[str, MemoryTransport] = {}
+        self._processors: dict[str, Processor] = {}
         self._numbers = 0
         self.frames_carried = 0
         self.frames_lost = 0
@@ -83,6 +85,12 @@ class MemoryNetwork:
         assert living is None or not living.alive, f"host {host} is alive"
         self._hosts[host] = transport = MemoryTransport(self, host, limits, on_error or ErrorLog())
         return transport
+
+    def processor(self, host: str) -> Processor:
+        """Return the processor of a host, which need not have booted."""
+        if host not in self._processors:
+            self._processors[host] = Processor(self._scheduler)
+        return self._processors[host]
 
     def kill(self, host: str) -> None:
         """Ends a host without running any of its code."""
@@ -157,7 +165,8 @@ class MemoryNetwork:
     def _end(self, transport: "MemoryTransport", remote: str) -> MemoryConnection:
         self._numbers += 1
         limit = transport.limits.frame_bytes_max
-        return MemoryConnection(self, self._numbers, transport.host, remote, limit)
+        processor = transport.processor
+        return MemoryConnection(self, self._numbers, transport.host, remote, limit, processor)
 
     def call_later(self, delay_s: float, event: Callable[[], None]) -> None:
         """Books `event` on the network's clock."""
@@ -186,7 +195,8 @@ class _Dial:
 class _Listener:
     """A bound port with the connections that wait to be served."""
 
-    def __init__(self) -> None:
+    def __init__(self, processor: Processor) -> None:
+        self._processor: Final = processor
         self._waiting: deque[MemoryConnection] = deque()
         self._arrived = trio.Event()
 
@@ -203,6 +213,9 @@ class _Listener:
         while not self._waiting:
             self._arrived = trio.Event()
             await self._arrived.wait()
+        if self._processor.share is not None:  # as a real port, it accepts one in each pass
+            await self._processor.wait_for_turn()
+            self._processor.charge(ACCEPT_S)
         return self._waiting.popleft()
 
 
@@ -214,6 +227,7 @@ class MemoryTransport:
     ) -> None:
         self.host: Final = host
         self.limits: Final = limits
+        self.processor: Final = network.processor(host)
         self.alive = True
         self._network = network
         self._on_error = on_error
@@ -244,7 +258,7 @@ class MemoryTransport:
         if port in self._listeners or not self.alive:
             reason = "address already in use" if self.alive else "the host was killed"
             raise OSError(errno.EADDRINUSE, f"cannot listen on {address}: {reason}")
-        self._listeners[port] = listener = _Listener()
+        self._listeners[port] = listener = _Listener(self.processor)
         try:
             async with trio.open_nursery() as nursery:
                 task_status.started(format_address(host, port))

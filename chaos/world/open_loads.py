@@ -1,0 +1,212 @@
+"""The open loads of a world: their calls, and what is demanded of a cluster under them."""
+
+import math
+from collections import defaultdict
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial
+from typing import Final
+
+import attrs
+import trio
+
+from chaos.checkers import locks
+from chaos.checkers.nodes import saturation
+from chaos.clients.hypercache import Client
+from chaos.clients.open_calls import call_lock, call_ordered, call_python, call_redis
+from chaos.clients.open_load import Call, OpenLoad, Period
+from chaos.clients.ordered.load import OrderedPlan, OrderedWorker
+from chaos.clients.pool import Pool
+from chaos.clients.workload import WorkloadPlan
+from chaos.errors import NotPossible, ScenarioError
+from chaos.world.base import CRASHED, FAILED, STOPPED
+from chaos.world.bursts import Bursts
+from chaos.world.ordered import Transacting
+from cluster.environment import random_stream
+from cluster.errors import ClusterError
+
+VALUES: Final = "values"
+COUNTERS: Final = "counters"
+LOCKS: Final = "locks"
+REDIS: Final = "redis"
+ORDERED: Final = "ordered"
+MIXES: Final[Mapping[str, Mapping[str, float]]] = {
+    VALUES: {"get": 7, "set": 3},
+    COUNTERS: {"incr": 1},
+    LOCKS: {"add": 1},
+    REDIS: {"get": 6, "set": 3, "incr": 1},
+    ORDERED: {"transaction": 1, "push": 1},
+}
+"""The kinds of recorded calls, each with its operations."""
+
+WARM_UP_KEYS: Final = [f"warm-up-{number}" for number in range(40)]
+"""A client that has asked for so many keys uses the direct path, as those of a busy program do."""
+FINISH_S: Final = 10.0
+"""How long the calls that are under way at the end of a load may go on."""
+
+MULTIPLES: Final = (2, 5)
+BURST_S: Final = 4.0
+"""The loads of `demand_recovery`, as multiples of the capacity, and how long each lasts. Only the
+second half counts: by then the first calls that were too many have met their timeouts."""
+CALM_SHARE: Final = 0.7
+RECOVERY_S: Final = 5.0
+RECOVERED_S: Final = 1.5
+"""The load after them, the time to recover under it, and the time for judging calls."""
+TRANSITIONS: Final = "hypercache_dist_member_transitions_total"
+
+
+class OpenLoads(Bursts, Transacting):
+    """Provides `open_load`, calls for it, and its checks; see `chaos.clients.open_load`."""
+
+    def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
+        """Take over running nodes; see `WorldBase`."""
+        super().__init__(seed, nodes, nursery)
+        self._open_loads = 0
+        self._call_sources = 0
+        self._holds: Final[defaultdict[str, list[locks.Hold]]] = defaultdict(list)
+        """The blocks that ran under the locks of `recorded_calls`, by the name of the lock."""
+
+    @asynccontextmanager
+    async def open_load(
+        self, call: Call, *, errors: tuple[type[Exception], ...] = ()
+    ) -> AsyncIterator[OpenLoad]:
+        """Offer calls that do not wait for each other: `await load.run(rate=500, seconds=5)`.
+
+        Calls that are under way at the end of the block get 10 s, and are then cancelled.
+
+        Args:
+            call: an async function that makes one call, with all its retries. It gets the number
+                of the call, from 1 on.
+            errors: further exceptions that count as failures, beside `ClusterError` and
+                `trio.TooSlowError`. Any other one ends the run.
+        """
+        if not callable(call):
+            raise ScenarioError(
+                f"open_load: an async function that takes a number, not {call!r:.80}"
+            )
+        await self.confirmed()
+        self._open_loads += 1
+        rng = random_stream(self.seed, f"open load/{self._open_loads}")
+        failures: tuple[type[Exception], ...] = (ClusterError, trio.TooSlowError, *errors)
+        async with trio.open_nursery() as nursery:
+            yield OpenLoad(call, failures, nursery, rng, self.now_s, self._report_period)
+            nursery.cancel_scope.relative_deadline = FINISH_S
+
+    def _report_period(self, load: str, period: Period) -> None:
+        number = self.event("fault", f"{load}: {period}")
+        self.events[number] = attrs.evolve(self.events[number], at_s=period.begin_s)
+
+    # ------------------------------------------------------------------ calls that are checked
+
+    @asynccontextmanager
+    async def recorded_calls(
+        self, kind: str = VALUES, *, clients: int = 16, keys: int = 200, timeout_s: float = 2.0
+    ) -> AsyncIterator[Call]:
+        """Provide a call for `open_load` whose outcomes the checkers judge. It repeats nothing.
+
+        Args:
+            kind: `values` (`get` and `set`), `counters` or `locks`, by Python clients; `redis`
+                (`GET`, `SET` and `INCR`) or `ordered` (database 16), by a pool of Redis clients.
+            clients: the number of Python clients, or the most connections of the pool.
+            keys: how many keys or locks they share.
+            timeout_s: timeout of every call.
+        """
+        if kind not in MIXES:
+            raise ScenarioError(f"recorded_calls: kinds are {', '.join(MIXES)}, not {kind!r:.80}")
+        if not min(clients, keys, timeout_s) > 0:
+            raise ScenarioError("recorded_calls: clients, keys and timeout_s are above 0")
+        if kind in (REDIS, ORDERED) and not self.has_redis:
+            raise NotPossible(f"recorded_calls: {kind} needs simulated nodes with the option resp")
+        self._call_sources += 1
+        prefix = f"open{self._call_sources}-"
+        if kind == ORDERED:
+            ordered = OrderedPlan(keys=keys, mix=MIXES[kind], timeout_s=timeout_s)
+            async with AsyncExitStack() as stack:
+                yield partial(call_ordered, Pool(partial(self._worker, ordered), clients, stack))
+            return
+        plan = WorkloadPlan(keys=keys, mix=MIXES[kind], key_prefix=prefix, timeout_s=timeout_s)
+        rng = random_stream(self.seed, prefix)
+        if kind == REDIS:
+            async with AsyncExitStack() as stack:
+                create = partial(self._plain_redis_client, rng, timeout_s)
+                yield partial(call_redis, Pool(create, clients, stack), plan, rng)
+            return
+        async with self._python_clients(clients, timeout_s) as connected:
+            if kind == LOCKS:
+                yield partial(call_lock, connected, plan, rng, self._holds, self.moment_s)
+            else:
+                yield partial(call_python, connected, plan, rng)
+
+    @asynccontextmanager
+    async def _worker(self, plan: OrderedPlan) -> AsyncIterator[OrderedWorker]:
+        async with self._ordered_client(self._use(plan.database).keys, plan.timeout_s) as client:
+            yield OrderedWorker(plan, client)
+
+    @asynccontextmanager
+    async def _python_clients(self, count: int, timeout_s: float) -> AsyncIterator[list[Client]]:
+        """Connect clients. Those that faults hold up for longer than a call join the list later."""
+        connected: list[Client] = []
+        has_all = trio.Event()
+
+        async def connect(name: str) -> None:
+            async with self.client(name=name, timeout_s=timeout_s, patience_s=math.inf) as client:
+                with suppress(ClusterError):  # without it, the client begins with coordinators
+                    await client.cache.get_many(WARM_UP_KEYS)
+                connected.append(client)
+                if len(connected) == count:
+                    has_all.set()
+                await trio.sleep_forever()
+
+        await self.confirmed()
+        async with trio.open_nursery() as nursery:
+            for _ in range(count):
+                nursery.start_soon(connect, self.new_client())
+            with trio.move_on_after(timeout_s * self.slowness):
+                await has_all.wait()
+            yield connected
+            nursery.cancel_scope.cancel("the calls are over")
+
+    def _check_locks(self) -> None:
+        doubts = self.doubts()
+        for name, holds in self._holds.items():
+            self.found(locks.check(name, holds, self.clocks_apart_s, doubts))
+
+    # ------------------------------------------------------------------ what must hold
+
+    async def demand_recovery(self, load: OpenLoad, capacity: float) -> None:
+        """Overload the cluster, and report a violation unless it bends and recovers.
+
+        At 2 and at 5 times the capacity, 0.8 of it has to succeed. After 5 s at 0.7 of it, calls
+        have to be normal again; see `demand_normal`.
+
+        Args:
+            load: makes the calls.
+            capacity: in calls a second; see `OpenLoad.measure_capacity`.
+        """
+        for times in MULTIPLES:
+            burst = await load.run(times * capacity, BURST_S)
+            goodput = burst.last(BURST_S / 2).goodput
+            self.found(saturation.check_goodput(goodput, capacity, times, self.now_s()))
+        await load.run(CALM_SHARE * capacity, RECOVERY_S)
+        after = await load.run(CALM_SHARE * capacity, RECOVERED_S)
+        self.demand_normal(after, f"{RECOVERY_S:g} s after the overload")
+
+    def demand_normal(self, period: Period, when: str) -> None:
+        """Report a violation unless 98 % of a period's calls succeeded, half of them in 0.25 s.
+
+        Args:
+            period: of an open load.
+            when: names the period in the violation.
+        """
+        median_s = period.latency_s()
+        self.found(saturation.check_normal(period.success_share, median_s, when, period.end_s))
+
+    async def demand_none_dead(self) -> None:
+        """Report a violation if a node has taken a running one for dead; for runs without cuts."""
+        ended = sum(state in (CRASHED, STOPPED, FAILED) for _, _, state in self.members)
+        declared = {}
+        for node in self.up():
+            metrics = (await self.ask(node, "stats"))["metrics"]
+            series = metrics[TRANSITIONS]["series"]
+            declared[node] = sum(one["value"] for one in series if one["labels"]["state"] == "dead")
+        self.found(saturation.check_deaths(declared, ended, self.now_s()))

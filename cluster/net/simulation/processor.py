@@ -1,0 +1,154 @@
+"""The processor of a simulated host: it does one thing at a time, and its work takes virtual time.
+
+Code takes no virtual time, so connections charge for it: for each read, and for each frame that is
+received or sent. The tasks of the host see the time at which the work charged so far ends (see
+`VirtualClock.follow`). So their frames leave, and their timers begin, no earlier than that.
+
+Meanwhile frames wait unread. When the work has ended, a *pass* begins, as in trio's loop: all tasks
+that wait for a turn run, and those that ask again wait for the next pass.
+
+A processor without a share has no limit. It charges nothing, and no task waits for it.
+"""
+
+import json
+from typing import Any, Final
+
+import attrs
+import msgpack
+import trio
+
+from cluster.net.simulation.frame_delivery import Scheduler
+from cluster.wire.formats.frame_compression import decompressed
+
+MICROSECOND_S: Final = 1e-6
+
+
+@attrs.frozen
+class Contents:
+    """What a frame carries."""
+
+    messages: int
+    keys: int
+    size_bytes: int
+
+
+@attrs.frozen(kw_only=True)
+class Prices:
+    """The microseconds of a whole core that a frame takes, and each thing in it."""
+
+    frame_us: float
+    message_us: float
+    key_us: float
+    byte_us: float
+
+    def seconds(self, contents: Contents) -> float:
+        """Return the time for one frame."""
+        items_us = contents.messages * self.message_us + contents.keys * self.key_us
+        return (self.frame_us + items_us + contents.size_bytes * self.byte_us) * MICROSECOND_S
+
+
+RECEIVING: Final = Prices(frame_us=60.0, message_us=15.0, key_us=4.0, byte_us=0.002)
+SENDING: Final = Prices(frame_us=100.0, message_us=15.0, key_us=2.0, byte_us=0.002)
+"""They include the work that a frame causes. `tests/net/simulation/compare_prices.py` compares
+them with real nodes."""
+
+READ_S: Final = 100 * MICROSECOND_S
+"""The time to wake a task and read from its socket, however many frames have arrived."""
+ACCEPT_S: Final = 500 * MICROSECOND_S
+"""The time to accept a connection."""
+
+SLICE_S: Final = 1000 * MICROSECOND_S
+"""A host works at full speed until it is this far ahead of its share, and then stands still."""
+
+
+def contents_of(frame: bytes) -> Contents:
+    """Count what a frame of the protocol carries; any other bytes count as one message."""
+    plain = decompressed(frame)
+    try:
+        fields = json.loads(plain) if plain.startswith(b"[") else msgpack.unpackb(plain)
+    except (ValueError, RecursionError, msgpack.UnpackException):
+        fields = None
+    match fields:
+        case [_, _, _, _, list(messages), *_]:
+            return Contents(len(messages), sum(map(_keys_in, messages)), len(frame))
+    return Contents(1, 0, len(frame))
+
+
+def _keys_in(message: Any) -> int:
+    """Return the length of the longest list of a message, which has an item for each key."""
+    fields = message if isinstance(message, list) else ()
+    return max((len(field) for field in fields if isinstance(field, list)), default=0)
+
+
+class Processor:
+    """The processor of one host, through all its boots; see the module.
+
+    Attributes:
+        share: the part of a core that the host gets; None: no limit. It may change at any time.
+        busy_until: when the work that was charged so far ends.
+        worked_s: the seconds of a whole core that were charged so far.
+    """
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self.share: float | None = None
+        self.busy_until = 0.0
+        self.worked_s = 0.0
+        self._scheduler: Final = scheduler
+        self._earned_at = 0.0
+        """When the share has made up for all work so far."""
+        self._next_pass: trio.Event | None = None
+        self._idle: trio.Event | None = None
+        """Events that tasks wait for; None if no task does."""
+        self._is_pass_booked = False
+
+    def current_time(self) -> float:
+        """Return the time as the code of the host sees it."""
+        return max(self._scheduler.current_time(), self.busy_until)
+
+    def charge(self, work_s: float) -> None:
+        """Keep the host busy with work for which a whole core takes this time."""
+        share = self.share
+        if share is None:
+            return
+        now = self.current_time()
+        self.worked_s += work_s
+        self._earned_at = max(self._earned_at, now) + work_s / share
+        is_throttled = (self._earned_at - now) * share > SLICE_S
+        self.busy_until = self._earned_at if is_throttled else now + work_s
+
+    async def wait_for_turn(self) -> None:
+        """Wait for the next pass."""
+        if self._next_pass is None:
+            self._next_pass = trio.Event()
+        self._book_pass()
+        await self._next_pass.wait()
+
+    async def wait_until_idle(self) -> None:
+        """Wait for a pass in which no other task wants a turn; without a limit, for nothing."""
+        if self.share is None:
+            await trio.lowlevel.checkpoint()
+            return
+        if self._idle is None:
+            self._idle = trio.Event()
+        self._book_pass()
+        await self._idle.wait()
+
+    def _book_pass(self) -> None:
+        if not self._is_pass_booked:
+            self._is_pass_booked = True
+            self._scheduler.call_at(self.current_time(), self._finish_work)
+
+    def _finish_work(self) -> None:
+        """Wait for the work that was charged after the booking. Timers cannot delay a pass more."""
+        self._scheduler.call_at(self.current_time(), self._begin_pass)
+
+    def _begin_pass(self) -> None:
+        self._is_pass_booked = False
+        if self._next_pass is not None:
+            self._next_pass.set()
+            self._next_pass = None
+            if self._idle is not None:
+                self._book_pass()
+        elif self._idle is not None:
+            self._idle.set()
+            self._idle = None
