@@ -30,7 +30,7 @@ ALLOWED = {
     ),
     "access rules and limits hold for all ports at once": (
         "*",
-        "AccessControl IdentityResolver Principal Usages InFlight KeptBytes",
+        "AccessControl IdentityResolver Principal Usages InFlight KeptBytes Turns FairLine",
     ),
     "`READONLY` reads need no message": ("replicator resp", "CopyReader"),
     "the node above the actors knows their names and its address, and ends them": (

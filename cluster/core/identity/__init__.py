@@ -1,1 +1,1 @@
-"""Access control: identities, their permissions and limits, credentials, and failed attempts."""
+"""Access control: identities, their permissions, limits and turns, credentials, failed attempts."""

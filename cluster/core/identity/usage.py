@@ -12,6 +12,8 @@ from typing import Final
 
 import attrs
 
+from cluster.core.identity.fair_line import FairAccount
+
 REQUESTS: Final = 10_000
 BYTES: Final = 64 << 20
 """Default limits of requests in flight and their bytes; the file of identities may set others."""
@@ -51,7 +53,7 @@ class Usage:
 
     Attributes:
         by_http: 1 while it sends HTTP requests, which share like one connection; else 0.
-        in_line: how many of its connections wait for a turn; see `fair_scheduling.FairAccount`.
+        account: on which its connections wait for their turns.
     """
 
     quota: Quota
@@ -59,7 +61,7 @@ class Usage:
     by_http: int = 0
     requests: int = 0
     request_bytes: int = 0
-    in_line: int = 0
+    account: FairAccount = attrs.field(factory=FairAccount)
 
 
 @attrs.define(eq=False)

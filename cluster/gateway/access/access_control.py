@@ -45,6 +45,7 @@ from cluster.gateway.access.token_verifier import (
     Questions,
     whose_token,
 )
+from cluster.gateway.access.turns import Turns
 from cluster.gateway.arguments import Arguments
 from cluster.net.handshake import Ask, Seal
 from cluster.services.node_clock import NodeClock
@@ -130,6 +131,11 @@ class Principal:
             return ""
 
     @property
+    def shown_as(self) -> str:
+        """The name of its identity, or else its address without the port."""
+        return self.name or place_of(self.remote)
+
+    @property
     def party(self) -> str:
         """The name under which it shares what the node keeps for clients; see `buffer_limit`.
 
@@ -175,6 +181,7 @@ class AccessControl:
         usages: connections and requests of each identity at this node, over the whole gateway.
         kept: unfinished messages of clients, and answers that they have not taken yet.
         busiest_clients: the recent requests of each client, at all ports.
+        turns: decides when the requests of a connection begin, at all ports.
 
     Args:
         node_id: for the audit log.
@@ -199,6 +206,7 @@ class AccessControl:
         self.usages: Final = Usages()
         self.kept: Final = KeptBytes(value_bytes_max)
         self.busiest_clients: Final = BusiestClients()
+        self.turns: Final = Turns(node_id, environment, registry, self.busiest_clients)
         self._identities: Final = identities
         self._environment: Final = environment
         self._limiter: Final = trio.CapacityLimiter(VERIFIED_AT_ONCE_MAX) if threads else None

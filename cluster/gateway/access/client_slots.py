@@ -5,6 +5,7 @@ See `core.identity.usage`.
 
 from typing import Final
 
+from cluster.core.identity.fair_line import FairAccount
 from cluster.core.identity.usage import InFlight, Usages
 from cluster.gateway.access.access_control import Principal
 
@@ -23,6 +24,7 @@ class ClientSlots:
         self._places: Final = places
         self._usages: Final = usages
         self._taken: Final[dict[int, tuple[str, InFlight]]] = {}
+        self._strangers: Final = FairAccount()
 
     def __len__(self) -> int:
         return len(self._taken)
@@ -30,6 +32,11 @@ class ClientSlots:
     def __getitem__(self, number: int) -> InFlight:
         """The requests in flight on a connection that has a place."""
         return self._taken[number][1]
+
+    def account_of(self, number: int) -> FairAccount:
+        """The account on which a connection takes its turns; those without a place share one."""
+        taken = self._taken.get(number)
+        return self._strangers if taken is None else taken[1].usage.account
 
     def take(self, number: int, principal: Principal) -> str | None:
         """Give a connection a place; returns None, or the reason for a refusal."""

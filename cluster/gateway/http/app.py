@@ -180,8 +180,9 @@ def make_app(
     gate = _Gate(REQUESTS_MAX, kept)
     probe_gate = _Gate(REQUESTS_MAX, kept)
     data_gate = _Gate(DATA_REQUESTS_MAX, kept)
+    access = control.access_control
     flights = HttpInFlight(
-        control.access_control.usages, control.registry, WAIT_S, data.value_bytes_max
+        access.usages, access.turns, control.registry, WAIT_S, data.value_bytes_max
     )
     routes, log = [], ThrottledLog()
     for each in ENDPOINTS:

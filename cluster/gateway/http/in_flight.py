@@ -1,7 +1,7 @@
 """Counts HTTP requests for data towards the limits of their identity, like one more connection.
 
 If an identity has as many requests in flight as it may, further ones wait here, before they take
-one of the places that all identities share.
+one of the places that all identities share. Then each request takes a turn (`access.turns`).
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -12,12 +12,18 @@ import trio
 from starlette.requests import Request
 from starlette.types import ASGIApp
 
+from cluster.core.identity.fair_line import BYTES_PER_WORK, Place
 from cluster.core.identity.usage import InFlight, Usage, Usages
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import Overloaded
 from cluster.gateway.access.access_control import Principal
-from cluster.gateway.access.low_priority import CLIENTS_FULL
+from cluster.gateway.access.turns import CLIENTS_FULL, Turns
 from cluster.gateway.http.request import size_of, standing_clock
+
+PORT: Final = "http"
+"""The name of this port in metrics of turns."""
+HTTP_WORK: Final = 200
+"""The work of one request, without that of its bytes; see `core.identity.fair_line`."""
 
 Page: TypeAlias = Callable[[Request], Awaitable[ASGIApp]]
 
@@ -28,6 +34,7 @@ class _Requests:
     def __init__(self, usage: Usage) -> None:
         self.waiting: Final = trio.lowlevel.ParkingLot()
         self.flight: Final = InFlight(usage, on_room=self.waiting.unpark)
+        self.place: Final = Place(HTTP_WORK)
         self.count = 0
 
 
@@ -36,15 +43,17 @@ class HttpInFlight:
 
     Args:
         usages: connections and requests of each identity at the node.
+        turns: of the node.
         registry: for the metric of requests that had to wait.
         wait_s: longest time that a request waits.
         body_bytes_max: assumed size of a body whose length is not announced.
     """
 
     def __init__(
-        self, usages: Usages, registry: Registry, wait_s: float, body_bytes_max: int
+        self, usages: Usages, turns: Turns, registry: Registry, wait_s: float, body_bytes_max: int
     ) -> None:
         self._usages: Final = usages
+        self._turns: Final = turns
         self._full: Final = registry.counter(*CLIENTS_FULL).labels()
         self._wait_s: Final = wait_s
         self._body_bytes_max: Final = body_bytes_max
@@ -70,10 +79,12 @@ class HttpInFlight:
             if own.flight.is_full or own.waiting:
                 self._full.value += 1
                 await self._wait(request, own.waiting, name)
-            own.flight.begin(1, size_of(request, self._body_bytes_max))
+            size_bytes = size_of(request, self._body_bytes_max)
+            own.flight.begin(1, size_bytes)
             try:
                 if not own.flight.is_full:
                     own.waiting.unpark()
+                await self._take_turn(request, own, HTTP_WORK + size_bytes // BYTES_PER_WORK)
                 yield
             finally:
                 own.flight.answered(1)
@@ -82,6 +93,18 @@ class HttpInFlight:
             if not own.count:
                 del self._requests[name]
                 self._usages.end_http(name)
+
+    async def _take_turn(self, request: Request, own: _Requests, work: int) -> None:
+        """Wait in the line if the cycle is full; raises `Overloaded` if that takes too long."""
+        principal: Principal = request.state.principal
+        arrived_at = trio.current_time()
+        if self._turns.line.room <= 0:
+            with standing_clock(request), trio.move_on_after(self._wait_s) as waiting:
+                await self._turns.wait(own.flight.usage.account, own.place)
+            if waiting.cancelled_caught:
+                raise self._turns.refuse(PORT, principal, 1, arrived_at)
+        self._turns.use(own.place, work)
+        self._turns.note_begun(PORT, principal, 1, arrived_at)
 
     async def _wait(self, request: Request, waiting: trio.lowlevel.ParkingLot, name: str) -> None:
         with standing_clock(request), trio.move_on_after(self._wait_s):

@@ -8,7 +8,6 @@ While it has nothing to do, it leaves the connection to the one task of `lone_co
 """
 
 from contextlib import suppress
-from itertools import count
 from typing import Any, Final
 
 import attrs
@@ -30,10 +29,12 @@ from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.lone_commands import LONG_COMMANDS, LoneCommands
 from cluster.gateway.redis.parsing import Parsed, bytes_max
 from cluster.gateway.redis.pipelines import (
+    PORT,
     RECEIVE_BYTES,
     OverrunError,
     PipelineRoom,
     PipelineStream,
+    PipelineTurns,
 )
 from cluster.gateway.redis.port import RespPort, RespStream
 from cluster.gateway.redis.transactions.execution import Transactions
@@ -66,8 +67,6 @@ LINGER_S: Final = 1.0
 """How long data is discarded after the last answer, so that the client can read it."""
 OVERRUN_S: Final = 3.0
 """How long a client whose pipeline has no room may take to send the rest, and to read why."""
-STRANGERS_COMMANDS: Final = 20
-"""Commands of a client that has not authenticated, before other tasks run."""
 ENDED_TOTAL: Final = "hypercache_dist_resp_connections_total"
 MAX_CLIENTS: Final = b"-ERR max number of clients reached\r\n"
 SPEAKS_TLS: Final = b"-ERR this port speaks TLS: connect by rediss://, or with --tls\r\n"
@@ -373,6 +372,7 @@ class RedisActor(Behaviour[Any]):
     async def _answer(self, connection: RespConnection, pipeline: PipelineStream) -> str:
         """Answer commands until the connection has to end; returns the error to send, if any."""
         client, parser, problem, is_first = connection.call.client, connection.parser, "", True
+        turns = PipelineTurns(self._services.access_control.turns)
         while not problem and not client.is_leaving and not self._stop.is_set():
             if (
                 is_first
@@ -391,14 +391,28 @@ class RedisActor(Behaviour[Any]):
                 if left is None:
                     break
                 parsed = left
-            is_late = self._lone.has_stood_still(self._services.reports.log.now())
-            if is_late and parsed.commands and not pipeline.is_open():
-                self._note_end(client, "given_up", "it has left while this node stood still")
+            if parsed.commands and not await self._begin(client, pipeline, turns, parsed):
+                self._note_end(client, "given_up", "it has left while its commands waited")
                 break
-            problem = await self._execute(connection, pipeline, parsed)
+            problem = await self._execute(connection, pipeline, turns, parsed)
             if parser.unfinished_bytes >= KEPT_BYTES_MIN and not problem:
-                problem = await self._finish(connection, pipeline)
+                problem = await self._finish(connection, pipeline, turns)
         return problem
+
+    async def _begin(
+        self, client: RespClient, pipeline: PipelineStream, turns: PipelineTurns, parsed: Parsed
+    ) -> bool:
+        """Wait for the first turn of a pipeline; returns False if its client has given it up."""
+        now = self._services.reports.log.now
+        found_at = now()
+        await turns.begin(self._places.account_of(client.number))
+        has_waited_long = now() - found_at > self._services.store.timeout_s / 2
+        if (has_waited_long or self._lone.has_stood_still(now())) and not pipeline.is_open():
+            return False
+        if client.principal is not None:
+            node_turns = self._services.access_control.turns
+            node_turns.note_begun(PORT, client.principal, len(parsed.commands), found_at)
+        return True
 
     async def _leave_to_lone(
         self, connection: RespConnection, pipeline: PipelineStream
@@ -424,14 +438,21 @@ class RedisActor(Behaviour[Any]):
         return None if rest.is_end else rest.parsed
 
     async def _execute(
-        self, connection: RespConnection, pipeline: PipelineStream, parsed: Parsed
+        self,
+        connection: RespConnection,
+        pipeline: PipelineStream,
+        turns: PipelineTurns,
+        parsed: Parsed,
     ) -> str:
         """Execute what has arrived; returns why the connection has to end, or nothing.
 
         The parts of a pipeline that arrive meanwhile share its batches.
         """
-        client, parser, turns = connection.call.client, connection.parser, count(1)
+        client = connection.call.client
+        parser = connection.parser
+        data = b""
         while True:
+            turns.count(parsed, len(data))
             if parsed.commands:
                 await connection.take(parsed.commands)
             if parsed.problem or client.is_leaving:
@@ -444,8 +465,7 @@ class RedisActor(Behaviour[Any]):
                     data = pipeline.receive_now()
                 if not data:
                     break
-            if client.principal is not None or not next(turns) % STRANGERS_COMMANDS:
-                await trio.lowlevel.checkpoint()
+            await turns.go_on(self._places.account_of(client.number))
             parsed = connection.feed(data)
         await connection.answer()
         return parsed.problem
@@ -469,7 +489,9 @@ class RedisActor(Behaviour[Any]):
             self._open[client.number] = None
         return b""
 
-    async def _finish(self, connection: RespConnection, pipeline: PipelineStream) -> str:
+    async def _finish(
+        self, connection: RespConnection, pipeline: PipelineStream, turns: PipelineTurns
+    ) -> str:
         """Receive the rest of a large command, while the node has room for it.
 
         Returns why the connection has to end, or nothing.
@@ -490,7 +512,7 @@ class RedisActor(Behaviour[Any]):
                         return "ERR Protocol error: the rest of a command did not come"
                     is_executing = True
                     parsed = connection.feed(data)
-                    problem = await self._execute(connection, pipeline, parsed)
+                    problem = await self._execute(connection, pipeline, turns, parsed)
                     is_executing = False
                     await trio.lowlevel.checkpoint()
             if is_executing:  # no error is true of it, and an answer may be sent in part

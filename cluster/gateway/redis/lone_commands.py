@@ -14,10 +14,12 @@ comes. This task never waits for a reply or for a client. Everything else goes b
 the connection, with the part of the work that is done (`Leftover`).
 
 A connection has one call under way at most, and nothing is read from it meanwhile: that keeps its
-commands in order. In each turn it gets one short read, so none can starve the others.
+commands in order. It gets one short read before all others have had theirs, so none can starve
+them. Towards pipelines and the other ports, this task takes turns like one client.
 """
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from math import inf
 from typing import Any, Final
@@ -25,6 +27,7 @@ from typing import Any, Final
 import attrs
 import trio
 
+from cluster.core.identity.fair_line import FRAME_WORK, REFUSAL_WORK, TURN_WORK, FairAccount, Place
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import Atomic, Read
 from cluster.core.ordered.transactions import Words
@@ -34,6 +37,7 @@ from cluster.core.redis.cell import cell_of
 from cluster.core.redis.table import READ, READS, REPLACE, STEP, WRITES, Join, plan_of
 from cluster.core.storage.record import BYTES, HEADER_BYTES
 from cluster.errors import ClusterError, Unauthorized
+from cluster.gateway.access.access_control import Principal
 from cluster.gateway.redis.batches import (
     FIRST_READS,
     LARGE_BYTES,
@@ -50,18 +54,15 @@ from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.ordered import OrderedCall, OrderedCommands
 from cluster.gateway.redis.parsing import AT_ONCE_BYTES_MAX, Parsed, RequestParser
-from cluster.gateway.redis.pipelines import PipelineStream
+from cluster.gateway.redis.pipelines import PORT, PipelineStream, work_of
 from cluster.gateway.redis.port import Poller, RespStream
 from cluster.gateway.redis.records.local_requests import LocalCall
+from cluster.gateway.redis.records.repeats import PACKET_BYTES, as_loading
 from cluster.gateway.redis.records.shared_steps import StepOutcome
 from cluster.gateway.redis.records.store import problem_of
 
 LONG_COMMANDS: Final = 32
 """So many commands in one read may be the start of a long pipeline, whose rest is worth a look."""
-TURN_BYTES: Final = 32 * 1024
-"""Bytes of commands that are read before other tasks run."""
-READ_BYTES: Final = 128
-"""What a read costs in addition, as bytes of commands."""
 TICK_S: Final = 1.0
 STILL_S: Final = 2.0
 """If a tick is so late, the node has stood still, and clients may have given up their commands."""
@@ -115,10 +116,16 @@ class _Served:
     free: Identity | None = None
     """Its identity, once that is known to have the right to all keys."""
 
-    def may(self, scopes: frozenset[Scope], keys: Iterable[bytes]) -> bool:
-        """Whether it may use keys. If not, its task refuses it, or checks its password again."""
+    @property
+    def principal(self) -> Principal:
+        """Who its client is."""
         principal = self.client.principal
         assert principal is not None, "only clients that have authenticated are served"
+        return principal
+
+    def may(self, scopes: frozenset[Scope], keys: Iterable[bytes]) -> bool:
+        """Whether it may use keys. If not, its task refuses it, or checks its password again."""
+        principal = self.principal
         try:
             identity = principal.identity
         except Unauthorized:
@@ -142,6 +149,11 @@ class LoneCommands:
         self._log: Final = services.reports.log
         self._poller: Final = poller
         self._served: Final[dict[RespStream, _Served]] = {}
+        self._turns: Final = services.access_control.turns
+        self._account: Final = FairAccount()
+        self._place: Final = Place()
+        self._found_at = 0.0
+        """When the poller has reported the connections that are read now."""
         self._is_stopping = False
         self._tick_at = inf
 
@@ -203,31 +215,38 @@ class LoneCommands:
 
     async def run(self) -> None:
         """Read and begin commands until cancelled."""
+        line = self._turns.line
+        is_behind = False
         try:
             while True:
-                ready = iter(await self._poller.wait())
-                while self._take_turn(ready):
-                    await trio.lowlevel.checkpoint()
+                ready = deque(await self._poller.wait())
+                self._found_at = self._log.now()
+                is_behind = is_behind and line.room <= 0
+                while ready:
+                    if line.room <= 0:
+                        await self._turns.wait(self._account, self._place, is_again=is_behind)
+                        is_behind = True
+                    self._take_turn(ready, has_waited=is_behind)
         finally:
             self._poller.close()
 
-    def _take_turn(self, ready: Iterator[RespStream]) -> bool:
-        """Read from connections; returns whether some may be left for another turn."""
-        left_bytes = TURN_BYTES
+    def _take_turn(self, ready: deque[RespStream], *, has_waited: bool) -> None:
+        """Read from connections while the cycle has room: their calls are cheapest together."""
+        work = 0
+        work_max = max(self._turns.line.room, TURN_WORK)
         with self._local:
-            for stream in ready:
+            while ready and work < work_max:
+                stream = ready.popleft()
                 served = self._served.get(stream)
                 if served is None or served.parsed is not None:
                     self._poller.remove(stream)  # or it would be reported again and again
                     continue
                 try:
-                    left_bytes -= READ_BYTES + self._receive(served)
+                    work += self._receive(served, has_waited=has_waited)
                 except Exception as error:  # noqa: BLE001 - the task of the connection raises it
                     self._give_back(served, error)
-                if left_bytes <= 0:
-                    break
         self._services.ordered.send()
-        return left_bytes <= 0
+        self._turns.use(self._place, work)
 
     def _give_back(self, served: _Served, outcome: Leftover | Exception) -> None:
         self._served.pop(served.stream, None)
@@ -236,27 +255,53 @@ class LoneCommands:
 
     # ------------------------------------------------------------------ commands
 
-    def _receive(self, served: _Served) -> int:
-        """Begin what a client has sent; returns how many bytes that was."""
+    def _receive(self, served: _Served, *, has_waited: bool) -> int:
+        """Begin what a client has sent; returns the work of that."""
         data = served.stream.receive_now(AT_ONCE_BYTES_MAX)
         if not data:
             if data is not None:
                 self._give_back(served, Leftover(is_end=True))
-            return 0
+            return FRAME_WORK
         served.parsed = parsed = served.parser.feed(data)
+        commands = parsed.commands
         is_whole = not (parsed.problem or parsed.has_more or served.parser.unfinished_bytes)
-        is_late, call = self.has_stood_still(self._log.begin(served.call)), None
-        if is_whole and parsed.commands and not (served.call.context or is_late):
-            call = self._begin(served, parsed.commands)
+        now = self._log.begin(served.call)
+        call = None
+        if is_whole and commands and not self.has_stood_still(now):
+            if has_waited and self._is_overdue(commands, len(data), now):
+                self._refuse(served, commands)
+                return FRAME_WORK + REFUSAL_WORK
+            if not served.call.context:
+                call = self._begin(served, commands)
         if call is None:
             self._give_back(served, Leftover(parsed))
-        elif isinstance(call, OrderedCall):
+            return FRAME_WORK
+        self._turns.note_begun(PORT, served.principal, len(commands), self._found_at)
+        if isinstance(call, OrderedCall):
             call.on_done = partial(self._on_done, served, call)
         elif call.outcomes is None:
             call.on_done = partial(self._on_done, served)
         else:
             self._on_done(served, call)
-        return len(data)
+        return work_of(commands, len(data))
+
+    def _is_overdue(self, commands: Sequence[Words], size_bytes: int, now: float) -> bool:
+        """Whether this is a single command on keys that has waited for half of its time.
+
+        No part of a pipeline is refused: its client would repeat the parts that were done.
+        """
+        if len(commands) > 1 or size_bytes >= PACKET_BYTES or commands[0][0] not in SPELLED:
+            return False
+        deadline = self._found_at + self._services.store.timeout_s
+        return self._turns.line.is_overdue(self._found_at, deadline, now)
+
+    def _refuse(self, served: _Served, commands: Sequence[Words]) -> None:
+        problem = problem_of(self._turns.refuse(PORT, served.principal, 1, self._found_at))
+        data = encoded(problem if served.ordered is None else as_loading(problem))
+        self._services.reports.commands += 1
+        self._log.add(served.call, commands)
+        served.call.fail("overloaded")
+        self._send(served, None, data)
 
     def _begin(self, served: _Served, commands: Sequence[Words]) -> LocalCall | OrderedCall | None:
         """Begin commands; None if they are not for this task, and nothing was done."""

@@ -1,4 +1,6 @@
-"""Receives the rest of a long pipeline while its first commands are executed.
+"""Long pipelines: they are executed in turns, and their rest is received meanwhile.
+
+`PipelineTurns` follows the rule of all ports, see `gateway.access.turns`.
 
 Many clients send a whole pipeline before they read any answer. If the node stopped to receive while
 it waits to send, both sides would wait for ever. So it keeps the commands that it cannot execute
@@ -10,13 +12,26 @@ enough, the connection that holds the most is closed.
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Final
 
 import trio
 
+from cluster.core.identity.fair_line import (
+    BYTES_PER_WORK,
+    FRAME_WORK,
+    TURN_WORK,
+    FairAccount,
+    Place,
+)
+from cluster.core.ordered.transactions import Words
+from cluster.gateway.access.turns import Turns
+from cluster.gateway.redis.parsing import Parsed
 from cluster.gateway.redis.port import RespStream
+
+PORT: Final = "redis"
+"""The name of this port in metrics of turns."""
 
 RECEIVE_BYTES: Final = 64 * 1024
 LONG_BYTES: Final = RECEIVE_BYTES // 2
@@ -236,3 +251,42 @@ class PipelineStream:
                 max(room.streams, key=lambda each: each.held_bytes).overrun()
             else:
                 await trio.sleep(LOOK_AGAIN_S)
+
+
+def work_of(commands: Sequence[Words], size_bytes: int) -> int:
+    """Return the work of one read from a connection, which has brought these commands."""
+    return FRAME_WORK + sum(map(len, commands)) + size_bytes // BYTES_PER_WORK
+
+
+class PipelineTurns:
+    """The turns of one connection, while its own task executes its commands."""
+
+    def __init__(self, turns: Turns) -> None:
+        self._turns: Final = turns
+        self._place: Final = Place()
+        self._work = 0
+        """The work of its present turn."""
+        self._has_waited = False
+        """Whether the present pipeline has been in the line."""
+
+    async def begin(self, account: FairAccount) -> None:
+        """Take the first turn of a pipeline: at once, unless the cycle is full."""
+        self._work = 0
+        self._has_waited = self._turns.line.room <= 0
+        if self._has_waited:
+            await self._turns.wait(account, self._place)
+
+    def count(self, parsed: Parsed, size_bytes: int) -> None:
+        """Add a piece of the pipeline to the present turn."""
+        is_within_command = parsed.has_more and not parsed.commands
+        work = TURN_WORK if is_within_command else work_of(parsed.commands, size_bytes)
+        self._work += work
+        self._turns.use(self._place, work)
+        self._place.last_work = self._work
+
+    async def go_on(self, account: FairAccount) -> None:
+        """Wait for the next turn if the present one is used up."""
+        if self._work >= TURN_WORK:
+            await self._turns.wait(account, self._place, is_again=self._has_waited)
+            self._work = 0
+            self._has_waited = True

@@ -1,7 +1,7 @@
 """The front door: the websocket port for peers and clients.
 
 One actor listens. Each accepted connection passes the handshake and is then read by its own task
-(`readers`). A client's requests go to the replicator as one item per frame, a peer's messages to
+(`readers`). A client's requests go to the replicator as one batch per turn, a peer's messages to
 the actors they are for. A reader never waits for a mailbox: if the replicator is full, the reader
 refuses the requests at once. A frame that breaks the protocol ends its connection. The other side
 and the log get the reason, and nothing else is affected.
@@ -42,7 +42,7 @@ from cluster.environment import Environment
 from cluster.errors import ClusterError, ConnectionLost
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.client_slots import ClientSlots
-from cluster.gateway.access.low_priority import LowPriorityQueue
+from cluster.gateway.access.turns import CLIENTS_FULL
 from cluster.gateway.websocket.call_reports import CallReports
 from cluster.gateway.websocket.client_writer import ClientWriter, HangUp, weigh
 from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
@@ -198,7 +198,7 @@ class FrontDoor(Behaviour[Any]):
             node,
             node.actor("replicator"),
             options.access_control,
-            LowPriorityQueue(node.environment, node.registry),
+            node.registry.counter(*CLIENTS_FULL).labels(),
             RequestSamples(node),
             CallReports(node),
             tickets=options.tickets,
@@ -329,7 +329,7 @@ class FrontDoor(Behaviour[Any]):
             connection = compressed(accepted, answer.compression, limit)
             if hello.role == ROLE_CLIENT:
                 accepted.keep = self._keep(number)
-                client = self._client(ctx, connection, codec, hello, answer, number)
+                client = self._client(ctx, connection, codec, hello, answer, number, accepted)
                 with client as (session, reader):
                     with self._clients.reading(number, reader):
                         await reader.run()
@@ -457,6 +457,7 @@ class FrontDoor(Behaviour[Any]):
         hello: Hello,
         welcome: Welcome,
         number: int,
+        accepted: AcceptedConnection,
     ) -> Iterator[tuple[Ref[Any], ClientReader]]:
         """Provide the session and the reader of a client while its connection is served."""
         principal, flight = self._principals[number], self._client_slots[number]
@@ -493,6 +494,7 @@ class FrontDoor(Behaviour[Any]):
             principal,
             flight,
             welcome.ticket_before,
+            accepted.read_ahead,
         )
         try:
             yield session, reader

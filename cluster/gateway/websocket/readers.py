@@ -6,13 +6,23 @@ protocol error, which ends the connection.
 """
 
 import math
-from collections.abc import Sequence
+from collections import deque
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Final, get_args
 
 import attrs
 import trio
 
 from actors import Ref
+from cluster.core.identity.fair_line import (
+    BYTES_PER_WORK,
+    FRAME_WORK,
+    REFUSAL_WORK,
+    REQUEST_WORK,
+    TURN_WORK,
+    Place,
+)
 from cluster.core.identity.identity import ALL_SCOPES
 from cluster.core.identity.usage import InFlight
 from cluster.core.membership.tickets import NO_TICKET, LastTickets
@@ -60,15 +70,16 @@ from cluster.core.messages.swim import (
     StateDigest,
     StateList,
 )
-from cluster.core.requests.fair_scheduling import ClientLoad
+from cluster.core.replication.admission import RETRY_AFTER_MS
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.roots import Roots
+from cluster.core.telemetry.metrics import Counter
 from cluster.core.transfer.source import TransferReply
 from cluster.errors import ConnectionLost, Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
-from cluster.gateway.access.low_priority import LowPriorityQueue
 from cluster.gateway.access.permissions import REQUESTS
+from cluster.gateway.websocket.arrived_frames import ArrivedFrames
 from cluster.gateway.websocket.batches import ArrivedBatch
 from cluster.gateway.websocket.call_reports import CallReports
 from cluster.gateway.websocket.client_writer import SendRing
@@ -91,26 +102,15 @@ from cluster.wire.codec import Codec
 from cluster.wire.control import ControlRequest
 from cluster.wire.messages import MembersUpdate
 
-RETRY_AFTER_MS: Final = 50
-"""How long clients should wait before a retry if the replicator's mailbox was full."""
+PORT: Final = "websocket"
+"""The name of this port in metrics of turns."""
 
 SLICE_KEYS: Final = 500
-"""Most keys that the replicator gets at once: a few milliseconds of work."""
+"""Most keys of a peer that the replicator gets at once: a few milliseconds of work."""
 
 PEER_TURN_FRAMES: Final = 500
 PEER_TURN_BYTES: Final = 256 * 1024
 """The turn of a peer ends with the frame that reaches one of these limits."""
-
-LOW_PRIORITY_SLICE_KEYS: Final = 25
-"""Most keys of a low-priority client that the replicator gets at once, so others wait briefly."""
-
-QUEUED_MAX: Final = 128
-"""Most requests of a client that may wait for the replicator. Then its connection is not read for a
-while, so that requests of other clients come in between."""
-
-REQUEST_S: Final = 0.00002
-"""Least node time charged for a request. While requests wait for the replicator, their real time is
-not yet known."""
 
 ANSWERED_S: Final = 65.0
 """Every request of a client is answered by then, since no deadline is later."""
@@ -139,7 +139,7 @@ class ReaderContext:
     node: NodeContext
     replicator: Ref[Any]
     access_control: AccessControl
-    pauses: LowPriorityQueue
+    clients_full: Counter
     samples: RequestSamples
     reports: CallReports
     view: RingView | None = None
@@ -156,9 +156,9 @@ class ReaderContext:
         return [*self.roots, self.node.boot]
 
 
-def _slice_keys(context: ReaderContext) -> int:
-    """Most keys that the replicator gets at once from a new connection."""
-    return 1 if context.node.environment.buggify("reader_slices_of_one") else SLICE_KEYS
+def _has_tiny_turns(context: ReaderContext) -> bool:
+    """Whether a new connection hands over one message at a time, in simulation."""
+    return context.node.environment.buggify("reader_slices_of_one")
 
 
 def may_follow(principal: Principal) -> bool:
@@ -166,8 +166,42 @@ def may_follow(principal: Principal) -> bool:
     return principal.may(REQUESTS[Follow], (b"",))
 
 
+@attrs.define
+class _OpenFrame:
+    """A decoded frame of a client.
+
+    Attributes:
+        requests: those that have had no turn yet.
+        request_bytes: the average size of one.
+    """
+
+    arrived_at: float
+    header: FrameHeader
+    requests: deque[Any]
+    request_bytes: int
+
+
+@attrs.define
+class _Turn:
+    """One turn of a client.
+
+    Attributes:
+        waited_until: when it has begun, if the connection has waited in the line for it.
+        work: done so far.
+        arrived_at: when its oldest request arrived.
+        batch: the requests that begin, until the replicator gets them.
+        overdue: the requests that are refused.
+    """
+
+    waited_until: float | None = None
+    work: int = 0
+    arrived_at: float = math.inf
+    batch: ArrivedBatch | None = None
+    overdue: list[Any] | None = None
+
+
 class ClientReader:
-    """Reads the connection of one client."""
+    """Reads the connection of one client, and begins its requests in turns (`access.turns`)."""
 
     def __init__(
         self,
@@ -181,16 +215,22 @@ class ClientReader:
         principal: Principal,
         flight: InFlight,
         ticket: int,
+        read_ahead: Callable[[], bool],
     ) -> None:
         self._context: Final = context
         self._connection: Final = connection
         self._codec: Final = codec
         self._traffic: Final = traffic
-        self._slice_keys: Final = _slice_keys(context)
+        self._turns: Final = context.access_control.turns
+        self._turn_work: Final = 1 if _has_tiny_turns(context) else TURN_WORK
+        self._place: Final = Place()
+        self._arrived: Final = ArrivedFrames(
+            connection, read_ahead, context.access_control.kept, principal.party
+        )
+        self._open: _OpenFrame | None = None
+        """The oldest frame, if a turn has ended within it."""
         self._room: trio.Event | None = None
         """Event that lets the reader continue; None while it need not wait."""
-        self._share: Final = ClientLoad()
-        """The node time that this client uses."""
         self.heard_at = -math.inf
         """When the replicator last got messages from this connection."""
         self.invalid_reason = ""
@@ -204,8 +244,8 @@ class ClientReader:
         self._number: Final = number
         self._session: Final = session
         self._ring_told = 0
-        self._queued = 0
-        """Number of requests that wait for the replicator."""
+        self._queued_work = 0
+        """The work of its batches that wait for the replicator."""
         self.refused_at = -math.inf
         """When it last refused a request because this node drains."""
 
@@ -216,42 +256,114 @@ class ClientReader:
             ConnectionLost: the connection has ended.
             ProtocolError: the client sent a message that only nodes may send.
         """
-        environment, traffic, share = self._context.node.environment, self._traffic, self._share
+        now = self._context.node.environment.now
+        arrived = self._arrived
+        line = self._turns.line
         try:
             while True:
-                data = await self._connection.receive()
-                size_bytes = len(data)
-                traffic.frames_in.value += 1
-                traffic.bytes_in.value += size_bytes
-                now = began = environment.now()
-                if share.is_low_priority:  # before decoding: later frames stay unread meanwhile
-                    await self._yield_to_others()
-                    began = environment.now()
-                frame = self._codec.decode(data, now)
-                if size_bytes >= SLICED_FRAME_BYTES_MIN:  # decoding took a while: others first
-                    self._worked(began, 0)
-                    await self._yield_to_others()
-                    began = environment.now()
-                self._take_ticket(frame.ticket)
-                messages = self._sort(frame)
-                if not messages:
-                    continue
-                self.heard_at = began
-                pieces = self._pieces(messages, size_bytes)
-                for some in pieces:
-                    self._submit(frame.header, some, size_bytes * len(some) // len(messages))
-                    self._worked(began, len(some))
-                    if self._room is not None:
-                        await self._wait_room()
-                    if some is not pieces[-1]:
-                        await self._yield_to_others()
-                        began = environment.now()
-                del data, frame, messages, pieces, some  # an idle connection keeps no values
+                arrived.add(await self._connection.receive(), now())
+                if line.room > 0:
+                    self._take_turn(_Turn())
+                if arrived.frames or self._open is not None:
+                    await self._catch_up()
+                if self._room is not None:
+                    await self._wait_room()
         except ProtocolError:
-            traffic.protocol_errors.value += 1
+            self._traffic.protocol_errors.value += 1
             raise
         except Unauthorized as error:  # for instance because a token has expired
             self.invalid_reason = str(error)
+        finally:
+            arrived.release()
+
+    async def _catch_up(self) -> None:
+        """Take turns in the line until no request waits."""
+        now = self._context.node.environment.now
+        is_again = False
+        while self._arrived.frames or self._open is not None:
+            await self._wait_room()
+            entered_at = now()
+            await self._turns.wait(self._flight.usage.account, self._place, is_again=is_again)
+            is_again = True
+            self._arrived.read_ahead(entered_at)
+            self._take_turn(_Turn(waited_until=now()))
+        self._arrived.release()
+
+    def _take_turn(self, turn: _Turn) -> None:
+        """Begin the oldest requests as one batch, and refuse those that are overdue."""
+        try:
+            while turn.work < self._turn_work:
+                if self._open is not None:
+                    self._take_requests(turn, self._open)
+                elif self._arrived.frames:
+                    self._open_frame(turn)
+                else:
+                    break
+        finally:  # the frames before a bad one count
+            self._turns.use(self._place, turn.work)
+            self._submit_batch(turn)
+            if turn.overdue:
+                self._shed(turn.overdue, turn.arrived_at)
+
+    def _shed(self, overdue: list[Any], arrived_at: float) -> None:
+        error = self._turns.refuse(PORT, self._principal, len(overdue), arrived_at)
+        self._refuse(overdue, FailureCode.OVERLOADED, str(error), RETRY_AFTER_MS)
+
+    def _open_frame(self, turn: _Turn) -> None:
+        """Decode the oldest frame, and dispatch its messages that are no requests."""
+        arrived_at, data = self._arrived.take()
+        self._traffic.frames_in.value += 1
+        self._traffic.bytes_in.value += len(data)
+        frame = self._codec.decode(data, arrived_at)
+        self._take_ticket(frame.ticket)
+        requests = self._sort(frame)
+        turn.work += FRAME_WORK + len(frame.messages)
+        if requests:
+            each_bytes = len(data) // len(requests)
+            self._open = _OpenFrame(arrived_at, frame.header, deque(requests), each_bytes)
+        else:
+            turn.work += len(data) // BYTES_PER_WORK
+
+    def _take_requests(self, turn: _Turn, frame: _OpenFrame) -> None:
+        """Add the requests of a frame to a turn, until one of the two ends."""
+        requests = frame.requests
+        now = turn.waited_until
+        begun = []
+        while requests and turn.work < self._turn_work:
+            request = requests.popleft()
+            turn.work += frame.request_bytes // BYTES_PER_WORK
+            if now is not None and self._is_overdue(request, frame.arrived_at, now):
+                turn.overdue = turn.overdue or []
+                turn.overdue.append(request)
+                turn.work += REFUSAL_WORK
+            else:
+                begun.append(request)
+                turn.work += REQUEST_WORK + len(getattr(request, "keys", ()))
+        if not requests:
+            self._open = None
+        if frame.arrived_at < turn.arrived_at:  # noqa: PLR1730 - min() costs three times as much
+            turn.arrived_at = frame.arrived_at
+        if begun:
+            self._gather(turn, frame.header, begun, frame.request_bytes * len(begun))
+
+    def _is_overdue(self, request: Any, arrived_at: float, now: float) -> bool:
+        has_deadline = not isinstance(request, UNANSWERED)
+        return has_deadline and self._turns.line.is_overdue(arrived_at, request.deadline, now)
+
+    def _gather(self, turn: _Turn, header: FrameHeader, begun: list[Any], size_bytes: int) -> None:
+        """Add requests to the batch of a turn. Those of another ring begin a new one."""
+        if turn.batch is not None and turn.batch.accepts(header):
+            turn.batch.add(header, begun, size_bytes)
+            return
+        self._submit_batch(turn)
+        turn.batch = ArrivedBatch(header, begun, size_bytes)
+
+    def _submit_batch(self, turn: _Turn) -> None:
+        batch = turn.batch
+        if batch is not None:
+            turn.batch = None
+            self._turns.note_begun(PORT, self._principal, len(batch.messages), turn.arrived_at)
+            self._submit(batch.header, batch.messages, batch.size_bytes, turn.work)
 
     async def wait_answered(self, timeout_s: float) -> bool:
         """Wait until all requests are answered; call it only once reading has stopped.
@@ -278,14 +390,6 @@ class ClientReader:
         if not self._context.tickets.replace(self._session_id, self._ticket, ticket):
             raise ConnectionLost("another connection has continued this session")
         self._ticket = ticket
-
-    def _pieces(self, messages: list[Any], size_bytes: int) -> Sequence[list[Any]]:
-        """Split the messages of a frame into slices for the replicator."""
-        if self._share.is_low_priority:
-            return slices(messages, min(LOW_PRIORITY_SLICE_KEYS, self._slice_keys))
-        if size_bytes < SLICED_FRAME_BYTES_MIN and self._slice_keys == SLICE_KEYS:
-            return (messages,)
-        return slices(messages, self._slice_keys)
 
     def _sort(self, frame: Frame) -> list[Any]:
         """Dispatch messages for other actors; returns those for the replicator."""
@@ -338,11 +442,12 @@ class ClientReader:
                 permitted.append(request)
         return permitted
 
-    def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:
+    def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int, work: int) -> None:
         """Hand messages to the replicator, or refuse them if it is full."""
         context = self._context
+        self.heard_at = now = context.node.environment.now()
         if context.draining:
-            self.refused_at = context.node.environment.now()
+            self.refused_at = now
             text = f"{context.node.node_id} is about to stop: ask another node"
             self._refuse(messages, FailureCode.DRAINING, text, 0)
             return
@@ -362,7 +467,6 @@ class ClientReader:
             flight.answered,
         )
         samples.wait -= 1
-        began = 0.0 if samples.wait else environment.now()
         refuses = environment.is_buggified and environment.buggify(
             "door_refuses_clients", BUGGIFY_REFUSE_RATE
         )
@@ -371,32 +475,16 @@ class ClientReader:
             text = f"{context.node.node_id} is overloaded: try again later"
             self._refuse(messages, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
         elif not batch.is_taken:
-            self._queued += len(messages)
-            batch.on_taken = self._on_taken
+            self._queued_work += work
+            batch.on_taken = partial(self._on_taken, work)
         if not samples.wait:
-            samples.note(batch, began, context.view)
+            samples.note(batch, now, context.view)
         is_full = flight.is_full
         if is_full:
-            context.pauses.full.value += 1
-        if is_full or self._queued >= QUEUED_MAX:
+            context.clients_full.value += 1
+        if is_full or self._queued_work >= TURN_WORK:
             self._room = trio.Event()
             flight.on_room = self._go_on
-
-    def _worked(self, began: float, messages: int) -> None:
-        """Charge the node time since `began`, spent on this number of messages."""
-        context = self._context
-        now = context.node.environment.now()
-        took_s = now - began
-        if self._queued:
-            took_s = max(took_s, messages * REQUEST_S)
-        context.pauses.worked(self._share, took_s, now)
-
-    async def _yield_to_others(self) -> None:
-        """Let other tasks run. A low-priority client waits until the node is idle."""
-        if self._share.is_low_priority:
-            await self._context.pauses.wait(self._share, self._flight.usage)
-        else:
-            await trio.lowlevel.checkpoint()
 
     async def _wait_room(self) -> None:
         """Wait until fewer requests of this connection are pending."""
@@ -408,13 +496,13 @@ class ClientReader:
             self._room = None
             self._flight.end()
 
-    def _on_taken(self, batch: ClientBatch) -> None:
-        self._queued -= len(batch.requests)
+    def _on_taken(self, work: int, _: ClientBatch) -> None:
+        self._queued_work -= work
         self._go_on()
 
     def _go_on(self) -> None:
         """Continue reading if few enough requests of this client are pending."""
-        if self._room is not None and self._queued < QUEUED_MAX and not self._flight.is_full:
+        if self._room is not None and self._queued_work < TURN_WORK and not self._flight.is_full:
             self._room.set()
             self._room = self._flight.on_room = None
 
@@ -454,7 +542,7 @@ class PeerReader:
         self._connection: Final = connection
         self._codec: Final = codec
         self._traffic: Final = traffic
-        self._slice_keys: Final = _slice_keys(context)
+        self._slice_keys: Final = 1 if _has_tiny_turns(context) else SLICE_KEYS
         self._sender: Final = sender
         self._boot: Final = boot
         self._clock = 0

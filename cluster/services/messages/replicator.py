@@ -45,7 +45,7 @@ PeerMessage: TypeAlias = (
 
 @attrs.define  # made for every frame: frozen ones cost three times as much
 class ClientBatch:
-    """All requests of one client frame. `reply_to` takes `Replies`."""
+    """The requests of one turn of a client. `reply_to` takes `Replies`."""
 
     session_id: int
     reply_to: "Ref[Any]"

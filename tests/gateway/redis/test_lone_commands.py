@@ -90,8 +90,7 @@ async def test_plain_commands_need_no_task_of_their_own(taken):
 
 @pytest.mark.slow
 @virtual()
-async def test_the_commands_of_many_connections_share_requests(monkeypatch):
-    monkeypatch.setattr(lone_commands, "TURN_BYTES", 20_000)
+async def test_the_commands_of_many_connections_share_requests():
     async with ports() as (cluster, connect):
         links, before = await opened(connect, 300), await requests_at(cluster)
         await at_once(links, [f"SET k{at} {at}" for at in range(300)])

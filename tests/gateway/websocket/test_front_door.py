@@ -19,14 +19,10 @@ from cluster.core.messages.operations import (
     Settled,
     Write,
 )
-from cluster.core.requests.fair_scheduling import ClientLoad
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.errors import ConnectionLost, HandshakeRefused
-from cluster.gateway.access.low_priority import LowPriorityQueue
-from cluster.gateway.websocket import readers
 from cluster.gateway.websocket.front_door import CONNECTION_BITS
-from cluster.gateway.websocket.readers import QUEUED_MAX
 from cluster.net.dialler_handshake import OutdatedBootError
 from cluster.net.simulation.connection import MemoryConnection
 from cluster.services.messages.front_door import Bound, Drain, PeerConnection, Replies, RootsChanged
@@ -91,40 +87,6 @@ async def test_a_full_replicator_is_answered_for_at_once():
             assert "n1 is overloaded" in answer.message
         world.system.resume("replicator")
         await world.replicator.wait_count(2)
-
-
-@virtual()
-async def test_a_client_is_not_read_while_much_of_it_waits_for_the_replicator():
-    async with front_door() as world, client(world) as caller:
-        many = range(1, QUEUED_MAX + 1)
-        await caller.send(*(write(request_id) for request_id in many))
-        await caller.send(write(2 * QUEUED_MAX))
-        await trio.sleep(1)
-        [first] = world.told(world.replicator, ClientBatch)
-        assert len(first.requests) == QUEUED_MAX
-        first.take()
-        await world.replicator.wait_count(2)
-        [_, second] = world.told(world.replicator, ClientBatch)
-        assert [each.request_id for each in second.requests] == [2 * QUEUED_MAX]
-
-
-@virtual()
-async def test_a_low_priority_client_is_not_read_before_its_turn(monkeypatch):
-    turn = trio.Event()
-
-    async def wait(_pauses, _share, _owner):
-        await turn.wait()
-
-    monkeypatch.setattr(readers, "ClientLoad", lambda: ClientLoad(is_low_priority=True))
-    monkeypatch.setattr(LowPriorityQueue, "wait", wait)
-    async with front_door() as world, client(world) as caller:
-        await caller.send(*(write(request_id) for request_id in range(1, 101)))
-        await trio.sleep(1)
-        assert world.told(world.replicator, ClientBatch) == []
-        turn.set()
-        await world.replicator.wait_count(1)
-        first, *_ = world.told(world.replicator, ClientBatch)
-        assert len(first.requests) == readers.LOW_PRIORITY_SLICE_KEYS
 
 
 @virtual()

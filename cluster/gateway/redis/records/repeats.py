@@ -78,14 +78,11 @@ class RepeatGuard:
             self.state = PipelineState.WRITTEN
 
     def refuse(self, problem: Problem) -> Problem:
-        """Return the error of a command that has done nothing, if possible with the code LOADING.
-
-        Workers on redis-py outlive only that code.
-        """
+        """Return the error of a command that has done nothing, if possible `as_loading`."""
         if self.has_written:
             return problem
         self.state = PipelineState.REFUSED
-        return Problem(f"LOADING {problem.partition(' ')[2]}")
+        return as_loading(problem)
 
     def may_be_repeated(self, *, is_answered: bool, is_followed: bool) -> bool:
         """Whether the answers that leave now may make the client send the pipeline again.
@@ -102,6 +99,11 @@ class RepeatGuard:
             return True
         may_be_divided = self._size_bytes >= PACKET_BYTES and not self._is_transaction
         return is_answered and not self.has_written and not may_be_divided
+
+
+def as_loading(problem: Problem) -> Problem:
+    """Give an error the code LOADING. Workers on redis-py outlive only that code."""
+    return Problem(f"LOADING {problem.partition(' ')[2]}")
 
 
 def is_repeated(answer: Answer) -> bool:

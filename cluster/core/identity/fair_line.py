@@ -1,0 +1,139 @@
+"""The rule by which clients take turns at a node, at all of its ports.
+
+A node does one thing at a time. It begins the work of clients in cycles, and between two cycles it
+finishes begun work and serves its peers. So it never begins more than it can end.
+
+* In its turn, a connection hands over what has arrived as one batch, up to `TURN_WORK`.
+* While the cycle has room, a connection gets its first turn at once.
+* If the cycle is full, or the turn was too short, the connection waits in the fair line.
+* A request that has waited for half of its time is refused (`FairLine.is_overdue`).
+
+Work is counted in keys of a large batch, each of which takes a microsecond or two. It is not timed,
+so that the rule is the same on every machine and in simulation. This module reads no clock.
+"""
+
+import heapq
+from typing import Final, Generic, TypeVar
+
+import attrs
+
+REQUEST_WORK: Final = 16
+"""The work of a request, without that of its keys and bytes."""
+REFUSAL_WORK: Final = 4
+FRAME_WORK: Final = 16
+"""The work of receiving a frame, without that of its bytes."""
+BYTES_PER_WORK: Final = 512
+
+TURN_WORK: Final = 400
+"""A turn ends with the request that reaches this. A quiet client waits for one such turn."""
+CYCLE_WORK: Final = 4000
+"""A cycle ends with the turn that reaches this. Peers and begun work wait for one such cycle."""
+
+
+@attrs.define(eq=False)
+class FairAccount:
+    """The party on whose account connections are served, such as an identity.
+
+    Attributes:
+        in_line: how many of its connections wait for a turn.
+    """
+
+    in_line: int = 0
+
+
+@attrs.define(eq=False)
+class Place:
+    """The place of one connection in the line.
+
+    Attributes:
+        last_work: the work of its last turn; the next one is expected to be the same.
+        next_start: where its next turn starts, on the clock of the line.
+    """
+
+    last_work: int = FRAME_WORK + REQUEST_WORK
+    next_start: int = 0
+
+
+T = TypeVar("T")
+
+
+class FairLine(Generic[T]):
+    """The connections that wait for a turn, and the room of the present cycle.
+
+    The line uses start-time fair queueing. Each `FairAccount` gets an equal share of the work,
+    however many connections it has, and a connection that has lately had little comes first.
+
+    Attributes:
+        room: the work that may still begin in this cycle; 0 or less if the cycle is full.
+    """
+
+    def __init__(self) -> None:
+        self.room = CYCLE_WORK
+        self._waiting: Final[list[tuple[int, int, int, int, FairAccount, T]]] = []
+        self._entered = 0
+        self._clock = 0
+        """The start of the last turn that was given."""
+        self._busy_since = 0.0
+        """Since when there have always been connections with requests that wait."""
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    @property
+    def first(self) -> T:
+        """The waiter that is next; the line must not be empty."""
+        return self._waiting[0][-1]
+
+    def drop_first(self) -> None:
+        """Remove the waiter that is next, without a turn."""
+        heapq.heappop(self._waiting)[-2].in_line -= 1
+
+    def enter(
+        self, account: FairAccount, place: Place, waiter: T, now: float, *, is_again: bool
+    ) -> None:
+        """Let a connection wait for a turn.
+
+        Args:
+            account: shares its turns with its other connections.
+            place: of the connection.
+            waiter: what `next_cycle` returns for it.
+            now: a monotonic clock, in seconds.
+            is_again: whether it has had requests waiting ever since it last entered.
+        """
+        if not (self._waiting or is_again):
+            self._busy_since = now
+        account.in_line += 1
+        self._entered += 1
+        was_due = place.next_start
+        start = max(self._clock, was_due)
+        place.next_start = start + place.last_work * account.in_line
+        entry = start, was_due, self._entered, place.last_work, account, waiter
+        heapq.heappush(self._waiting, entry)
+
+    def next_cycle(self) -> list[T]:
+        """Begin a cycle; returns the waiters that have their turn in it, and removes them.
+
+        Small turns share a cycle, so that their requests share frames. A full turn is the last of
+        its cycle: a quiet client then waits for one flooding client, not for all of them.
+        """
+        self.room = CYCLE_WORK
+        called: list[T] = []
+        expected_work = 0
+        while self._waiting and expected_work < CYCLE_WORK:
+            self._clock, _, _, work, account, waiter = heapq.heappop(self._waiting)
+            account.in_line -= 1
+            called.append(waiter)
+            expected_work += work
+            if work >= TURN_WORK:
+                break
+        return called
+
+    def is_overdue(self, arrived_at: float, deadline: float, now: float) -> bool:
+        """Whether a request has waited for half of its time, at a node that does not catch up.
+
+        Its answer would probably come too late, and all requests behind it would be as late. But a
+        burst that the node works off within the time of its requests is no overload, so none is
+        refused until the line has been busy for that long.
+        """
+        timeout_s = deadline - arrived_at
+        return now - arrived_at > timeout_s / 2 and now - self._busy_since > timeout_s

@@ -1,0 +1,84 @@
+"""The frames of a client that wait for their turn, and since when.
+
+A frame tells how much time its requests have left, but not how long it has been in the socket. So a
+connection that waits in the line reads ahead before each turn. The frames that it finds have
+arrived since it last looked, and their time runs from then.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from cluster.gateway.access.buffer_limit import Kept, KeptBytes
+from cluster.net.interface import Connection
+
+USUAL_BYTES: Final = 64 * 1024
+"""Bytes of frames that each connection may hold: as much as one read brings."""
+AHEAD_BYTES: Final = 4 << 20
+"""The same while the node has room; they then count in `KeptBytes`."""
+SPARE_BYTES: Final = 32 << 20
+"""The room that has to be free for that, since answers need it more."""
+READS_AT_ONCE: Final = 4
+"""Most reads before one turn."""
+
+
+class ArrivedFrames:
+    """The frames of one connection.
+
+    Args:
+        connection: has the frames that were read, and decompresses them.
+        read_ahead: reads more, see `AcceptedConnection.read_ahead`.
+        kept: counts the bytes.
+        party: for which they count.
+
+    Attributes:
+        frames: each with the time of its arrival, the oldest first.
+    """
+
+    def __init__(
+        self, connection: Connection, read_ahead: Callable[[], bool], kept: KeptBytes, party: str
+    ) -> None:
+        self.frames: Final = deque[tuple[float, bytes]]()
+        self._size_bytes = 0
+        self._take_arrived: Final = connection.take_arrived
+        self._read_ahead: Final = read_ahead
+        self._kept: Final = kept
+        self._party: Final = party
+        self._counted: Kept | None = None
+
+    def add(self, data: bytes | None, arrived_at: float, bytes_max: int = USUAL_BYTES) -> None:
+        """Add a frame, if any, and those that were read with it, until they reach a size."""
+        while data is not None:
+            self.frames.append((arrived_at, data))
+            self._size_bytes += len(data)
+            if self._size_bytes >= bytes_max:
+                return
+            data = self._take_arrived()
+
+    def take(self) -> tuple[float, bytes]:
+        """Remove and return the oldest frame, with the time of its arrival."""
+        oldest = self.frames.popleft()
+        self._size_bytes -= len(oldest[1])
+        return oldest
+
+    def read_ahead(self, arrived_at: float) -> None:
+        """Add the frames that have arrived since the last look, as far as the node has room."""
+        self.release()
+        has_room = self._kept.has_room(self._party, SPARE_BYTES)
+        bytes_max = AHEAD_BYTES if has_room else USUAL_BYTES
+        for _ in range(READS_AT_ONCE):
+            if self._size_bytes >= bytes_max:
+                break
+            self.add(self._take_arrived(), arrived_at, bytes_max)
+            if self._size_bytes >= bytes_max or not self._read_ahead():
+                break
+            self.add(self._take_arrived(), arrived_at, bytes_max)
+        if self._size_bytes > USUAL_BYTES and self._kept.has_room(self._party, self._size_bytes):
+            # Nothing has to end if others need the room: the frames soon begin or are refused.
+            self._counted = self._kept.enter(self._party, self._size_bytes, lambda: None)
+
+    def release(self) -> None:
+        """Stop counting the frames in `KeptBytes`."""
+        if self._counted is not None:
+            self._kept.leave(self._counted)
+            self._counted = None

@@ -1,0 +1,117 @@
+"""The rule for turns, in a loop that gives each connection its turn as soon as it is called."""
+
+import random
+from collections import Counter
+
+import attrs
+import pytest
+
+from cluster.core.identity.fair_line import CYCLE_WORK, TURN_WORK, FairAccount, FairLine, Place
+
+SMALL_WORK = 33
+
+
+@attrs.define(eq=False)
+class Connection:
+    work: int
+    account: FairAccount = attrs.field(factory=FairAccount)
+    place: Place = attrs.field(factory=Place)
+
+    def enter(self, line, now=0.0, is_again=True):
+        self.place.last_work = self.work
+        line.enter(self.account, self.place, self, now, is_again=is_again)
+
+
+def played(connections, cycles):
+    """The cycles of connections that always have more."""
+    line = FairLine()
+    for each in connections:
+        each.enter(line)
+    for _ in range(cycles):
+        called = line.next_cycle()
+        yield line, called
+        for each in called:
+            each.enter(line)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_accounts_get_equal_work_whatever_their_connections_and_turns(seed):
+    rng = random.Random(seed)
+    accounts = [FairAccount() for _ in range(rng.randint(2, 4))]
+    sizes = {account: rng.randint(TURN_WORK, 3 * TURN_WORK) for account in accounts}
+    connections = [
+        Connection(sizes[account], account)
+        for account in accounts
+        for _ in range(rng.randint(1, 9))
+    ]
+    work = Counter()
+    for _, called in played(connections, 1500):
+        for each in called:
+            work[each.account] += each.work
+    assert max(work.values()) < 1.15 * min(work[account] for account in accounts)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_cycle_has_a_limit_and_no_connection_starves(seed):
+    rng = random.Random(seed)
+    connections = [Connection(rng.choice((SMALL_WORK, 200, TURN_WORK))) for _ in range(100)]
+    served = set()
+    for line, called in played(connections, 100):
+        assert line.room == CYCLE_WORK
+        assert sum(each.work for each in called[:-1]) < CYCLE_WORK
+        assert all(each.work < TURN_WORK for each in called[:-1]), "a full turn ends its cycle"
+        served.update(called)
+    assert served == set(connections)
+
+
+def test_small_turns_share_a_cycle():
+    [(_, called)] = played([Connection(SMALL_WORK) for _ in range(500)], 1)
+    assert len(called) == CYCLE_WORK // SMALL_WORK + 1
+
+
+@pytest.mark.parametrize("floods", [1, 4, 16, 200])
+def test_a_quiet_connection_passes_those_that_flood(floods):
+    flooding = [Connection(TURN_WORK) for _ in range(floods)]
+    *_, (line, _) = played(flooding, 3 * floods + 1)
+    quiet = Connection(SMALL_WORK)
+    quiet.enter(line)
+    assert line.next_cycle()[0] is quiet
+
+
+def test_a_waiter_that_is_dropped_leaves_its_account():
+    line = FairLine()
+    first, second = Connection(SMALL_WORK), Connection(SMALL_WORK)
+    first.enter(line)
+    second.enter(line)
+    assert line.first is first
+    line.drop_first()
+    assert (first.account.in_line, second.account.in_line) == (0, 1)
+    assert line.next_cycle() == [second]
+
+
+def test_a_burst_that_fits_its_time_is_never_overdue():
+    line = FairLine()
+    Connection(TURN_WORK).enter(line, now=100.0, is_again=False)
+    assert not line.is_overdue(arrived_at=100.0, deadline=102.0, now=101.9)
+    assert line.is_overdue(arrived_at=100.0, deadline=102.0, now=102.1)
+
+
+def test_at_a_node_that_stays_behind_a_request_is_overdue_after_half_of_its_time():
+    line = FairLine()
+    connection = Connection(TURN_WORK)
+    connection.enter(line, now=100.0, is_again=False)
+    line.next_cycle()
+    connection.enter(line, now=104.0, is_again=True)
+    Connection(SMALL_WORK).enter(line, now=104.0, is_again=False)
+    assert not line.is_overdue(arrived_at=104.0, deadline=106.0, now=104.9)
+    assert line.is_overdue(arrived_at=104.0, deadline=106.0, now=105.1)
+    assert not line.is_overdue(arrived_at=100.0, deadline=110.0, now=105.1), "it has more time"
+
+
+def test_a_node_that_has_caught_up_takes_the_next_burst_whole():
+    line = FairLine()
+    connection = Connection(TURN_WORK)
+    connection.enter(line, now=100.0, is_again=False)
+    line.next_cycle()
+    connection.enter(line, now=200.0, is_again=False)
+    assert not line.is_overdue(arrived_at=200.0, deadline=202.0, now=201.5)
