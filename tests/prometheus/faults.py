@@ -5,6 +5,8 @@ Each fault has a cluster of its own, so that one run plays them all.
 Values are in the notation of `promtool`: `5` stays, `0+5` rises by 5 every minute.
 """
 
+from tests.cli.test_load_checks import LOADS
+
 WELL = 90
 """Minutes before the faults begin."""
 LONGEST = 45
@@ -21,6 +23,10 @@ HEALTHY = {
     "up": "1",
     "partitions_without_quorum": "0",
     'operations_total{op="get",level="QUORUM",outcome="ok"}': "0+6000",
+    'requests_shed_total{port="redis"}': "0",
+    "busy_seconds_total": "0+20",
+    "resident_memory_bytes": "700",
+    "container_memory_bytes": "1000",
     "possible_data_loss_total": "0",
     "possible_data_loss_from_timestamp_seconds": "0",
     "possible_data_loss_until_timestamp_seconds": "0",
@@ -60,6 +66,7 @@ FAULTS = {
         10,
         CLUSTER,
     ),
+    "HyperCacheOverloaded": ({'requests_shed_total{port="redis"}': "0+600"}, 7, ONE_NODE),
     "HyperCacheDataLoss": (
         {
             "possible_data_loss_total": "12",
@@ -77,6 +84,8 @@ FAULTS = {
     "HyperCacheCopiesStuck": ({"partitions_warming": "300"}, 15, ONE_NODE),
     "HyperCacheLinkDown": ({'members{state="unreachable"}': "1"}, 7, ONE_NODE),
     "HyperCacheNodeSlow": ({LOOP_LAG % "0.01": "0+5"}, 20, ONE_NODE),
+    "HyperCacheNoHeadroom": ({"busy_seconds_total": "0+54"}, 22, CLUSTER),
+    "HyperCacheContainerFull": ({"resident_memory_bytes": "850"}, 7, ONE_NODE),
     "HyperCacheNodeSuspected": ({"refutations_total": "0+1"}, 12, ONE_NODE),
     "HyperCacheHintsStuck": ({"hints_oldest_age_seconds": "0+60"}, 30, ONE_NODE),
     "HyperCacheCopiesNotCompared": ({"repair_gap_seconds": "20+60"}, 25, ONE_NODE),
@@ -164,8 +173,27 @@ def play(rules, faults, minutes, step):
     }
 
 
+def play_loads(rules):
+    """Clusters of several sizes and loads: the alert about headroom agrees with the doctor."""
+    [rule] = [each for each in rules if each["alert"] == "HyperCacheNoHeadroom"]
+    series = []
+    fired = []
+    for number, (word, loads) in enumerate(LOADS):
+        job = job_of(number)
+        for node, busy in enumerate(loads):
+            series.append({"series": named("records", job, node), "values": "1000x30"})
+            if busy is not None:
+                name = named("busy_seconds_total", job, node)
+                series.append({"series": name, "values": f"0+{60 * busy:g}x30"})
+        if word != "ok":
+            labels = rule["labels"] | {"job": job}
+            fired.append({"exp_labels": labels, "exp_annotations": rule["annotations"]})
+    check = {"eval_time": "30m", "alertname": rule["alert"], "exp_alerts": fired}
+    return {"tests": [{"interval": "1m", "input_series": series, "alert_rule_test": [check]}]}
+
+
 def plays(rules):
-    """All faults: those whose alerts fire within the hour, and those that take a day."""
+    """All faults: those whose alerts fire within the hour, those that take a day, and loads."""
     days = {name: fault for name, fault in FAULTS.items() if fault[1] >= DAY}
     soon = {name: fault for name, fault in FAULTS.items() if name not in days}
-    return play(rules, soon, LONGEST, 1), play(rules, days, DAY, STEP_OF_DAYS)
+    return play(rules, soon, LONGEST, 1), play(rules, days, DAY, STEP_OF_DAYS), play_loads(rules)

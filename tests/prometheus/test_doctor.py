@@ -12,6 +12,7 @@ from cluster.diagnosis.answers import Answer
 from cluster.diagnosis.checks import diagnose
 from tests.cli.commands.test_doctor import NO_RING, survey
 from tests.cli.test_data_checks import MIB, seen_by
+from tests.cli.test_load_checks import in_container, loaded, minutes, with_samples
 from tests.prometheus.faults import FAULTS
 from tests.prometheus.test_files import PAGES
 
@@ -35,6 +36,7 @@ def counted(metrics, **fields):
 SEEN = {
     "HyperCacheKeysUnavailable": seen_by("n1", partitions_without_quorum=341),
     "HyperCacheRequestsFail": counted({"quorum_failures_total": 20, "operations_total": 1000}),
+    "HyperCacheOverloaded": with_samples(minutes(1, shed=50)),
     "HyperCacheDataLoss": counted({"possible_data_loss_total": 12}),
     "HyperCacheWritesRefused": counted({"full_refusals_total": 100}, **FULL),
     "HyperCacheNodeDown": silent("n1"),
@@ -44,6 +46,8 @@ SEEN = {
     "HyperCacheCopiesStuck": seen_by("n1", warming=3, ready=False, reason="recovering 3 of 9"),
     "HyperCacheLinkDown": seen_by("n1", "alive alive unreachable"),
     "HyperCacheNodeSlow": counted({"loop_lag_seconds": {"p99": 0.08}}),
+    "HyperCacheNoHeadroom": loaded(0.9, 0.33, 0.33),
+    "HyperCacheContainerFull": in_container(425),
     "HyperCacheNodeSuspected": counted({"refutations_total": 20}),
     "HyperCacheHintsStuck": counted({"hints_oldest_age_seconds": 1000}),
     "HyperCacheCopiesNotCompared": counted({"repair_gap_seconds": 700}),

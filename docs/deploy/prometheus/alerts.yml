@@ -25,6 +25,15 @@ groups:
           summary: More than 1 % of the requests end as Unavailable or Timeout
           runbook: docs/alerts/HyperCacheRequestsFail.md
 
+      - alert: HyperCacheOverloaded
+        # A burst that is over within three minutes raises no alert.
+        expr: sum by (job, instance) (rate(hypercache_dist_requests_shed_total[2m])) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: A node refuses requests, because it gets more than it can serve
+          runbook: docs/alerts/HyperCacheOverloaded.md
+
       - alert: HyperCacheDataLoss
         # For a day after each loss, or until `hypercache acknowledge-loss`. The second half is for
         # nodes of earlier releases, which have only the counter.
@@ -121,6 +130,32 @@ groups:
         annotations:
           summary: A node or its machine is overloaded, and delays everything by more than 50 ms
           runbook: docs/alerts/HyperCacheNodeSlow.md
+
+      - alert: HyperCacheNoHeadroom
+        # The estimate of docs/operating/load.md: the busiest node, plus what the second one has
+        # above the median, plus a share of the median. Nodes of 0.3.0 do not say how busy they
+        # are, but take their share. A single node has no alert.
+        expr: |
+          max by (job) (rate(hypercache_dist_busy_seconds_total[5m]))
+            + clamp_min(
+              min by (job) (topk by (job) (2, rate(hypercache_dist_busy_seconds_total[5m])))
+                - quantile by (job) (0.5, rate(hypercache_dist_busy_seconds_total[5m])), 0)
+            + quantile by (job) (0.5, rate(hypercache_dist_busy_seconds_total[5m]))
+              / (count by (job) (hypercache_dist_records > 0) - 1 > 0)
+            > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The nodes are so busy that the loss of one could overload the others
+          runbook: docs/alerts/HyperCacheNoHeadroom.md
+
+      - alert: HyperCacheContainerFull
+        expr: hypercache_dist_resident_memory_bytes / hypercache_dist_container_memory_bytes > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A node takes nearly all memory of its container or machine
+          runbook: docs/alerts/HyperCacheContainerFull.md
 
       - alert: HyperCacheNodeSuspected
         expr: increase(hypercache_dist_refutations_total[15m]) > 3

@@ -14,7 +14,7 @@ scrape_configs:
       - targets: ["127.0.0.1:8946", "127.0.0.1:8947", "127.0.0.1:8948"]  # --http of each node
     # In Kubernetes, in place of the addresses: all pods behind the headless service
     # dns_sd_configs: [{names: [hypercache.default.svc], type: A, port: 8946}]
-    # For nodes with TLS and identities; any token will do:
+    # For nodes with TLS and identities; any token will do, but only admins see clients by name:
     # scheme: https
     # tls_config: {ca_file: ca.pem}  # in Kubernetes add server_name: hypercache.default.svc
     # authorization: {credentials_file: prometheus.token}
