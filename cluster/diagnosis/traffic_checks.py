@@ -76,7 +76,9 @@ def _load(nodes: Sequence[NodeAnswers]) -> Finding:
         "add nodes"
     )
     headline = "Nodes have been short of CPU time"
-    return _warning("nodes are not overloaded", seen, advice, "timers fire in time", headline)
+    well = "timers fire in time"
+    passed = "Nodes are not held up"
+    return _warning("nodes are not overloaded", seen, advice, well, headline, passed=passed)
 
 
 def _suspicions(nodes: Sequence[NodeAnswers]) -> Finding:

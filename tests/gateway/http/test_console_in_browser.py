@@ -81,6 +81,9 @@ def look_around(browser, data):
     assert curve["width"] > 0.95 * plot["width"], "the few samples so far fill the chart"
     assert re.match(r"\d\d:\d\d", page.locator(".axis span").first.inner_text())
 
+    loads = page.get_by_role("table", name="Load")
+    loads.get_by_role("row", name=re.compile(r"^n2 \d+ % \d\.\d\d .* MiB of ")).wait_for()
+
     page.get_by_role("link", name="Keys").click()
     page.get_by_role("searchbox").fill("<img")
     page.keyboard.press("Enter")
@@ -88,7 +91,11 @@ def look_around(browser, data):
     page.get_by_label("Value").get_by_text("<b>bold</b>\\u202e").wait_for()
     assert page.locator("main img, main b").count() == 0, "keys and values stay text"
 
+    clients = {"node": "n1", "clients": [{"client": EVIL, "requests_per_s": 7}]}
+    page.route("**/dist/busiest_clients*", lambda route: route.fulfill(json=clients))
     page.get_by_role("link", name="Requests").click()
+    busiest = page.get_by_role("table", name="Busiest clients")
+    busiest.get_by_role("row", name=f"{EVIL} 21 n1").wait_for()
     page.get_by_role("table", name="Hot keys").get_by_role("link", name="hot", exact=True).click()
     page.get_by_text("This key does not exist.").wait_for()
     page.go_back()
@@ -171,7 +178,7 @@ def stop_a_node(browser):
     page.locator(".tip").get_by_text("n3 has left").wait_for()
 
     page.get_by_role("link", name="n3").click()
-    page.get_by_text("unknown: the node does not answer").wait_for()
+    page.get_by_text("unknown: the node does not answer").first.wait_for()
     assert not page.get_by_role("button", name="Stop n3").is_visible()
     page.get_by_role("link", name="Requests", exact=True).click()
     page.get_by_role("region", name="Hot keys").get_by_text("Without n3: no answer.").wait_for()

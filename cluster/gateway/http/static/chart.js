@@ -37,7 +37,7 @@ export class Charts {
       new Chart(this, "Latency", [{ label: "p50", of: (each) => each.p50_s }, { label: "p99", of: (each) => each.p99_s, class: "second" }], { format: seconds, logarithmic: true }),
       new Chart(this, "Hit ratio", [{ label: "hits", of: (each) => each.hit_ratio }], { format: percent, top: 1 }),
       new Chart(this, "Busy", [{ label: "busy", of: (each) => each.busy }], { format: percent, top: 1, none: "Not measured" }),
-      new Chart(this, "Waiting time", [{ label: "p99", of: (each) => each.wait_p99_s }], { format: seconds, logarithmic: true }),
+      new Chart(this, "Waiting time", [{ label: "p99", of: (each) => each.wait_p99_s }], { format: seconds, logarithmic: true, none: "No waits were measured" }),
       new Chart(this, "Resident memory", [{ label: "resident", of: (each) => each.resident_bytes }], { format: bytes, base: 2, none: "Not measured" }),
       new Chart(this, "Memory", [{ label: "used", of: (each) => each.memory_bytes }], { format: bytes, limit: () => this.memoryMax, base: 2 }),
       new Chart(this, "Evictions/s", [{ label: "evicted", of: (each) => each.evicted_per_s }], { format: number }),

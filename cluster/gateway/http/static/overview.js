@@ -100,14 +100,12 @@ export function changeProgress(change) {
 
 const STATES = { unreachable: ["unreachable", "bad"], suspect: ["suspect", "warn"], dead: ["dead", "bad"], left: ["shut down", "bad"] };
 
-const NODE = {
-  label: "Node",
-  sort: (row) => row.id,
-  of: (row) => element("a", { href: `#/node/${encodeURIComponent(row.id)}`, title: row.address }, row.id),
-};
-
 const COLUMNS = [
-  NODE,
+  {
+    label: "Node",
+    sort: (row) => row.id,
+    of: (row) => element("a", { href: `#/node/${encodeURIComponent(row.id)}`, title: row.address }, row.id),
+  },
   { label: "State", sort: (row) => stateOf(row)[0], of: stateMark },
   { label: "Replicas", means: "Each key has replicas on several nodes. This share of all replicas is on the node.", number: true, sort: (row) => row.copies, of: (row) => meter(row.copies, row.of_copies, row.of_copies ? percent(row.copies / row.of_copies) : UNKNOWN, `replicas of ${row.copies} partitions`) },
   { label: "Keys", means: "Keys of which the node has a replica.", number: true, sort: (row) => row.keys, of: (row) => number(row.keys) },
@@ -128,7 +126,7 @@ export const LOAD = [
   { label: "Resident memory", means: "Memory of the whole process, and the limit of its container, or else the memory of its machine.", number: true, sort: (row) => row.resident_bytes, of: residentOf },
 ];
 
-const LOAD_COLUMNS = [NODE, ...LOAD];
+const LOAD_COLUMNS = [{ label: "Node", sort: (row) => row.id, of: (row) => row.id }, ...LOAD];
 
 function busyOf({ busy = null }) {
   return busy === null ? UNKNOWN : meter(busy, 1, percent(Math.round(100 * busy) / 100), "share of the time", busy > FULL ? "warn" : "");
