@@ -4,6 +4,8 @@ import re
 
 import pytest
 
+from cluster.core.telemetry.load import BUSY_MAX, LOSS_COST, busy_after_loss
+from cluster.diagnosis.load_checks import RESIDENT_SHARE_MAX
 from cluster.gateway.http.actor import HEALTH_CHECKS
 from cluster.gateway.http.endpoints import ENDPOINTS
 from tests.prometheus.faults import FAULTS
@@ -92,3 +94,14 @@ def test_no_page_advises_an_import_that_replaces_newer_values():
     ]
     assert advice
     assert [line for line in advice if "--skip-existing" not in line] == []
+
+
+def test_alerts_and_manual_have_the_limits_of_the_doctor():
+    expressions = {rule["alert"]: rule["expr"].strip() for rule in RULES}
+    assert f"+ {LOSS_COST} * quantile" in expressions["HyperCacheNoHeadroom"]
+    assert expressions["HyperCacheNoHeadroom"].endswith(f"> {BUSY_MAX}")
+    assert expressions["HyperCacheContainerFull"].endswith(f"> {RESIDENT_SHARE_MAX}")
+    page = (DEPLOY.parent / "operating" / "load.md").read_text()
+    sizes, shares = re.findall(r"^\| (?:nodes with an even|each may be) .*", page, re.MULTILINE)
+    most = [BUSY_MAX / busy_after_loss([1.0], int(size)) for size in re.findall(r"\d+", sizes)]
+    assert re.findall(r"\d+", shares) == [f"{100 * each:.0f}" for each in most]

@@ -140,7 +140,7 @@ groups:
             + clamp_min(
               min by (job) (topk by (job) (2, rate(hypercache_dist_busy_seconds_total[5m])))
                 - quantile by (job) (0.5, rate(hypercache_dist_busy_seconds_total[5m])), 0)
-            + quantile by (job) (0.5, rate(hypercache_dist_busy_seconds_total[5m]))
+            + 1.5 * quantile by (job) (0.5, rate(hypercache_dist_busy_seconds_total[5m]))
               / (count by (job) (hypercache_dist_records > 0) - 1 > 0)
             > 0.9
         for: 15m
