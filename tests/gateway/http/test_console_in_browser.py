@@ -81,9 +81,6 @@ def look_around(browser, data):
     assert curve["width"] > 0.95 * plot["width"], "the few samples so far fill the chart"
     assert re.match(r"\d\d:\d\d", page.locator(".axis span").first.inner_text())
 
-    loads = page.get_by_role("table", name="Load")
-    loads.get_by_role("row", name=re.compile(r"^n2 \d+ % \d\.\d\d .* MiB of ")).wait_for()
-
     page.get_by_role("link", name="Keys").click()
     page.get_by_role("searchbox").fill("<img")
     page.keyboard.press("Enter")
@@ -91,11 +88,7 @@ def look_around(browser, data):
     page.get_by_label("Value").get_by_text("<b>bold</b>\\u202e").wait_for()
     assert page.locator("main img, main b").count() == 0, "keys and values stay text"
 
-    clients = {"node": "n1", "clients": [{"client": EVIL, "requests_per_s": 7}]}
-    page.route("**/dist/busiest_clients*", lambda route: route.fulfill(json=clients))
     page.get_by_role("link", name="Requests").click()
-    busiest = page.get_by_role("table", name="Busiest clients")
-    busiest.get_by_role("row", name=f"{EVIL} 21 n1").wait_for()
     page.get_by_role("table", name="Hot keys").get_by_role("link", name="hot", exact=True).click()
     page.get_by_text("This key does not exist.").wait_for()
     page.go_back()
@@ -131,6 +124,17 @@ def look_around(browser, data):
     phone.get_by_role("link", name="long").click()
     phone.get_by_label("Value").wait_for()
     assert phone.evaluate(CUT_OFF) == []
+
+
+def look_at_the_load(browser):
+    page = browser.page()
+    loads = page.get_by_role("table", name="Load")
+    loads.get_by_role("row", name=re.compile(r"^n2 \d+ % \d\.\d\d .* MiB of ")).wait_for()
+    clients = {"node": "n1", "clients": [{"client": EVIL, "requests_per_s": 7}]}
+    page.route("**/dist/busiest_clients*", lambda route: route.fulfill(json=clients))
+    page.get_by_role("link", name="Requests").click()
+    busiest = page.get_by_role("table", name="Busiest clients")
+    busiest.get_by_role("row", name=f"{EVIL} 21 n1").wait_for()
 
 
 def focused(page):
@@ -209,6 +213,7 @@ async def test_a_cluster_at_work(tmp_path):
             await cache.get("hot")
         address = nodes.nodes[0].http
         assert await in_browser(address, look_around, data) == []
+        assert await in_browser(address, look_at_the_load) == []
         assert await in_browser(address, use_the_keyboard) == []
         assert await in_browser(address, lose_the_connection) == []
         assert await in_browser(address, stop_a_node) == []

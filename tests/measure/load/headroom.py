@@ -1,6 +1,6 @@
 """Measures the CPU time that a killed node adds to the others, at a fixed rate of calls.
 
-    python tests/measure/headroom.py [LOAD ...] [--nodes 3] [--rates 400 800] [--seconds 8]
+    python tests/measure/load/headroom.py [LOAD ...] [--nodes 3] [--rates 400 800] [--seconds 8]
 
 Calls of eight clients begin at random times, whether earlier ones have ended or not. For each load
 and rate it prints the CPU time of the surviving nodes for a call: with all nodes, and as a multiple
@@ -13,7 +13,7 @@ import sys
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[2]))
+sys.path.insert(0, str(Path(__file__).parents[3]))
 
 import trio
 
