@@ -26,14 +26,20 @@ PIECE_STEPS: Final = 200
 
 _SEED_BITS: Final = 48
 _MOVES: Final = frozenset(("lmove", "blmove", "rpoplpush", "brpoplpush"))
+_NEW_IN_GROUP: Final = frozenset((b"create", b"createconsumer", b"restore"))
 _PUSHES: Final = frozenset(("lpush", "rpush", "lpushx", "rpushx", "linsert"))
 _TAKES: Final = _MOVES | {"lpop", "rpop", "lrem", "zpopmin", "zpopmax", "zrem", "srem"}
 """A transaction that pushes is a producer's, unless it has taken something by one of these."""
 
 
-def needs_memory(command: RedisCommand) -> bool:
+def needs_memory(words: Words) -> bool:
     """Whether a full database refuses a command. Moves go on, since workers take tasks by them."""
-    return "denyoom" in command.flags and command.name not in _MOVES
+    command = command_of(words)
+    if command is None or command.name in _MOVES:
+        return False
+    if command.name == "xgroup":
+        return b"".join(words[1:2]).lower() in _NEW_IN_GROUP
+    return "denyoom" in command.flags
 
 
 class LimitMetError(TooManyRowsError):
@@ -141,7 +147,7 @@ class TransactionCalls:
             self._own and all(key.startswith(self._own) for key in command.keys_of(words))
         ):
             return self._forbidden()
-        if is_full and needs_memory(command):
+        if is_full and needs_memory(words):
             self._flows.counts.refused_full += 1
             return FULL
         if self.uses_reserve and command.name in _PUSHES and not self._may_push:

@@ -165,10 +165,9 @@ class Executor:
             )
         if transaction.watched and not self._is_unchanged(transaction.watched, calls.database):
             return TransactionOutcome(Ending.CHANGED)
-        commands = filter(None, map(command_of, transaction.commands))
         tag = tasks.recorded_by(transaction)
         is_full = is_full and not (tag and redelivery.is_held(self._rows, tag))  # it only moves
-        if is_full and any(map(needs_memory, commands)):
+        if is_full and any(map(needs_memory, transaction.commands)):
             self._flows.counts.refused_full += 1
             return TransactionOutcome(Ending.REFUSED, [encoded(FULL)])
         answers = [
