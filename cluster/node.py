@@ -32,6 +32,7 @@ from loguru import logger
 from cluster.assembly.boots import Boots, leaves_of, shut_down
 from cluster.assembly.node import Node
 from cluster.config import Config, load
+from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.environment import MachineClock
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.access.exposed_files import exposure
@@ -40,7 +41,13 @@ from cluster.process.descriptors import make_budget
 from cluster.process.gc_pauses import collect_rarely_under_load, collector_watched, leave_alone
 from cluster.process.huge_pages import use_huge_pages
 from cluster.process.log import set_up_logging
-from cluster.process.memory import show_memory, system_limits
+from cluster.process.memory import (
+    MACHINE,
+    machine_memory,
+    release_memory_when_tight,
+    show_memory,
+    system_limits,
+)
 from cluster.process.otlp import check_exporter
 from cluster.process.output import count_dropped, output_in_threads
 from cluster.process.service_manager import EXIT_UNSAVED, READY, STOPPING, notify
@@ -55,12 +62,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     with output_in_threads():
         try:
             given, files = sys.argv[1:] if arguments is None else arguments, list[str]()
-            config = load(given, os.environ, on_file=files.append)
+            limit = system_limits()[0]
+            config = load(given, os.environ, on_file=files.append, container_bytes=limit.size_bytes)
             set_up_logging(config)
             if config.otlp is not None:
                 check_exporter()
             exposed = [exposure("--config", each, is_secret=False) for each in files]
-            doubts = (config.doubt(), config.openness(), config.plainness(), *exposed)
+            misfit = config.misfit(limit.name, limit.size_bytes, is_machine=limit.name == MACHINE)
+            doubts = (config.doubt(), config.openness(), config.plainness(), misfit, *exposed)
             for doubt in filter(None, doubts):
                 logger.warning("{}", doubt)
             return trio.run(serve, config, clock=MachineClock())
@@ -76,9 +85,10 @@ async def serve(config: Config) -> int:
     """Run one node in this process until a signal stops it. Returns the exit code."""
     threading.Thread(target=use_huge_pages, name="huge pages", daemon=True).start()
     # Signals still end the process immediately here, since looking up a name may take long.
-    boots = await Boots.open(config, make_budget())
+    machine = machine_memory(system_limits())
+    boots = await Boots.open(config, make_budget(), machine)
     with contextlib.closing(boots), receive_signals() as signals:
-        node = await boots.run(partial(_as_process, boots, signals))
+        node = await boots.run(partial(_as_process, boots, signals, machine))
     if node.unsaved:
         logger.error("{}", node.unsaved)
         return EXIT_UNSAVED
@@ -87,7 +97,7 @@ async def serve(config: Config) -> int:
 
 @contextlib.asynccontextmanager
 async def _as_process(
-    boots: Boots, signals: AsyncIterator[int], node: Node
+    boots: Boots, signals: AsyncIterator[int], machine: MachineMemory, node: Node
 ) -> AsyncIterator[trio.Nursery]:
     """Give one boot the signals, the output and the garbage collector of this process."""
 
@@ -97,7 +107,7 @@ async def _as_process(
 
     count_dropped(node.registry)
     show_cpu_time(node.registry)
-    show_memory(node.registry, system_limits()[0].size_bytes)
+    show_memory(node.registry, machine.container_bytes)
     node.registry.counter(
         "hypercache_dist_read_loop_reads_total", "Always 0; kept for dashboards that name it."
     ).labels()
@@ -105,6 +115,7 @@ async def _as_process(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(follow_signals, signals, stop, node.system.stop, boots.reload)
             nursery.start_soon(collect_rarely_under_load)
+            nursery.start_soon(release_memory_when_tight, machine, node.config.memory_max_bytes)
             nursery.start_soon(_stop_if_drained, node, stop)
             nursery.start_soon(_announce, node, boots.is_first)
             yield nursery

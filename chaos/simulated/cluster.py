@@ -308,6 +308,7 @@ class SimulatedCluster:
             partitions=config.virtual_nodes,
             replication_factor=config.replication_factor,
             warn=logger.bind(node=config.node_id).error,
+            evicts_above=config.evicts_above,
         )
 
     def _make(

@@ -17,6 +17,8 @@ from loguru import logger
 
 from cluster.assembly.node import Node
 from cluster.config import Config
+from cluster.core.journal.ledger import JournalLedger
+from cluster.core.storage.memory.sizing import MIB, OWN_BYTES, MachineMemory, planned_bytes
 from cluster.core.telemetry.metrics import Counter
 from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import COUNTER_BITS, WALL_MS_MAX, BootId
@@ -82,7 +84,10 @@ class _FaultyPort(SocketPort):
 class Boots:
     """What a node keeps from one boot to the next. Made by `open`; `close` it at the end."""
 
-    def __init__(self, config: Config, budget: ConnectionBudget) -> None:
+    def __init__(
+        self, config: Config, budget: ConnectionBudget, machine: MachineMemory | None = None
+    ) -> None:
+        self._machine: Final = machine
         self.faults: ProgramFaults | None = None
         self._config = config
         self._budget: Final = budget
@@ -106,14 +111,16 @@ class Boots:
         notify_after_fork(self)
 
     @classmethod
-    async def open(cls, config: Config, budget: ConnectionBudget) -> Self:
+    async def open(
+        cls, config: Config, budget: ConnectionBudget, machine: MachineMemory | None = None
+    ) -> Self:
         """Read the node's files, lock its directory, and open its ports for HTTP and Redis.
 
         Raises:
             ConfigError: a file or the directory cannot be used, or an extra is missing.
             OSError: a port cannot be opened; `strerror` is a message for users.
         """
-        boots = cls(config, budget)
+        boots = cls(config, budget, machine)
         keep = boots._opened.enter_context
         try:
             if config.http is not None:
@@ -190,6 +197,7 @@ class Boots:
             emit_span=emit_span,
             certificates=certificates,
             journal=journal,
+            machine=self._machine,
         )
         node.budget.add_metrics(node.registry)
         if certificates is not None:
@@ -249,6 +257,7 @@ async def _load(config: Config, directory: Directory) -> LoadedJournal:
             partitions=config.virtual_nodes,
             replication_factor=config.replication_factor,
             warn=partial(logger.error, "{}"),
+            evicts_above=config.evicts_above,
         )
     except OSError as error:
         text = f"--data-dir: cannot read the journal in {config.data_dir}: {error.strerror}"
@@ -257,7 +266,28 @@ async def _load(config: Config, directory: Directory) -> LoadedJournal:
     if loaded is not None:
         took_s = trio.current_time() - began
         logger.info("{} records loaded from {} in {:.1f} s", len(loaded), config.data_dir, took_s)
+        _warn_of_excess(config, journal.ledger)
     return journal
+
+
+def _warn_of_excess(config: Config, ledger: JournalLedger) -> None:
+    """Log it if the journal has more records than fit into `--memory-max`."""
+    assert ledger.found is not None, "records were loaded"
+    assert ledger.loaded is not None, "the replicator has yet to take them"
+    if (limit := ledger.found.limit) is not None and limit.evicted:
+        logger.warning(
+            "--memory-max is too low for the records in {}: the oldest were evicted while they "
+            "were loaded, {} in all",
+            config.data_dir, limit.evicted,
+        )  # fmt: skip
+    held_bytes = ledger.loaded.held_bytes
+    if config.memory_max_bytes and held_bytes > planned_bytes(config.memory_max_bytes) - OWN_BYTES:
+        logger.warning(
+            "{} MiB of records that may not be dropped were loaded, far more than --memory-max: "
+            "the process exceeds its planned memory, and refuses or delays writes, until records "
+            "are deleted or evicted; raise --memory-max",
+            held_bytes // MIB,
+        )
 
 
 async def _set_aside(config: Config, journal: LoadedJournal) -> None:

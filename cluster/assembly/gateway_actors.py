@@ -212,10 +212,9 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
         wall_ms=environment.wall_ms,
         reads_own=reads_own,
     )
-    may_fill = bool(config.memory_max_bytes) and config.eviction == "none"
     return RedisActor(
         services,
-        Transactions(services, wiring.registry, rng, may_fill=may_fill),
+        Transactions(services, wiring.registry, rng, may_fill=wiring.copy_reader.may_fill),
         client,
         port,
         registry=wiring.registry,

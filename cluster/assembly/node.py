@@ -35,6 +35,7 @@ from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
 from cluster.core.journal.ledger import JournalLedger
+from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import BootId, fence_above, is_fence, new_boot_id
 from cluster.environment import Environment, RealEnvironment, SimulatedEnvironment
@@ -93,6 +94,7 @@ class Node:
         emit_span: Callable[[EndedSpan], None] | None = None,
         certificates: Certificates | None = None,
         journal: LoadedJournal | None = None,
+        machine: MachineMemory | None = None,
     ) -> None:
         """Build the node without starting it.
 
@@ -109,6 +111,7 @@ class Node:
             emit_span: takes the spans of traced requests; None: tracing is off.
             certificates: encrypt HTTP; the environment's network gets them separately.
             journal: what this node has on its disk; None: it keeps its records in memory only.
+            machine: the memory of its process; None: it shares a process, or is simulated.
 
         Raises:
             ConfigError: the options do not fit the journal, or the identities are invalid.
@@ -129,6 +132,7 @@ class Node:
             threads=threads,
             has_http=bool(http_listeners),
             journal=None if journal is None else journal.ledger,
+            machine=machine,
         )
         self.journal: Final = journal
         self._log: Final = self._wiring.log

@@ -106,5 +106,6 @@ def _replicator(
             sync_interval_ms=0 if config.no_anti_entropy else round(config.sync_interval_s * 1000),
             journal=journal,
             copy_reader=wiring.copy_reader,
+            machine=wiring.machine,
         ),
     )

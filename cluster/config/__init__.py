@@ -10,7 +10,7 @@ The manual shows the docstring of an option after its help text.
 import os
 import re
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cache
 from typing import Any, Final
 
@@ -27,6 +27,7 @@ from cluster.config.placement import PlacementOptions
 from cluster.config.repair import RepairOptions
 from cluster.config.requests import RequestOptions
 from cluster.config.watching import WatchingOptions
+from cluster.core.storage.memory.sizing import MIB, left_for_hints, memory_max_within
 from cluster.core.values import NODE_ID_CHARS_MAX
 from cluster.errors import ConfigError
 from cluster.parsing.option_table import (
@@ -227,6 +228,7 @@ def load(
     host_name: str = "",
     defaults: Mapping[str, str] | None = None,
     on_file: Callable[[str], object] = lambda _path: None,
+    container_bytes: int = 0,
 ) -> Config:
     """Read the configuration from the command line, the environment and their TOML file.
 
@@ -238,6 +240,7 @@ def load(
         host_name: for the default of the node id; empty: that of this machine.
         defaults: texts by TOML key, for options that no source sets.
         on_file: called with the path of the TOML file if there is one.
+        container_bytes: the memory that the process may take; 0: that is not known.
 
     Raises:
         ConfigError: one line that names the option or key, and where it was written.
@@ -264,7 +267,21 @@ def load(
     config = structured(Config, usual | given)
     if not config.node_id:
         config = attrs.evolve(config, node_id=_default_node_id(config.bind, host_name))
+    config = _with_memory_defaults(config, {*usual, *given}, container_bytes)
     config.validate()
+    return config
+
+
+def _with_memory_defaults(config: Config, given: Collection[str], container_bytes: int) -> Config:
+    """Derive the limits for records and hints, unless these keys of options include them."""
+    wants_eviction = "eviction" in given and config.eviction != "none"
+    if wants_eviction and container_bytes and "memory_max" not in given:
+        least = MEMORY_VALUES_MIN * config.value_max_bytes
+        fitting = max(memory_max_within(container_bytes), least, MIB)
+        config = attrs.evolve(config, memory_max_bytes=fitting)
+    if config.memory_max_bytes and "hint_bytes_max" not in given:
+        most = min(config.hint_bytes_max, left_for_hints(config.memory_max_bytes))
+        config = attrs.evolve(config, hint_bytes_max=most)
     return config
 
 

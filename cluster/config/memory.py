@@ -2,23 +2,25 @@
 
 import attrs
 
+from cluster.core.storage.memory.sizing import MIB, memory_max_within, planned_bytes
 from cluster.parsing.option_table import option
 from cluster.parsing.values import between, either, one_of, size_bytes
 
 
 @attrs.frozen(kw_only=True, slots=False)
 class MemoryOptions:
-    """Memory for records."""
+    """Memory for records and for clients."""
 
     memory_max_bytes: int = option(
         "memory-max",
         either({"0": 0}, between(size_bytes, "64KiB", "1024GiB")),
         "SIZE",
         "0",
-        "memory for records; 0: no limit",
+        "memory for records; 0: as much as the container has",
     )
     """Keys and values count, and 145 to 153 bytes for each record. The process takes more: see
-    docs/operating/memory.md. At least 16 times `--value-max`. 0 also saves the cost of counting."""
+    docs/operating/memory.md. At least 16 times `--value-max`. With 0 the node evicts nothing, and
+    refuses writes shortly before its memory runs out."""
 
     eviction: str = option(
         "eviction",
@@ -28,4 +30,35 @@ class MemoryOptions:
         "keys to evict when --memory-max is reached: lfu (least used) or none (refuse writes)",
     )
     """`lfu` evicts the least popular of a sample of records. With `none`, writes that need more
-    memory fail with `StoreFull`."""
+    memory fail with `StoreFull`. If `lfu` is given without `--memory-max`, the node takes the
+    highest limit that fits its container."""
+
+    client_memory_max_bytes: int = option(
+        "client-memory-max",
+        either({"0": 0}, between(size_bytes, "1KiB", "1024GiB")),
+        "SIZE",
+        "0",
+        "memory kept for all clients; 0: what the records leave, up to 2GiB",
+    )
+    """Transactions, subscriptions, unfinished commands, and unread answers and messages count. If
+    they need more, the clients that hold the most are refused or disconnected."""
+
+    @property
+    def evicts_above(self) -> int:
+        """`--memory-max` if the node evicts records at that limit, else 0."""
+        return 0 if self.eviction == "none" else self.memory_max_bytes
+
+    def misfit(self, name: str, limit_bytes: int, *, is_machine: bool) -> str:
+        """Return a warning if `--memory-max` does not suit a system limit; empty: it does."""
+        fitting = memory_max_within(limit_bytes) // MIB
+        limit = f"{name} is {limit_bytes // MIB} MiB"
+        remedy = f"set --memory-max {fitting}MiB, or give" if fitting else "give"
+        if not self.memory_max_bytes:
+            text = f"{limit}, and there is no --memory-max: writes are refused when that is nearly "
+            return "" if is_machine else f"{text}used up; {remedy} the node more memory"
+        if (planned := planned_bytes(self.memory_max_bytes)) <= limit_bytes:
+            return ""
+        return (
+            f"--memory-max needs {-(-planned // MIB)} MiB, and {limit}: the node may be killed "
+            f"when it fills up; {remedy} it more memory"
+        )

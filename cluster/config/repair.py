@@ -36,7 +36,8 @@ class RepairOptions:
     hint_bytes_max: int = size(
         "hint-bytes-max", "0B", "1024GiB", "256MiB", "most memory for all hints"
     )
-    """Each takes its key and 180 bytes."""
+    """Each takes its key and 180 bytes. With `--memory-max`, the default is at most an eighth of
+    that and 16 MiB."""
 
     hint_node_count_max: int = count(
         "hint-node-count-max", "0", "1000000000", "500000", "most hints for one peer"

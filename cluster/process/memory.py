@@ -10,19 +10,30 @@ import ctypes
 import os
 import resource
 import sys
-from collections.abc import Callable, Iterator
+import time
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import Final
 
 import attrs
+import trio
 
+from cluster.core.storage.memory.sizing import MachineMemory, Spare, planned_bytes, reserve_of
 from cluster.core.telemetry.metrics import Registry
 
 RESIDENT_BYTES: Final = "hypercache_dist_resident_memory_bytes"
 CONTAINER_BYTES: Final = "hypercache_dist_container_memory_bytes"
 
 ROOT: Final = Path("/")
+MACHINE: Final = "the machine's memory"
+
+RELEASE_S: Final = 1.0
+RELEASE_PAUSES: Final = 100
+"""Free memory is given back at most this often, and after a pause this many times as long as it
+took: the node cannot allocate meanwhile."""
+TIGHT_SHARE: Final = 3
+"""Memory is tight when the process can grow by less than this part of its size."""
 
 _SIZE: Final = 0
 _RESIDENT: Final = 1
@@ -91,12 +102,42 @@ def system_limits(root: Path = ROOT) -> list[SystemLimit]:
         root: the directory that has `proc` and `sys`.
     """
     machine_bytes = os.sysconf("SC_PHYS_PAGES") * resource.getpagesize()
-    machine = SystemLimit(
-        "the machine's memory", machine_bytes, partial(_machine_used_bytes, root, machine_bytes)
-    )
+    machine = SystemLimit(MACHINE, machine_bytes, partial(_machine_used_bytes, root, machine_bytes))
     others = [*_group_limits(root), *_resource_limits(root)]
     lower = [each for each in others if each.size_bytes < machine_bytes]
     return sorted([*lower, machine], key=lambda each: each.size_bytes)
+
+
+def machine_memory(limits: Sequence[SystemLimit]) -> MachineMemory:
+    """Return the memory of this process under these limits, the smallest first."""
+
+    def spare() -> Spare:
+        free = {each: each.size_bytes - each.used_bytes() for each in limits}
+        nearest = min(free, key=free.__getitem__)
+        return Spare(nearest.name, nearest.size_bytes, free[nearest], reserve_of(resident_bytes()))
+
+    return MachineMemory(limits[0].size_bytes, resident_bytes, spare)
+
+
+async def release_memory_when_tight(machine: MachineMemory, memory_max: int) -> None:
+    """Let glibc give free memory back to the system whenever little is left, until cancelled.
+
+    By itself it gives back only the end of its heap. Other C libraries need no such call.
+    """
+    trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
+    if trim is None:
+        return
+    trim.argtypes = (ctypes.c_size_t,)
+    most = machine.container_bytes
+    if memory_max:
+        most = min(most, planned_bytes(memory_max))
+    while True:
+        await trio.sleep(RELEASE_S)
+        resident, spare = machine.resident_bytes(), machine.spare()
+        if min(most - resident, spare.above_reserve) < resident // TIGHT_SHARE:
+            began_s = time.thread_time()
+            trim(0)
+            await trio.sleep((time.thread_time() - began_s) * RELEASE_PAUSES)
 
 
 def show_memory(registry: Registry, container_bytes: int) -> None:

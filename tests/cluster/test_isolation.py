@@ -31,6 +31,7 @@ ALLOWED = {
     "access rules and limits hold for all ports at once": (
         "*",
         "AccessControl IdentityResolver Principal Usages InFlight KeptBytes Turns FairLine",
+        "UnreadReplies",
     ),
     "`READONLY` reads need no message": ("replicator resp", "CopyReader"),
     "the node above the actors knows their names and its address, and ends them": (

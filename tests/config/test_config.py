@@ -68,6 +68,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "watch-steps": "true", "chaos": "true", "auth-file": "/a", "insecure": "true",
             "no-hedging": "true", "no-read-repair": "true",
         "log-level": "debug", "log-format": "json", "memory-max": "16MiB", "eviction": "none",
+        "client-memory-max": "8MiB",
         "compression": "zstd",
         "ordered-steps-max": "5000", "ordered-bytes-max": "8MiB", "script-steps-max": "5000",
         "tls-cert": "/c", "tls-key": "/k", "tls-ca": "/a", "tls-client-auth": "required",

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.core.journal.loaded_limit import LoadedLimit
 from cluster.core.journal.replay import Replay
 from cluster.core.journal.saved_state import SavedCopies, SavedState
 from cluster.core.journal.turns import (
@@ -217,7 +218,7 @@ class JournalLedger:
         place = attrs.evolve(self.roots.place, address=address)
         self.roots = SavedRoots(place, merged(self.roots.roots, roots))
 
-    def attach(self, table: RecordTable, clock: HybridClock) -> None:
+    def attach(self, table: RecordTable, clock: HybridClock, now: float = 0.0) -> None:
         """Restore the state `found` to an empty table and its clock, and follow their changes.
 
         No stamp that is made from now on is below one of an earlier boot, even if the wall clock
@@ -234,8 +235,24 @@ class JournalLedger:
             if isinstance(table, EvictingTable):
                 for partition, readings in found.watermarks.items():
                     table.watermarks.restore(partition, readings)
+                if found.limit is not None:
+                    self._take_evictions(found.limit, table, now)
         self.table, self.clock = table, clock
         table.unsaved = self.unsaved
+
+    def _take_evictions(self, limit: LoadedLimit, table: EvictingTable, now: float) -> None:
+        """Let watermarks stand for the records that were dropped while the journal was loaded."""
+        watermarks = limit.take_watermarks()
+        for partition, readings in watermarks.items():
+            table.watermarks.restore(partition, readings)
+        if limit.evicted:  # the values must not come back after a restart with a higher limit
+            self.unsaved.note_partitions(watermarks)
+        missing = [key for key in limit.recent if table.get(key) is None]
+        gone = [key for key in missing if table.watermarks.marker(key)]
+        table.evictions.count += limit.evicted - len(gone)
+        for key in gone:
+            table.evictions.note(key, table.watermarks.marker(key), now)
+        limit.recent.clear()
 
 
 def _without_addresses(ring: Sequence[Any]) -> Sequence[Any]:

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.core.journal.loaded_limit import LoadedLimit
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import (
@@ -30,6 +31,9 @@ from cluster.core.values import (
 RESTORED_AT_ONCE: Final = 1_000
 """Records that are handed over before other tasks run, if no partition has more: about 1 ms of
 work."""
+
+TURN_FRAMES_MAX: Final = 32
+"""Most frames that wait in memory for the end of their turn. A turn may hold the whole table."""
 
 
 class InvalidEntryError(CoreError):
@@ -113,10 +117,12 @@ class Replay:
         is_whole: whether no earlier state is damaged or missing.
         retired: ballots of retired registers by key.
         watermarks: eviction watermarks by partition.
+        limit: evicts records that do not fit; None: all are loaded.
     """
 
-    def __init__(self, partitions: int) -> None:
+    def __init__(self, partitions: int, limit: LoadedLimit | None = None) -> None:
         """Start with an empty table."""
+        self.limit: Final = limit
         self._shift: Final = partition_shift(partitions)
         self._records: list[dict[bytes, bytes]] = [{} for _ in range(partitions)]
         self.retired: dict[bytes, Stamp] = {}
@@ -159,6 +165,9 @@ class Replay:
         """Drop all states so far: later ones of the same keys may be unreadable."""
         self._records = [{} for _ in self._records]
         self.retired, self.watermarks, self._turn = {}, {}, []
+        if self.limit is not None:
+            for partition in range(len(self._records)):
+                self.limit.forget(partition)
         self.is_whole = self.is_closed = False
 
     def end(self, first: int) -> None:
@@ -182,9 +191,19 @@ class Replay:
         self.state = moment.state or (self.state if moment.began_ms else ())
         self.ring = moment.ring or self.ring
         self.known_boots = moment.known_boots or self.known_boots
+        self.settle_turn(is_complete=True)
+
+    @property
+    def is_turn_long(self) -> bool:
+        """Whether too many frames wait for the end of their turn; see `settle_turn`."""
+        return len(self._turn) >= TURN_FRAMES_MAX
+
+    def settle_turn(self, *, is_complete: bool) -> None:
+        """Apply or discard these frames, once it is known whether their turn has an end."""
         turn, self._turn = self._turn, []
-        for each in turn:
-            self._take(each)
+        if is_complete:
+            for each in turn:
+                self._take(each)
 
     def _take(self, portion: Portion) -> None:
         for partition in portion.dropped:
@@ -201,6 +220,8 @@ class Replay:
                 self.retired.pop(key, None)
         self.retired.update(portion.retired)
         self.watermarks.update(portion.watermarks)
+        if self.limit is not None:
+            self.limit.note_added(portion.keys, portion.records, records)
 
     def _drop(self, partition: int) -> None:
         if not 0 <= partition < len(self._records):
@@ -208,6 +229,8 @@ class Replay:
         self._records[partition] = {}
         self._complete.add(partition)
         self.watermarks.pop(partition, None)
+        if self.limit is not None:
+            self.limit.forget(partition)
         if self.retired:
             shift = self._shift
             self.retired = {

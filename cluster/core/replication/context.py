@@ -269,7 +269,7 @@ class CoordinatorContext:
         self.new_id: Final = new_id
         self.registers: Registers
         self.counters: Final = Counters()
-        self.memory_limit: Final = memory_limit
+        self.memory_limit = memory_limit
         self.wall_ms = 0
         self.now = 0.0
         """Wall clock in milliseconds, and seconds on the node's clock, as the shell has read them

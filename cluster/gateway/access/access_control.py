@@ -179,7 +179,7 @@ class AccessControl:
     Attributes:
         authority: resolves identities.
         usages: connections and requests of each identity at this node, over the whole gateway.
-        kept: unfinished messages of clients, and answers that they have not taken yet.
+        kept: the bytes that the node keeps for clients.
         busiest_clients: the recent requests of each client, at all ports.
         turns: decides when the requests of a connection begin, at all ports.
 
@@ -189,7 +189,7 @@ class AccessControl:
         environment: clocks and random numbers.
         registry: for metrics of refusals.
         threads: whether verifiers may run in threads; never under virtual time.
-        value_bytes_max: the largest value.
+        kept: see above; None: one for a node with plenty of memory.
     """
 
     def __init__(
@@ -200,11 +200,11 @@ class AccessControl:
         registry: Registry,
         *,
         threads: bool,
-        value_bytes_max: int = 0,
+        kept: KeptBytes | None = None,
     ) -> None:
         self.authority: Final = identities.authority
         self.usages: Final = Usages()
-        self.kept: Final = KeptBytes(value_bytes_max)
+        self.kept: Final = kept or KeptBytes(0)
         self.busiest_clients: Final = BusiestClients()
         self.turns: Final = Turns(node_id, environment, registry, self.busiest_clients)
         self._identities: Final = identities

@@ -1,15 +1,19 @@
-"""Limits the bytes that a node keeps for clients until they send or take the rest.
+"""One budget for the bytes that a node keeps for its clients, whatever their port.
 
-These are parts of large messages, and large answers that a client has not taken yet. They share one
-`SharedCapacity`: the party that has the most makes room for others. A large message is received,
-and a large answer encoded, once there is room for the whole of it.
+Some bytes can wait for room (`keeping`): a large message is received, and a large answer encoded,
+once there is room for the whole of it. These take half of the budget at most, and share it as a
+`SharedCapacity`.
 
-Answers that cannot be made again, such as those to a transaction, do not wait for that room. They
-have more room of their own, and clients are disconnected if it is not enough.
+Other bytes cannot wait, such as the messages for a subscriber or the commands of a transaction. A
+client holds them in a `Holding`. Holdings may take all that is left. Beyond that, the party that
+holds the most makes room: it loses its largest holding, or one that has stalled.
 """
 
+import enum
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -17,14 +21,29 @@ import attrs
 import trio
 
 from cluster.core.identity.shared_capacity import SharedCapacity
+from cluster.core.telemetry.metrics import Registry
 
 KEPT_BYTES_MAX: Final = 64 << 20
 KEPT_VALUES_MAX: Final = 64
-"""Most bytes that a node keeps: the larger of this many, and this many values of the largest
-size."""
+"""Most bytes of things that can wait for room: the larger of this many, and this many values of the
+largest size."""
 
-MADE_FACTOR: Final = 4
-"""How many times as much room there is for answers that cannot be made again."""
+BUDGET_BYTES_MAX: Final = 2 << 30
+"""The budget of a node that has plenty of memory."""
+
+STALLED_FACTOR: Final = 16
+"""A holding that has stalled makes room before one that is up to this many times as large."""
+
+SPARED_SHARE: Final = 8
+"""Holdings may take this part of the budget even while pinned ones take all of it."""
+
+BUGGIFIED_RATE: Final = 0.01
+"""How often a holding that grows finds the budget used up, if buggify chooses that."""
+
+_TRANSFER: Final = "transfer"
+"""The kind of loss of something that had waited for its room."""
+
+REMEDY: Final = "give the node more memory, or raise --client-memory-max"
 
 LEAST_S: Final = 0.25
 """How long something is kept in any case."""
@@ -64,14 +83,114 @@ class _Waiting:
     freed: trio.Event = attrs.field(factory=trio.Event)
 
 
-def _capacity_of(size: int) -> SharedCapacity[Kept]:
-    return SharedCapacity(
-        size, due=lambda kept: kept.due, end=lambda kept: kept.end(), least_s=LEAST_S
-    )
+class Held(enum.StrEnum):
+    """What a holding consists of."""
+
+    ANSWERS = "answers"
+    MESSAGES = "messages"
+    PIPELINE = "pipeline"
+    SUBSCRIPTIONS = "subscriptions"
+    TRANSACTION = "transaction"
 
 
-def _kept(size_bytes: int, end: Callable[[], None], now: float) -> Kept:
-    return Kept(now + USUAL_S + size_bytes / USUAL_BYTES_PER_S, end)
+@attrs.define(eq=False)
+class SharedBytes:
+    """Bytes that several holdings refer to. The budget counts them once."""
+
+    data: bytes
+    holders: int = 0
+
+
+class Holding:
+    """Bytes of one client that cannot wait for room. `KeptBytes.holding` creates it.
+
+    Attributes:
+        size_bytes: how many there are, including those that it shares.
+        is_pinned: whether the node works on them, so that their loss would free nothing.
+        began_at: when it was last empty.
+    """
+
+    def __init__(
+        self, kept: "KeptBytes", kind: Held, party: Callable[[], str], end: Callable[[], None]
+    ) -> None:
+        self._kept: Final = kept
+        self.kind: Final = kind
+        self.party: Final = party
+        self.end: Final = end
+        self.size_bytes = 0
+        self.is_pinned = False
+        self._own_bytes = 0
+        self._shared: Final[dict[SharedBytes, None]] = {}
+        self.began_at = 0.0
+        self._moved_at = 0.0
+
+    def grow(self, size_bytes: int) -> bool:
+        """Hold more bytes, at the cost of others if need be. Returns False if there is no room."""
+        if self.kind is Held.TRANSACTION:  # in all others, progress makes a holding smaller
+            self.note_progress()
+        self.add(size_bytes)
+        if self._kept.make_room(self):
+            return True
+        self._own_bytes -= size_bytes
+        self._count(-size_bytes, -size_bytes)
+        return False
+
+    def add(self, size_bytes: int) -> None:
+        """Count bytes that are held already. The next holding that grows makes room for them."""
+        self._own_bytes += size_bytes
+        self._count(size_bytes, size_bytes)
+
+    def shrink(self, size_bytes: int) -> None:
+        """Hold fewer bytes. A holding that was cleared stays empty."""
+        size_bytes = min(size_bytes, self._own_bytes)
+        self._own_bytes -= size_bytes
+        self._count(-size_bytes, -size_bytes)
+        self.note_progress()
+
+    def share(self, shared: SharedBytes) -> None:
+        """Count bytes that other holdings may refer to as well; as `add`."""
+        assert shared not in self._shared, "a holding refers to them once"
+        self._shared[shared] = None
+        shared.holders += 1
+        self._count(len(shared.data), len(shared.data) if shared.holders == 1 else 0)
+
+    def unshare(self, shared: SharedBytes) -> None:
+        """Hold these bytes no longer, if it still does."""
+        if shared in self._shared:
+            del self._shared[shared]
+            shared.holders -= 1
+            self._count(-len(shared.data), 0 if shared.holders else -len(shared.data))
+
+    def clear(self) -> None:
+        """Hold nothing any more."""
+        if self.size_bytes:
+            for shared in list(self._shared):
+                self.unshare(shared)
+            self.shrink(self._own_bytes)
+
+    def note_progress(self) -> None:
+        """Note that the client has not stalled."""
+        self._moved_at = trio.current_time()
+
+    def has_stalled(self, now: float) -> bool:
+        """Whether the client has made no progress for `USUAL_S`. Subscriptions need none."""
+        return self.kind is not Held.SUBSCRIPTIONS and now >= self._moved_at + USUAL_S
+
+    @contextmanager
+    def pinned(self) -> Iterator[None]:
+        """Let no other holding have its room during the block."""
+        self.is_pinned = True
+        try:
+            yield
+        finally:
+            self.is_pinned = False
+            self.note_progress()
+
+    def _count(self, more_bytes: int, more_in_all: int) -> None:
+        if not self.size_bytes:
+            self.began_at = self._moved_at = trio.current_time()
+        self.size_bytes += more_bytes
+        self._kept.count(self, more_in_all)
 
 
 class KeptBytes:
@@ -79,31 +198,84 @@ class KeptBytes:
 
     Args:
         value_bytes_max: the largest value.
+        budget: returns the most bytes that may be kept now.
+        buggify: see `Environment.buggify`.
+
+    Attributes:
+        waiting_max: most bytes of things that can wait for room, if the budget is large enough.
+        losses: how often a client has lost a holding or could not enlarge it, by kind.
     """
 
-    def __init__(self, value_bytes_max: int) -> None:
-        size = max(KEPT_BYTES_MAX, KEPT_VALUES_MAX * value_bytes_max)
-        self._capacity: Final = _capacity_of(size)
-        self._made: Final = _capacity_of(MADE_FACTOR * size)
-        """For answers that cannot be made again."""
+    def __init__(
+        self,
+        value_bytes_max: int,
+        budget: Callable[[], int] = lambda: BUDGET_BYTES_MAX,
+        buggify: Callable[[str, float], bool] = lambda _site, _rate: False,
+    ) -> None:
+        self.budget = budget
+        self._buggify: Final = buggify
+        self.waiting_max = max(KEPT_BYTES_MAX, KEPT_VALUES_MAX * value_bytes_max)
+        self._capacity: Final = SharedCapacity[Kept](
+            self.waiting_max, due=lambda kept: kept.due, end=self._end, least_s=LEAST_S
+        )
         self._waiting: Final[dict[_Waiting, None]] = {}
         """What waits for room, oldest first."""
+        self._holdings: Final[dict[Holding, None]] = {}
+        """Those that are not empty."""
+        self._held_bytes = 0
+        self.losses: Final = Counter[str]()
+
+    def add_metrics(self, registry: Registry) -> None:
+        """Publish the budget and its use in the metrics of a node."""
+        registry.gauge(
+            "hypercache_dist_client_memory_bytes",
+            "Memory kept for clients: their unfinished commands, transactions, subscriptions, and "
+            "the answers and messages that they have not read.",
+        ).follow(lambda: self.size)
+        registry.gauge(
+            "hypercache_dist_client_memory_limit_bytes", "Most memory that is kept for clients now."
+        ).follow(self.budget)
+        losses = registry.counter(
+            "hypercache_dist_client_memory_losses_total",
+            "Refusals and closed connections for lack of memory for clients, by what was held.",
+            ("kind",),
+        )
+        for kind in (*map(str, Held), _TRANSFER):
+            losses.follow(partial(self.losses.__getitem__, kind), kind)
 
     @property
     def size(self) -> int:
         """How many bytes are kept now."""
-        return self._capacity.taken
+        return self._capacity.taken + self._held_bytes
+
+    @property
+    def free_bytes(self) -> int:
+        """How many more bytes can be kept without a loss for any client; negative: too many are."""
+        return self.budget() - self.size
 
     def has_room(self, party: str, size_bytes: int) -> bool:
         """Whether something can be kept without a wait, and without an end for others."""
         has_turn = not self._waiting or self._has_turn(party)
-        return has_turn and self._capacity.taken + size_bytes <= self._capacity.size
+        fits = self._capacity.taken + size_bytes <= self._capacity_bytes()
+        return has_turn and fits and size_bytes <= self.free_bytes
 
     def enter(self, party: str, size_bytes: int, end: Callable[[], None]) -> Kept | None:
         """Keep something from now on; returns None if there is no room."""
         now = trio.current_time()
-        kept = _kept(size_bytes, end, now)
-        return kept if self._capacity.enter(party, kept, now, size_bytes) else None
+        kept = Kept(now + USUAL_S + size_bytes / USUAL_BYTES_PER_S, end)
+        self._capacity.size = self._capacity_bytes()
+        if not self._capacity.enter(party, kept, now, size_bytes):
+            return None
+        while self.free_bytes < 0 and (loser := self._who_makes_room(party)) is not None:
+            self._drop(loser)
+        return kept
+
+    def _capacity_bytes(self) -> int:
+        return min(self.waiting_max, self.budget() // 2)
+
+    def _end(self, kept: Kept) -> None:
+        self.losses[_TRANSFER] += 1
+        kept.end()
 
     def leave(self, kept: Kept) -> None:
         """Keep something no longer."""
@@ -155,27 +327,81 @@ class KeptBytes:
                 return False
         return True
 
-    @contextmanager
-    def making(self, party: str, scope: trio.CancelScope) -> Iterator[Callable[[int], bool]]:
-        """Keep answers that cannot be made again during the block.
+    # ------------------------------------------------------------------ holdings
+
+    def holding(self, kind: Held, party: Callable[[], str], end: Callable[[], None]) -> Holding:
+        """Create an empty holding.
 
         Args:
-            party: the identity or network address that the bytes count for; see `SharedCapacity`.
-            scope: cancelled if others get their room.
-
-        Yields:
-            A function that keeps this many more bytes, and returns whether there is room for them.
+            kind: what it consists of.
+            party: returns the identity or address that its bytes count for.
+            end: called if others get its room. It is empty by then, and its bytes are to be freed.
         """
-        capacity, all_kept = self._made, list[Kept]()
+        return Holding(self, kind, party, end)
 
-        def keep(size_bytes: int) -> bool:
-            now = trio.current_time()
-            kept = _kept(size_bytes, scope.cancel, now)
-            all_kept.append(kept)
-            return capacity.enter(party, kept, now, size_bytes)
+    def count(self, holding: Holding, more_bytes: int) -> None:
+        """Note that a holding has changed, and all of them together by this many bytes."""
+        self._held_bytes += more_bytes
+        if holding.size_bytes:
+            self._holdings[holding] = None
+        else:
+            self._holdings.pop(holding, None)
 
+    def make_room(self, grown: Holding) -> bool:
+        """End other holdings until the budget is kept; False if the one that has grown is next."""
+        is_short = self._buggify("clients_run_out_of_memory", BUGGIFIED_RATE)
+        while is_short or self.free_bytes < 0:
+            loser = self._who_makes_room(grown.party(), grown, spares=not is_short)
+            is_short = False
+            if loser is None:
+                break
+            if loser is grown:
+                self.losses[grown.kind] += 1
+                return False
+            self._drop(loser)
+        return True
+
+    def _who_makes_room(
+        self, party: str, grown: Holding | None = None, *, spares: bool = True
+    ) -> Holding | None:
+        """The holding that makes room for a party; None if the excess is not due to holdings.
+
+        Answers that are being read stay for their own party, which would only repeat the work.
+        """
+        now = trio.current_time()
+        parties = {each: each.party() for each in self._holdings if not each.is_pinned}
+        sizes = Counter[str]()
+        for each, its_party in parties.items():
+            sizes[its_party] += each.size_bytes
+        if spares and sizes.total() <= self.budget() // SPARED_SHARE:
+            return None
+
+        def may_lose(each: Holding) -> bool:
+            if each is grown or each.kind is not Held.ANSWERS or each.has_stalled(now):
+                return True
+            return parties[each] != party and now >= each.began_at + LEAST_S
+
+        def rank(each: Holding) -> tuple[int, int]:
+            factor = STALLED_FACTOR if each.has_stalled(now) else 1
+            return sizes[parties[each]], each.size_bytes * factor
+
+        return max(filter(may_lose, parties), key=rank, default=None)
+
+    def _drop(self, holding: Holding) -> None:
+        self.losses[holding.kind] += 1
+        holding.clear()
+        holding.end()
+
+    @contextmanager
+    def making(self, party: str, scope: trio.CancelScope) -> Iterator[Holding]:
+        """Hold answers that cannot be made again during the block.
+
+        Args:
+            party: the identity or network address that the bytes count for.
+            scope: cancelled if others get their room.
+        """
+        holding = self.holding(Held.ANSWERS, lambda: party, scope.cancel)
         try:
-            yield keep
+            yield holding
         finally:
-            for kept in all_kept:
-                capacity.leave(kept)
+            holding.clear()

@@ -17,8 +17,9 @@ those of 0.1.0 single messages without numbers; earlier ones have no channels.
 """
 
 import base64
-from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Any, Final
 
 import attrs
@@ -29,20 +30,25 @@ from cluster.core.redis.answers import Push, encoded
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.patterns import glob
 from cluster.errors import InvalidValue
+from cluster.gateway.access.buffer_limit import REMEDY, Held, KeptBytes, SharedBytes
 from cluster.gateway.arguments import Arguments
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import ChannelsHeard
 from cluster.wire.client_messages import FrameHeader
 
-WAITING_BYTES_MAX: Final = 32 << 20
-"""Most bytes of messages that may wait for one client; one that reads too slowly is cut off."""
+WAITING_BYTES: Final = 160
+"""Memory that a waiting message takes for each listener, beside its shared bytes."""
+TAKEN_BYTES_MAX: Final = 32 * 1024
+"""Most bytes of messages that are copied to be sent together."""
 PUBLISH_S: Final = 1.0
 """How long a publisher waits for more nodes than a majority."""
 ORIGINS_MAX: Final = 1_024
 """Most boots whose numbers a node remembers; those that have published last stay. It reports half
 as many, so that it reports none that others have forgotten."""
 
-TOO_SLOW: Final = "it read the messages of its channels too slowly"
+TOO_SLOW: Final = (
+    f"it read the messages of its channels too slowly, and clients needed the room: {REMEDY}"
+)
 MISSED: Final = "this node has missed messages of channels"
 OVERTAKEN: Final = "a message of channels has reached this node after a later one"
 
@@ -52,55 +58,95 @@ class ChannelListener:
 
     Args:
         protocol: returns the version of the protocol that it speaks.
+        kept: counts the messages that wait; it cuts the client off if others need their room.
+        party: returns the identity or address that they count for.
 
     Attributes:
         channels: their names.
         patterns: of names.
         why_cut_off: why it cannot get every message; empty while it can.
+        told: how many messages there were for it.
+        taken: how many of them were taken to be sent.
+        room: cancelled if it is cut off for lack of room, so that no send has to end first.
     """
 
-    def __init__(self, protocol: Callable[[], int]) -> None:
+    def __init__(
+        self, protocol: Callable[[], int], kept: KeptBytes, party: Callable[[], str]
+    ) -> None:
         self._protocol: Final = protocol
         self.channels: Final[dict[bytes, None]] = {}
         self.patterns: Final[dict[bytes, Callable[[bytes], bool]]] = {}
         self.why_cut_off = ""
-        self._waiting: list[bytes] = []
-        self._waiting_bytes = 0
+        self.told = 0
+        self.taken = 0
+        self.room: Final = trio.CancelScope()
+        self._holding: Final = kept.holding(Held.MESSAGES, party, self.lose_room)
+        self._waiting: Final = deque[SharedBytes]()
         self._heard = trio.Event()
 
     def __len__(self) -> int:
         return len(self.channels) + len(self.patterns)
 
-    def tell(self, *parts: bytes | int | None, written: dict[int, bytes] | None = None) -> None:
-        """Queue a message for the client, or cut it off if too many bytes wait.
+    def tell(
+        self, *parts: bytes | int | None, written: dict[int, SharedBytes] | None = None
+    ) -> None:
+        """Queue a message for the client, or cut it off if there is no room for that.
 
         Listeners share its encodings in `written`, by version of the protocol.
         """
+        self.told += 1
+        if self.why_cut_off:
+            return
         protocol, written = self._protocol(), {} if written is None else written
-        data = written[protocol] = written.get(protocol) or encoded(Push(parts), protocol)
-        self._waiting_bytes += len(data)
-        if self._waiting_bytes > WAITING_BYTES_MAX:
-            self.cut_off(TOO_SLOW)
-        if not self.why_cut_off:
-            self._waiting.append(data)
+        if protocol not in written:
+            written[protocol] = SharedBytes(encoded(Push(parts), protocol))
+        self._waiting.append(written[protocol])
+        self._holding.share(written[protocol])
+        if not self._holding.grow(WAITING_BYTES):
+            self.lose_room()
         self._heard.set()
+
+    def lose_room(self, why: str = TOO_SLOW) -> None:
+        """Cut the client off at once, since others need the room that it holds."""
+        self.cut_off(why)
+        self.room.cancel()
 
     def cut_off(self, why: str) -> None:
         """Pass on no further message."""
         self.why_cut_off = self.why_cut_off or why
         self._waiting.clear()
+        self._holding.clear()
         self._heard.set()
+
+    @property
+    def has_waiting(self) -> bool:
+        """Whether messages wait to be taken."""
+        return bool(self._waiting)
 
     async def wait(self) -> bool:
         """Wait for messages; returns False if the client is cut off."""
-        await self._heard.wait()
-        self._heard = trio.Event()
+        if self._waiting:
+            await trio.lowlevel.checkpoint()
+        while not (self._waiting or self.why_cut_off):
+            self._heard = trio.Event()
+            await self._heard.wait()
         return not self.why_cut_off
 
-    def take(self) -> bytes:
-        """Remove the messages that wait, and return them."""
-        data, self._waiting, self._waiting_bytes = b"".join(self._waiting), [], 0
-        return data
+    @contextmanager
+    def sending(self) -> Iterator[bytes]:
+        """Take the first messages that wait. They count until the block ends."""
+        waiting, size_bytes = self._waiting, 0
+        some = list[SharedBytes]()
+        while waiting and (not some or size_bytes + len(waiting[0].data) <= TAKEN_BYTES_MAX):
+            some.append(waiting.popleft())
+            size_bytes += len(some[-1].data)
+        self.taken += len(some)
+        try:
+            yield b"".join([each.data for each in some])
+        finally:
+            for each in some:
+                self._holding.unshare(each)
+            self._holding.shrink(WAITING_BYTES * len(some))
 
 
 class Channels:
@@ -160,14 +206,16 @@ class Channels:
 
     def deliver(self, channel: bytes, message: bytes) -> int:
         """Pass a message on to the clients of this node; returns how many times it is heard."""
-        count, written = 0, dict[int, bytes]()
+        count, written = 0, dict[int, SharedBytes]()
         for listener in self._by_name.get(channel, ()):
             listener.tell(b"message", channel, message, written=written)
             count += 1
+        by_pattern: dict[bytes, dict[int, SharedBytes]] = {}
         for listener in self._with_patterns:
             for pattern, matches in listener.patterns.items():
                 if matches(channel):
-                    listener.tell(b"pmessage", pattern, channel, message)
+                    written = by_pattern.setdefault(pattern, {})
+                    listener.tell(b"pmessage", pattern, channel, message, written=written)
                     count += 1
         return count
 

@@ -27,7 +27,7 @@ from cluster.gateway.redis.command_log import RUNNING
 from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.lone_commands import LONG_COMMANDS, LoneCommands
-from cluster.gateway.redis.parsing import Parsed, bytes_max
+from cluster.gateway.redis.parsing import Parsed
 from cluster.gateway.redis.pipelines import (
     PORT,
     RECEIVE_BYTES,
@@ -129,7 +129,7 @@ class RedisActor(Behaviour[Any]):
         self._strangers: Final = SharedCapacity[_Stranger](
             connections_max, due=lambda each: each.since + USUAL_S, end=self._send_away
         )
-        self._room: Final = PipelineRoom(services.request_max)
+        self._room: Final = PipelineRoom(services.request_max, services.access_control.kept)
         self._services: Final = services
         self._transactions: Final = transactions
         services.reports.clients = lambda: len(self._open)
@@ -316,7 +316,12 @@ class RedisActor(Behaviour[Any]):
                 self._note_end(client, "overrun", self._why_overrun())
 
             pipeline = PipelineStream(
-                stream, self._room, nursery, lambda: client.principal is not None, on_overrun
+                stream,
+                self._room,
+                nursery,
+                lambda: client.principal is not None,
+                on_overrun,
+                client.party,
             )
             connection = RespConnection(
                 self._services,
@@ -343,9 +348,9 @@ class RedisActor(Behaviour[Any]):
 
     def _why_overrun(self) -> str:
         return (
-            f"more than {self._room.size_bytes} bytes of commands wait for clients that read no "
-            "answers: the rest of this pipeline is not executed; send shorter ones, or raise "
-            "--resp-request-max"
+            f"more than {max(self._room.size_bytes, 0)} bytes of commands wait for clients that "
+            "read no answers: the rest of this pipeline is not executed; send shorter ones, or "
+            "raise --resp-request-max and --client-memory-max"
         )
 
     def _note_end(self, client: RespClient, outcome: str, why: str) -> None:
@@ -499,11 +504,11 @@ class RedisActor(Behaviour[Any]):
         Raises:
             trio.BrokenResourceError: it has lost its room while commands were executed.
         """
-        kept, most_bytes = self._services.access_control.kept, bytes_max(self._services.value_max)
+        kept = self._services.access_control.kept
         party, parser = connection.party, connection.parser
         problem, is_executing = "", False
         while not problem and (size_bytes := parser.unfinished_bytes) >= KEPT_BYTES_MIN:
-            async with kept.keeping(party, min(size_bytes, most_bytes)) as keeping:
+            async with kept.keeping(party, size_bytes) as keeping:
                 while not problem and 0 < parser.unfinished_bytes <= size_bytes:
                     data = b""
                     with trio.move_on_after(REST_WITHIN_S):

@@ -73,6 +73,10 @@ class RespClient:
         assert self.principal is not None, "commands on keys need an identity"
         return self.principal.identity
 
+    def party(self) -> str:
+        """The identity or address for which its bytes count in `KeptBytes`."""
+        return self.remote if self.principal is None else self.principal.party
+
     @property
     def may_read_all(self) -> bool:
         """Whether it may read every key."""

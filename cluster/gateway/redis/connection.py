@@ -29,6 +29,7 @@ from cluster.core.redis.table import (
 )
 from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access.access_control import Principal
+from cluster.gateway.access.buffer_limit import REMEDY, Held, Holding
 from cluster.gateway.access.permissions import Keys, Permission
 from cluster.gateway.control.channels import ChannelListener
 from cluster.gateway.redis.batches import (
@@ -78,6 +79,8 @@ POPS_FIRST_S: Final = 15.0
 5.7 that has tasks exits if it loses its subscription first, and then its pop fails."""
 
 SLOW: Final = "it took its answers slowly, and others needed the room"
+NO_ROOM_TO_LISTEN: Final = Problem(f"OOM this node has no room for more subscriptions: {REMEDY}")
+LISTENS_TO_MOST: Final = f"its subscriptions took the room that other clients needed: {REMEDY}"
 SAID: Final = "said"
 """Stands for answers that were written already."""
 _WHILE_LISTENING: Final = SUBSCRIBING | {"ping", "quit", "reset"}
@@ -122,11 +125,14 @@ class RespConnection:
         self._out_bytes = 0
         self._is_followed = False
         """Whether more had arrived when the last answers were sent: the pipeline goes on."""
-        self._is_unconfirmed = False
-        """Whether answers to `SUBSCRIBING` wait among the messages."""
+        self._confirmed_by = 0
+        """The number of the last answer to `SUBSCRIBING` among the messages."""
+        self._answers: Holding | None = None
+        """Counts the answer that is being sent, if that cannot be made again."""
         self._log: Final = services.reports.log
         self.call: Final = RunningCall(client)
-        self.parser: Final = RequestParser(services.value_max, services.request_max)
+        kept = services.access_control.kept
+        self.parser: Final = RequestParser(services.value_max, services.request_max, kept.budget)
         self.reader: Final = Reader(self.own_since)
         self._batch = self._new_batch()
         self._messages: list[Sequence[bytes]] = []
@@ -143,8 +149,10 @@ class RespConnection:
         self._transaction: Final = TransactionCommands(
             services, transactions, client, self.ordered, self._refusal, self._handle
         )
-        self._listener: Final = ChannelListener(lambda: client.protocol)
-        self._listened_bytes = 0
+        self._listener: Final = ChannelListener(lambda: client.protocol, kept, client.party)
+        self._subscriptions: Final = kept.holding(
+            Held.SUBSCRIPTIONS, client.party, partial(self._listener.lose_room, LISTENS_TO_MOST)
+        )
         self._listens_within: tuple[bytes, ...] = ()
         """Prefixes with which all its subscriptions are known to begin."""
         client.subscriptions = lambda: (len(self._listener.channels), len(self._listener.patterns))
@@ -349,7 +357,7 @@ class RespConnection:
         if name == "ping" and len(self._listener) and self._client.protocol == RESP2:
             return [b"pong", *(arguments or [b""])]  # as messages of channels look
         if name == "reset":
-            self.close()
+            self._reset()
         if (text := help_of(name, arguments)) is not None:
             return text
         try:
@@ -377,8 +385,8 @@ class RespConnection:
         if self._start is None and (
             answers_follow or self._messages or self.ordered.waiting or len(self._batch)
         ):
-            self._say_messages()  # the answers to SUBSCRIBE are among them
-            if self._is_unconfirmed:  # the client would take the next answers for those
+            await self._send_waiting()  # the answers to SUBSCRIBE are among them
+            if self._listener.taken < self._confirmed_by:  # the next answers would pass for those
                 raise trio.BrokenResourceError("answers were dropped with its messages")
         if self._messages:
             messages, self._messages = self._messages, []
@@ -430,6 +438,7 @@ class RespConnection:
             trio.BrokenResourceError: the client takes them slowly, and others need the room.
         """
         kept = self._services.access_control.kept
+        size_bytes += min(size_bytes, self._services.value_max)  # the piece that is being sent
         async with kept.keeping(self.party, min(size_bytes, self._queued_bytes_max)) as keeping:
             if isinstance(answers, CommandBatch):
                 answers = await answers.run() or ()
@@ -448,11 +457,15 @@ class RespConnection:
         """
         with (
             trio.CancelScope() as scope,
-            self._services.access_control.kept.making(self.party, scope) as keep,
+            self._services.access_control.kept.making(self.party, scope) as answers,
         ):
-            if size_bytes and not keep(min(size_bytes, self._queued_bytes_max)):
+            if size_bytes and not answers.grow(min(size_bytes, self._queued_bytes_max)):
                 raise trio.BrokenResourceError("other answers take all the room")
-            yield keep
+            self._answers = answers
+            try:
+                yield answers.grow
+            finally:
+                self._answers = None
         if scope.cancelled_caught:
             raise trio.BrokenResourceError(SLOW)
 
@@ -479,8 +492,7 @@ class RespConnection:
     @property
     def party(self) -> str:
         """The identity or address for which its bytes count in `KeptBytes`."""
-        principal = self._client.principal
-        return self._client.remote if principal is None else principal.party
+        return self._client.party()
 
     async def _tell(self, answer: Answer) -> None:
         """Add an answer to the output, and send that whenever it reaches `SENT_AT_BYTES`.
@@ -517,6 +529,8 @@ class RespConnection:
         self._out = []
         self._out_bytes = 0
         await self.send(out)
+        if self._answers is not None:
+            self._answers.note_progress()
         if len(out) >= SENT_AT_BYTES:  # copying it has taken a while
             await trio.lowlevel.checkpoint()
 
@@ -537,23 +551,31 @@ class RespConnection:
 
     async def pass_on(self) -> str:
         """Send messages of channels as they come; returns why the client gets no further ones."""
-        while await self._listener.wait():
-            async with self._whole:
-                await self._client.reauthenticate()
-                if not self._may_listen():
-                    return "it may no longer hear its channels"
-                self._say_messages()
-                await self._send_out()
-        if self._listener.why_cut_off == NO_MAJORITY and self.ordered.is_selected:
-            await trio.sleep(POPS_FIRST_S)
-        return self._listener.why_cut_off
+        listener = self._listener
+        with listener.room:
+            while await listener.wait():
+                async with self._whole:
+                    await self._client.reauthenticate()
+                    if not self._may_listen():
+                        return "it may no longer hear its channels"
+                    await self._send_messages()
+            if listener.why_cut_off == NO_MAJORITY and self.ordered.is_selected:
+                await trio.sleep(POPS_FIRST_S)
+        return listener.why_cut_off
 
-    def _say_messages(self) -> None:
-        """Add the messages that wait to the output, behind the answers that were made before."""
-        if self._may_listen() and (data := self._listener.take()):
-            self._is_unconfirmed = False
-            self._out.append(data)
-            self._out_bytes += len(data)
+    async def _send_waiting(self) -> None:
+        """Send the messages that wait now, so that further answers stand behind them."""
+        listener, last = self._listener, self._listener.told
+        while listener.has_waiting and listener.taken < last and self._may_listen():
+            await self._send_messages()
+
+    async def _send_messages(self) -> None:
+        """Send the first messages that wait, behind the answers that were made before."""
+        with self._listener.sending() as data:
+            if data:
+                self._out.append(data)
+                self._out_bytes += len(data)
+            await self._send_out()
 
     def _may_listen(self) -> bool:
         """Whether the rules still allow the client all that it listens to."""
@@ -569,11 +591,19 @@ class RespConnection:
         return prefixes == self._listens_within
 
     def close(self) -> None:
+        """Free all that is held for a client that has left; cycles keep this object for a while."""
+        self._reset()
+        self._listener.cut_off("it has left")
+        self.parser.close()
+        self._out = []
+        self._batch = self._new_batch()
+
+    def _reset(self) -> None:
         """End the client's subscriptions, its transaction and its watch."""
         self._transaction.reset()
         self.ordered.close()
         self._services.publisher.channels.forget(self._listener)
-        self._listened_bytes = 0
+        self._subscriptions.clear()
 
     # ------------------------------------------------------------------ channels
 
@@ -599,22 +629,28 @@ class RespConnection:
                 if not number % HANDLED_AT_ONCE:
                     await trio.lowlevel.checkpoint()
         except CommandError as error:
-            self._say_messages()
+            await self._send_waiting()
             return error.problem
         return SAID
 
     def _confirm(self, word: bytes, name: bytes | None) -> None:
-        self._is_unconfirmed = True
         self._listener.tell(word, name, len(self._listener))
+        self._confirmed_by = self._listener.told
 
     def _listen(self, name: bytes, *, is_pattern: bool, leaves: bool) -> None:
-        services, listener, before = self._services, self._listener, len(self._listener)
+        channels, listener = self._services.publisher.channels, self._listener
         size_bytes = len(name) + (PATTERN_BYTES if is_pattern else CHANNEL_BYTES)
-        if not leaves and self._listened_bytes + size_bytes > services.request_max:
-            raise CommandError(exceeds("the subscriptions of a client", services.request_max))
-        channels = services.publisher.channels
-        (channels.leave if leaves else channels.listen)(listener, name, is_pattern=is_pattern)
-        self._listened_bytes += size_bytes * (len(listener) - before)
+        listens = name in (listener.patterns if is_pattern else listener.channels)
+        if leaves and listens:
+            channels.leave(listener, name, is_pattern=is_pattern)
+            self._subscriptions.shrink(size_bytes)
+        elif not (leaves or listens):
+            request_max = self._services.request_max
+            if self._subscriptions.size_bytes + size_bytes > request_max:
+                raise CommandError(exceeds("the subscriptions of a client", request_max))
+            if not self._subscriptions.grow(size_bytes):
+                raise CommandError(NO_ROOM_TO_LISTEN)
+            channels.listen(listener, name, is_pattern=is_pattern)
         if not name.startswith(self._listens_within):
             self._listens_within = ()
 

@@ -7,6 +7,7 @@ commands turn out to be written exactly as clients write them. This module reads
 """
 
 import re
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
@@ -14,7 +15,12 @@ import attrs
 
 from cluster.core.redis.answers import Problem
 from cluster.errors import ConfigError
-from cluster.gateway.access.buffer_limit import KEPT_BYTES_MAX, KEPT_VALUES_MAX
+from cluster.gateway.access.buffer_limit import (
+    BUDGET_BYTES_MAX,
+    KEPT_BYTES_MAX,
+    KEPT_VALUES_MAX,
+    REMEDY,
+)
 
 LINE_BYTES_MAX: Final = 64 * 1024
 """Longest inline command, and longest line that contains a length."""
@@ -29,6 +35,8 @@ WORDS_AT_ONCE: Final = 500
 """Words that are read before other tasks run."""
 AT_ONCE_BYTES_MAX: Final = 8 * 1024
 """Most bytes that hiredis may read before they are checked."""
+
+NO_ROOM: Final = Problem(f"OOM this node has no room for so large a command: {REMEDY}")
 
 _END: Final = b"\r\n"
 _LENGTH: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
@@ -101,12 +109,15 @@ class RequestParser:
     Args:
         value_max: most bytes of one word.
         request_max: most memory of one command.
+        budget: returns the memory that the node has for all its clients.
 
     Attributes:
         is_known: whether the client has authenticated, or need not.
     """
 
-    def __init__(self, value_max: int, request_max: int) -> None:
+    def __init__(
+        self, value_max: int, request_max: int, budget: Callable[[], int] = lambda: BUDGET_BYTES_MAX
+    ) -> None:
         import hiredis  # noqa: PLC0415 - an extra, and `check_parser` has found it
 
         self.is_known = False
@@ -116,6 +127,7 @@ class RequestParser:
         self._reader = self._new_reader()
         self._value_max: Final = value_max
         self._bytes_max: Final = request_max
+        self._budget: Final = budget
         self._at_once_max: Final = min(AT_ONCE_BYTES_MAX, value_max)
         self._buffer: Final = bytearray()
         self._command: list[bytes] = []
@@ -167,6 +179,11 @@ class RequestParser:
         except MalformedError as error:
             parsed.problem = f"ERR Protocol error: {error}"
         return parsed
+
+    def close(self) -> None:
+        """Free the part of a command that has arrived."""
+        self._command = []
+        self._buffer.clear()
 
     def _read_at_once(self, data: bytes) -> tuple[list[list[bytes]], int]:
         """Read the first commands without checks; returns them, and how many bytes they take.
@@ -234,6 +251,8 @@ class RequestParser:
             self._command = TooLarge(self._command, Problem(why))
         elif self._command_bytes > self._bytes_max:
             self._command = TooLarge(self._command, exceeds("a command", self._bytes_max))
+        elif self._command_bytes > 2 * self._value_max and self._command_bytes > self._budget():
+            self._command = TooLarge(self._command, NO_ROOM)
         return True
 
     def _end_word(self) -> bool:

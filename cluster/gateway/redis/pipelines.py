@@ -8,7 +8,7 @@ yet. They are the bytes that the client has sent, however large their answers wi
 
 All connections of a node share the room for them. Half of it is given freely, so that a client can
 finish sending within its timeout. The rest is for clients that take no answers. If that is not
-enough, the connection that holds the most is closed.
+enough, the connection that holds the most is closed. The room is part of `KeptBytes`.
 """
 
 from collections import deque
@@ -26,6 +26,7 @@ from cluster.core.identity.fair_line import (
     Place,
 )
 from cluster.core.ordered.transactions import Words
+from cluster.gateway.access.buffer_limit import Held, Holding, KeptBytes
 from cluster.gateway.access.turns import Turns
 from cluster.gateway.redis.parsing import Parsed
 from cluster.gateway.redis.port import RespStream
@@ -53,15 +54,29 @@ class PipelineRoom:
     """The commands that wait at one node.
 
     Attributes:
-        size_bytes: most bytes of them, beyond one read for each connection.
+        kept: counts them among the bytes that the node keeps for clients.
         taken_bytes: their bytes now.
         streams: the open connections that have held some.
     """
 
-    def __init__(self, size_bytes: int) -> None:
-        self.size_bytes = size_bytes
+    def __init__(self, bytes_max: int, kept: KeptBytes) -> None:
+        self.bytes_max = bytes_max
+        self.kept: Final = kept
         self.taken_bytes = 0
         self.streams: Final[dict[PipelineStream, None]] = {}
+
+    @property
+    def size_bytes(self) -> int:
+        """Most bytes of them now, beyond one read for each connection."""
+        return min(self.bytes_max, self.taken_bytes + self.kept.free_bytes)
+
+    def make_room(self, stuck: Holding) -> bool:
+        """Make room for a connection whose answers are not taken; True if it may read once more."""
+        if self.taken_bytes < self.bytes_max and stuck.grow(RECEIVE_BYTES):
+            stuck.shrink(RECEIVE_BYTES)
+            return True
+        max(self.streams, key=lambda each: each.held_bytes).overrun()
+        return False
 
 
 class PipelineStream:
@@ -74,6 +89,7 @@ class PipelineStream:
         is_known: returns whether the client has authenticated; only then it gets room.
         on_overrun: called when its commands are dropped. Further ones are discarded, so that the
             client gets to read why.
+        party: returns the identity or address that the commands count for.
 
     Attributes:
         held_bytes: of the commands that wait.
@@ -86,6 +102,7 @@ class PipelineStream:
         nursery: trio.Nursery,
         is_known: Callable[[], bool],
         on_overrun: Callable[[], None],
+        party: Callable[[], str] = str,
     ) -> None:
         self.stream: Final = stream
         self._room: Final = room
@@ -93,6 +110,7 @@ class PipelineStream:
         self._is_known: Final = is_known
         self._on_overrun: Final = on_overrun
         self.held_bytes = 0
+        self._holding: Final = room.kept.holding(Held.PIPELINE, party, self.overrun)
         self._chunks: Final = deque[bytes]()
         self._ahead: tuple[trio.CancelScope, trio.Event] | None = None
         """The scope of the task that receives ahead, and whether it has ended."""
@@ -218,6 +236,10 @@ class PipelineStream:
     def _count(self, size_bytes: int) -> None:
         self.held_bytes += size_bytes
         self._room.taken_bytes += size_bytes
+        if size_bytes > 0:
+            self._holding.add(size_bytes)
+        else:
+            self._holding.shrink(-size_bytes)
 
     def _start(self) -> None:
         is_idle = self._ahead is None and self._error is None and not self._is_receiving
@@ -248,7 +270,8 @@ class PipelineStream:
             if room.taken_bytes < room.size_bytes // (1 if waited_s >= BLOCKED_S else 2):
                 return
             if waited_s >= STUCK_S:
-                max(room.streams, key=lambda each: each.held_bytes).overrun()
+                if room.make_room(self._holding):
+                    return
             else:
                 await trio.sleep(LOOK_AGAIN_S)
 

@@ -7,6 +7,7 @@ at a time, without blocking replies about data. The front door's reader reads th
 tells the session when it has ended.
 """
 
+import sys
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -29,6 +30,7 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
     WriteReply,
 )
+from cluster.core.requests.reply_cache import without_values
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.environment import Environment
 from cluster.errors import (
@@ -44,6 +46,7 @@ from cluster.errors import (
     Unauthorized,
     Unavailable,
 )
+from cluster.gateway.access.buffer_limit import Held, KeptBytes
 from cluster.net.close_codes import CLOSE_REFUSED
 from cluster.net.interface import Connection, Keep
 from cluster.services.membership.outbox import Outbox
@@ -68,6 +71,9 @@ CUT_OFF: Final = "too many replies wait for this client, which reads too slowly"
 LARGE_BYTES: Final = 16 * 1024
 SLICE_BYTES: Final = 256 * 1024
 """Replies that hold more than `LARGE_BYTES` together are encoded in slices of this size."""
+
+REPLIES_BYTES: Final = 64 << 20
+"""Most bytes of replies that wait for one client, however much room the node has."""
 
 CONTROL_MAX: Final = 16
 """Most control requests of one client that are handled at a time."""
@@ -129,6 +135,50 @@ def weigh(message: Any) -> int:
     return total
 
 
+class UnreadReplies:
+    """Counts the large replies for one client, from its session's mailbox until they are written.
+
+    Attributes:
+        holding: their bytes.
+        is_dropped: whether others have got their room, so that the client has to be cut off.
+        is_closed: whether they count no longer.
+    """
+
+    def __init__(self, kept: KeptBytes, party: str) -> None:
+        self._kept: Final = kept
+        self.holding: Final = kept.holding(Held.ANSWERS, lambda: party, self._drop)
+        self.is_dropped = False
+        self.is_closed = False
+
+    def weigh(self, message: Any) -> int:
+        """Weigh a message for the mailbox, and count it. Without room, it is too heavy for that.
+
+        The replicator then sends the replies without their large values, and the client asks for
+        these again. Replies that it cannot ask for again are taken.
+        """
+        size_bytes = weigh(message)
+        if size_bytes <= LARGE_BYTES or self.is_closed or not isinstance(message, Replies):
+            return size_bytes
+        holding = self.holding
+        if holding.size_bytes + size_bytes > REPLIES_BYTES:
+            return sys.maxsize
+        if not holding.grow(size_bytes):
+            is_first = not holding.size_bytes and self._kept.free_bytes >= 0
+            if not is_first and any(without_values(each) is not each for each in message.replies):
+                return sys.maxsize
+            holding.add(size_bytes)
+        return 0
+
+    def close(self) -> None:
+        """Count no replies any more."""
+        self.is_closed = True
+        self.holding.clear()
+
+    def _drop(self) -> None:
+        self.is_dropped = True
+        self.close()
+
+
 class ClientWriter(Behaviour[Any]):
     """The actor that writes to the connection of one client; see the module."""
 
@@ -146,6 +196,7 @@ class ClientWriter(Behaviour[Any]):
         may_follow: Callable[[], bool] = lambda: True,
         flight: InFlight | None = None,
         keep: Keep | None = None,
+        unread: UnreadReplies | None = None,
     ) -> None:
         """Creates the session.
 
@@ -160,7 +211,11 @@ class ClientWriter(Behaviour[Any]):
                 changed.
             flight: counts the requests in flight.
             keep: limits the large replies of many clients together; None does not.
+            unread: has counted the large replies that this actor gets; None: they are not counted.
         """
+        self._unread: Final = unread
+        self._counted_bytes = 0
+        """The bytes that `unread` counts for `_large`."""
         self._keep: Final = keep
         self._large: Final[deque[tuple[FrameHeader, Any]]] = deque()
         """Replies that are not encoded yet, and all replies behind them."""
@@ -227,6 +282,8 @@ class ClientWriter(Behaviour[Any]):
         """Queue replies until the client has taken those before them."""
         if self._flight is not None:
             self._flight.is_behind = True
+        if message.size_bytes > LARGE_BYTES:
+            self._counted_bytes += message.size_bytes
         self._large.extend((message.header, reply) for reply in message.replies)
 
     async def _write_large(self, ctx: Context[Any]) -> None:
@@ -235,6 +292,9 @@ class ClientWriter(Behaviour[Any]):
         await outbox.write(connection)
         try:
             while self._large:
+                if self._unread is not None and self._unread.is_dropped:
+                    await self._cut_off(ctx)
+                    return
                 replies, size_bytes = self._next_replies()
                 async with self._room(size_bytes) as kept:
                     await connection.flush()  # raises if the connection has ended
@@ -243,10 +303,18 @@ class ClientWriter(Behaviour[Any]):
                     await outbox.write(connection)
                 if kept.cancelled_caught:
                     self._on_cut_off(connection.remote, CUT_OFF)
+                self._note_written(size_bytes)
         except ConnectionLost:
             self._large.clear()
+        self._note_written(self._counted_bytes)
         if self._flight is not None:
             self._flight.caught_up()
+
+    def _note_written(self, size_bytes: int) -> None:
+        size_bytes = min(size_bytes, self._counted_bytes)
+        self._counted_bytes -= size_bytes
+        if self._unread is not None:
+            self._unread.holding.shrink(size_bytes)
 
     def _next_replies(self) -> tuple[list[tuple[FrameHeader, Any]], int]:
         """Take the next replies that are sent together, and how many bytes they hold."""

@@ -44,7 +44,13 @@ from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.access.turns import CLIENTS_FULL
 from cluster.gateway.websocket.call_reports import CallReports
-from cluster.gateway.websocket.client_writer import ClientWriter, HangUp, weigh
+from cluster.gateway.websocket.client_writer import (
+    REPLIES_BYTES,
+    ClientWriter,
+    HangUp,
+    UnreadReplies,
+    weigh,
+)
 from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
 from cluster.gateway.websocket.graceful_close import GracefulClose
 from cluster.gateway.websocket.metrics import FrontDoorMetrics
@@ -85,8 +91,7 @@ from cluster.wire.handshake import (
 )
 
 REPLIES_MAX: Final = 4096
-REPLIES_BYTES: Final = 64 << 20
-"""Most replies, and their bytes, that may wait for one client. A client with more is cut off."""
+"""Most replies that may wait for one client. A client with more is cut off."""
 
 SESSION_MAILBOX: Final = MailboxSpec(
     capacity=REPLIES_MAX, overflow=Overflow.REJECT, weigh=weigh, weight_max=REPLIES_BYTES
@@ -462,6 +467,7 @@ class FrontDoor(Behaviour[Any]):
         """Provide the session and the reader of a client while its connection is served."""
         principal, flight = self._principals[number], self._client_slots[number]
         keep = self._keep(number)  # the writer may begin only after the connection has ended
+        unread = UnreadReplies(self._options.access_control.kept, principal.party)
         session = ctx.start_child(
             ChildSpec(
                 f"session-{number}",
@@ -475,9 +481,10 @@ class FrontDoor(Behaviour[Any]):
                     may_follow=partial(may_follow, principal),
                     flight=flight,
                     keep=keep,
+                    unread=unread,
                 ),
                 restart=Restart.TEMPORARY,
-                mailbox=SESSION_MAILBOX,
+                mailbox=attrs.evolve(SESSION_MAILBOX, weigh=unread.weigh),
             )
         )
         reader_context = self._reader_context
@@ -500,6 +507,7 @@ class FrontDoor(Behaviour[Any]):
             yield session, reader
         finally:
             del self._connected[number]
+            unread.close()
             self._clients.connection_ended(number)
             session.tell_control(HangUp())
             # A client that finds its session in use leaves at once. That must not end the session.

@@ -245,6 +245,8 @@ class TcpStream:
         """Closes at once; tasks that wait in other calls get `ClosedResourceError`."""
         if not self._closed:
             self._closed = True
+            if self._rest is not None:  # freed now, since a cycle may keep this stream alive
+                self._rest = memoryview(b"")
             with contextlib.suppress(RuntimeError):  # outside of trio no task waits
                 trio.lowlevel.notify_closing(self._socket)
             self._socket.close()

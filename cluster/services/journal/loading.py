@@ -1,6 +1,7 @@
 """Loads a journal when a node starts."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
 import attrs
@@ -15,6 +16,7 @@ from cluster.core.journal.frames import (
     is_start_damaged,
 )
 from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.loaded_limit import LoadedLimit
 from cluster.core.journal.replay import InvalidEntryError, Replay, SegmentHead
 from cluster.core.journal.turns import ChangesSaved
 from cluster.core.journal.upkeep import Upkeep
@@ -62,6 +64,7 @@ async def load_journal(
     partitions: int,
     replication_factor: int,
     warn: Callable[[str], object],
+    evicts_above: int = 0,
 ) -> LoadedJournal:
     """Read all segments of a node's journal.
 
@@ -72,6 +75,7 @@ async def load_journal(
         partitions: number of partitions of its ring.
         replication_factor: number of owners of a partition in its ring.
         warn: called with a line about damaged segments.
+        evicts_above: `--memory-max` of a node that evicts; 0: all records are loaded.
 
     Raises:
         ConfigError: the journal is not one of this node, or a later release has written it.
@@ -82,7 +86,8 @@ async def load_journal(
     upkeep.set_aside_bytes = await files.set_aside_bytes()
     if not sizes:
         return LoadedJournal(ledger, upkeep, files)
-    replay, damaged = Replay(partitions), set[int]()
+    replay = Replay(partitions, LoadedLimit(partitions, evicts_above) if evicts_above else None)
+    damaged = set[int]()
     segment = await _read(files, sizes[0][0])
     for place in range(len(sizes)):
         following = await _read(files, sizes[place + 1][0]) if place + 1 < len(sizes) else None
@@ -206,6 +211,7 @@ async def replay_segment(
     """Apply a segment. Returns whether anything is damaged, and where the readable part ends."""
     known = None if following is None or following.head is None else following.head.before_bytes
     end, is_damaged = 0, False
+    complete_until: int | None = None
     if segment.head is not None:
         replay.begin(segment.head)
         for count, found in enumerate(frames_in(segment.data, known)):
@@ -216,6 +222,12 @@ async def replay_segment(
             else:
                 is_damaged = True
                 replay.damaged()
+            if replay.is_turn_long:
+                if complete_until is None:
+                    complete_until = await _end_of_last_turn(segment, known)
+                if not _is_settled(replay, is_complete=end < complete_until):
+                    is_damaged = True
+                    replay.damaged()
     # The last segment may be empty, if the node crashed when it had begun it.
     is_void = segment.head is None and (
         is_start_damaged(segment.data) or (following is not None and known != 0)
@@ -225,6 +237,28 @@ async def replay_segment(
         is_damaged = True
         replay.damaged()
     return is_damaged, end
+
+
+async def _end_of_last_turn(segment: Segment, known: int | None) -> int:
+    """Read a segment once more; returns where its last complete turn ends."""
+    end = 0
+    for count, found in enumerate(frames_in(segment.data, known)):
+        if count % FRAMES_AT_ONCE == 0:
+            await trio.lowlevel.checkpoint()
+        if count and isinstance(found, JournalFrame):
+            with suppress(InvalidEntryError):  # the replay drops everything before it
+                moment, _ = states_of(found.content)
+                end = end if moment.goes_on else found.end
+    return end
+
+
+def _is_settled(replay: Replay, *, is_complete: bool) -> bool:
+    """Apply or discard the frames of a long turn; False if their content makes no sense."""
+    try:
+        replay.settle_turn(is_complete=is_complete)
+    except InvalidEntryError:
+        return False
+    return True
 
 
 def _is_applied(frame: JournalFrame, replay: Replay) -> bool:

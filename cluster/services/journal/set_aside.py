@@ -93,6 +93,10 @@ class _MergingReplay(Replay):
         self._dropped: Final[set[int]] = set()
         """The partitions that the current turn begins anew."""
 
+    @property
+    def is_turn_long(self) -> bool:
+        return False  # only the end of a turn shows whether it drops all partitions
+
     def apply(self, moment: Moment, portion: Portion) -> None:
         # A delete that was purged later still outranks the values in other journals.
         states = zip(portion.keys, portion.records, strict=True)

@@ -16,12 +16,24 @@ from cluster.services.replicator.metrics import ReplicatorMetrics
 class CopyReader:
     """Reads the copies of this node. The replicator calls `attach` before a port is opened."""
 
+    _is_attached = False
+
     def attach(
         self, context: CoordinatorContext, metrics: ReplicatorMetrics, journal: JournalLedger | None
     ) -> None:
         """Read the table of this replicator from now on."""
         self._context, self._metrics = context, metrics
+        self._is_attached = True
         self._strict = journal if journal is not None and journal.is_strict else None
+
+    def held_bytes(self) -> int:
+        """Return the memory of the records, as it counts for `--memory-max`."""
+        return self._context.table.held_bytes if self._is_attached else 0
+
+    def may_fill(self) -> bool:
+        """Whether this node refuses writes when its memory is full."""
+        limit = self._context.memory_limit
+        return limit is not None and not limit.evicts
 
     def read(self, keys: Sequence[bytes]) -> Sequence[bytes | None] | None:
         """Return the records of keys for a client, or None unless all their copies here vote.

@@ -7,6 +7,7 @@ import attrs
 
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replication.context import Settings
+from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.environment import Environment
 from cluster.services.replicator.copy_reader import CopyReader
 
@@ -31,6 +32,7 @@ class ReplicatorOptions:
         journal: what was on this node's disk, and what has to be saved there; None: there is none.
         sync_interval_ms: the interval of this node's comparisons of copies; 0: it begins none.
         copy_reader: gets access to the records.
+        machine: the memory of the process; None: the node shares one, or is simulated.
     """
 
     settings: Settings
@@ -42,6 +44,7 @@ class ReplicatorOptions:
     sync_interval_ms: int = 0
     journal: JournalLedger | None = None
     copy_reader: CopyReader = attrs.field(factory=CopyReader)
+    machine: MachineMemory | None = None
 
 
 def buggified(settings: Settings, environment: Environment) -> Settings:

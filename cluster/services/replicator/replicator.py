@@ -68,6 +68,7 @@ from cluster.services.replicator.followers import Followers
 from cluster.services.replicator.held_replies import HeldReplies, ReservedReplies
 from cluster.services.replicator.mail import PeerMail, ReplyRoutes
 from cluster.services.replicator.memory_manager import Evict, FreeMarkers, MemoryManager
+from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.options import ReplicatorOptions, buggified
 from cluster.services.replicator.pushes import Pushes
@@ -129,7 +130,7 @@ class Replicator(Behaviour[Any]):
         self._table: Final = make_table(options.partitions, limit, evicts=evicts)
         self._journal: Final = options.journal
         if self._journal is not None:
-            self._journal.attach(self._table, self._clock)
+            self._journal.attach(self._table, self._clock, node.environment.now())
         memory_limit = make_memory_limit(self._table, limit, evicts=evicts)
         self._coordinator: Final = Coordinator(
             settings, self._clock, self._table, node.new_id, memory_limit
@@ -145,6 +146,7 @@ class Replicator(Behaviour[Any]):
         """Whether the context has the time of the current batch of mail."""
         self._mail: Final = PeerMail(self._context)
         self._memory: Final = MemoryManager(node, self._coordinator, self._table, memory_limit)
+        self._memory_watch: Final = MemoryWatch(node, self._context, options.machine)
         self._dispatcher: Final = Dispatcher(
             self._coordinator, self._journal, tombstone_ttl_ms=options.tombstone_ttl_ms
         )
@@ -245,6 +247,8 @@ class Replicator(Behaviour[Any]):
             self._is_timed = True
             self._context.now = now = ctx.now()
             self._context.wall_ms = self._environment.wall_ms(now)
+            if now >= self._memory_watch.look_at:
+                self._memory_watch.look()
         self._handlers[type(message)](ctx, message)
 
     def settled(self, ctx: Context[Any]) -> None:

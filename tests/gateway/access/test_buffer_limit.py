@@ -2,12 +2,22 @@
 room.
 """
 
+import random
+from functools import partial
+
 import pytest
 import trio
 import trio.lowlevel
 
 from actors.testing import virtual
-from cluster.gateway.access.buffer_limit import KEPT_BYTES_MAX, LEAST_S, USUAL_S, KeptBytes
+from cluster.gateway.access.buffer_limit import (
+    KEPT_BYTES_MAX,
+    LEAST_S,
+    USUAL_S,
+    Held,
+    KeptBytes,
+    SharedBytes,
+)
 
 MB = 1 << 20
 
@@ -62,3 +72,94 @@ async def test_a_waiting_task_continues_as_soon_as_there_is_room():
     assert trio.current_time() < 0.2
     assert len(done) == 20
     assert kept.size == 0
+
+
+def holding_of(kept, kind, party, ended):
+    return kept.holding(kind, lambda: party, lambda: ended.append((party, kind)))
+
+
+@virtual()
+async def test_the_party_that_holds_the_most_loses_its_largest_holding():
+    kept, ended = KeptBytes(MB, lambda: 100), []
+    for kind, size_bytes in ((Held.MESSAGES, 30), (Held.TRANSACTION, 20), (Held.PIPELINE, 10)):
+        assert holding_of(kept, kind, "flood", ended).grow(size_bytes)
+    web = holding_of(kept, Held.TRANSACTION, "web", ended)
+    assert web.grow(50)
+    assert (ended, kept.size) == ([("flood", Held.MESSAGES)], 80)
+    assert not web.grow(30), "now it holds the most itself"
+    assert (len(ended), kept.size, kept.losses) == (1, 80, {"messages": 1, "transaction": 1})
+
+
+@virtual()
+async def test_a_holding_that_has_stalled_makes_room_for_a_larger_one_that_has_not():
+    kept, ended = KeptBytes(MB, lambda: 100), []
+    subscriptions = holding_of(kept, Held.SUBSCRIPTIONS, "web", ended)
+    messages = holding_of(kept, Held.MESSAGES, "web", ended)
+    assert subscriptions.grow(15)
+    assert messages.grow(5)
+    await trio.sleep(USUAL_S)
+    assert messages.grow(5), "more messages are no progress"
+    assert holding_of(kept, Held.TRANSACTION, "web", ended).grow(80)
+    assert ended == [("web", Held.MESSAGES)]
+
+
+@virtual()
+async def test_a_pinned_holding_stays_and_leaves_a_little_room_for_others():
+    kept, ended = KeptBytes(MB, lambda: 800), []
+    large, small = (holding_of(kept, Held.TRANSACTION, party, ended) for party in "ab")
+    assert large.grow(800)
+    with large.pinned():
+        assert small.grow(100)
+        assert not small.grow(1)
+    assert small.grow(1)
+    assert (ended, kept.size) == ([("a", Held.TRANSACTION)], 101)
+
+
+@virtual()
+async def test_what_can_wait_takes_half_of_the_budget_at_most_and_holdings_make_room_for_it():
+    kept, ended = KeptBytes(MB, lambda: 100), []
+    assert holding_of(kept, Held.MESSAGES, "web", ended).grow(70)
+    assert (kept.has_room("web", 30), kept.has_room("web", 31)) == (True, False)
+    first = kept.enter("web", 40, list)
+    assert (ended, kept.size) == ([("web", Held.MESSAGES)], 40)
+    assert kept.enter("web", 11, list) is None
+    kept.leave(first)
+    assert kept.size == 0
+
+
+@pytest.mark.parametrize("seed", range(5))
+@virtual()
+async def test_the_budget_is_kept_and_counts_shared_bytes_once(seed):
+    rng, kept = random.Random(seed), KeptBytes(MB, lambda: 1000)
+    own, shares = {}, {}
+
+    def new(kind):
+        def end():
+            own[holding], shares[holding] = 0, set()
+
+        holding = kept.holding(kind, partial(str, rng.randrange(3)), end)
+        end()
+        return holding
+
+    holdings = [new(kind) for kind in Held if kind is not Held.ANSWERS for _ in range(3)]
+    shared = [SharedBytes(bytes(rng.randrange(1, 100))) for _ in range(10)]
+    for _ in range(500):
+        each, size_bytes, some = rng.choice(holdings), rng.randrange(1, 200), rng.choice(shared)
+        if rng.random() < 0.3:
+            each.shrink(size_bytes)
+            each.unshare(some)
+            own[each] = max(own[each] - size_bytes, 0)
+            shares[each].discard(some)
+        else:
+            if some not in shares[each]:
+                each.share(some)
+                shares[each].add(some)
+            if each.grow(size_bytes):
+                own[each] += size_bytes
+            else:
+                each.clear()
+                each.end()
+        in_use = set().union(*shares.values())
+        assert kept.size == sum(own.values()) + sum(len(one.data) for one in in_use) <= 1000
+        await trio.sleep(rng.random())
+    assert kept.losses.total() > 20

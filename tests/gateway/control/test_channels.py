@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.control import channels
 from cluster.gateway.redis import publisher
 from cluster.wire.handshake import LocalNode
@@ -108,15 +109,37 @@ async def test_a_client_whose_token_is_removed_hears_nothing_more():
             await say.receive()
 
 
+def listener_of(kept):
+    return channels.ChannelListener(lambda: 3, kept, lambda: "workers")
+
+
 @virtual()
-async def test_a_client_that_does_not_read_is_cut_off():
-    listener = channels.ChannelListener(lambda: 3)
-    listener.tell(b"message", b"a", b"x")
-    assert await listener.wait()
-    assert listener.take()
-    for _ in range(3):
-        listener.tell(b"message", b"a", bytes(channels.WAITING_BYTES_MAX // 2))
-    assert (await listener.wait(), listener.take()) == (False, b"")
+async def test_the_listener_that_is_furthest_behind_is_cut_off():
+    kept = KeptBytes(0, lambda: 1_000_000)
+    stalled, behind, quick = (listener_of(kept) for _ in range(3))
+    for _ in range(7):
+        for listener, size_bytes in ((stalled, 100_000), (behind, 50_000), (quick, 100_000)):
+            listener.tell(b"message", b"a", bytes(size_bytes))
+            assert kept.size <= 1_000_000
+        with quick.sending() as data:
+            assert len(data) > 100_000
+    assert (await stalled.wait(), stalled.why_cut_off) == (False, channels.TOO_SLOW)
+    assert stalled.room.cancel_called
+    assert (await behind.wait(), quick.why_cut_off) == (True, "")
+    assert kept.losses == {"messages": 1}
+
+
+@virtual()
+async def test_a_message_for_many_listeners_counts_once_until_the_last_one_has_sent_it():
+    kept, node = KeptBytes(0, lambda: 1_000_000), channels.Channels(trio.current_time, 500)
+    listeners = [listener_of(kept) for _ in range(200)]
+    for number, listener in enumerate(listeners):
+        node.listen(listener, b"a", is_pattern=number % 2 == 1)
+    assert node.deliver(b"a", bytes(400_000)) == 200
+    for listener in listeners:
+        with listener.sending() as data:
+            assert 400_000 < len(data) < kept.size < 1_000_000
+    assert (kept.size, kept.losses) == (0, {})
 
 
 @asynccontextmanager

@@ -71,7 +71,7 @@ async def port(connections_max=10, certificates=None, identities=None, request_m
                 )
                 return RedisActor(
                     services,
-                    Transactions(services, node.registry, rng, may_fill=False),
+                    Transactions(services, node.registry, rng, may_fill=lambda: False),
                     client,
                     SocketPort([listener]),
                     registry=node.registry,

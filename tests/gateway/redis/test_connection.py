@@ -239,7 +239,7 @@ async def test_large_answers_wait_for_room_without_taking_memory():
     size, room = 300_000, 16
     async with redis_cluster(3) as cluster:
         services = services_of(cluster)
-        services.access_control.kept._capacity.size = room * size + 1000
+        services.access_control.kept.waiting_max = room * size + 1000
         say = await talker(cluster)
         names = [b"%d" % number for number in range(10)]
         values = [name * size for name in names]
@@ -271,7 +271,7 @@ async def test_large_answers_wait_for_room_without_taking_memory():
 async def test_a_client_that_takes_no_answers_makes_room_for_others():
     async with redis_cluster(3) as cluster:
         services = services_of(cluster)
-        services.access_control.kept._capacity.size = VALUE_MAX + 1000
+        services.access_control.kept.waiting_max = VALUE_MAX + 1000
         say, other = SlowReader(await talker(cluster)), await talker(cluster)
         await other("SET", b"k", b"x" * VALUE_MAX)
         async with trio.open_nursery() as nursery:
@@ -288,10 +288,10 @@ async def test_answers_that_cannot_be_made_again_have_a_limit():
     """They are those to transactions, scripts, writes, and commands with very many keys."""
     async with redis_cluster(3) as cluster:
         services = services_of(cluster)
-        services.access_control.kept._made.size = 3 * VALUE_MAX
         other = await talker(cluster)
         value = b"x" * VALUE_MAX
         await other("SET", b"k", value)
+        services.access_control.kept.budget = lambda: 3 * VALUE_MAX
         reads = [[b"GET", b"k"]] * 2
         async with trio.open_nursery() as nursery:
             slow = SlowReader(await talker(cluster))
@@ -338,7 +338,7 @@ async def test_a_large_answer_has_its_turn_among_smaller_ones():
     size = 400_000
     async with redis_cluster(3) as cluster:
         services = services_of(cluster)
-        services.access_control.kept._capacity.size = 10 * size + 1000
+        services.access_control.kept.waiting_max = 10 * size + 1000
         names = [b"%d" % number for number in range(8)]
         talkers = [await talker(cluster) for _ in range(9)]
         for name in names:

@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.redis.pipelines import (
     CHUNK_BYTES,
     RECEIVE_BYTES,
@@ -36,7 +37,7 @@ class Client:
 
 @virtual()
 async def test_a_client_that_reads_its_answers_is_slowed_down_and_never_closed():
-    room = PipelineRoom(10 * READ_BYTES)
+    room = PipelineRoom(10 * READ_BYTES, KeptBytes(0))
     async with trio.open_nursery() as nursery:
         client = Client(room, nursery, 100, STUCK_S / 2)
         for number in range(1, 101):
@@ -49,7 +50,7 @@ async def test_a_client_that_reads_its_answers_is_slowed_down_and_never_closed()
 
 @virtual()
 async def test_half_of_the_room_is_filled_while_commands_are_executed():
-    room = PipelineRoom(10 * READ_BYTES)
+    room = PipelineRoom(10 * READ_BYTES, KeptBytes(0))
     async with trio.open_nursery() as nursery:
         client, stranger = Client(room, nursery, 100), Client(room, nursery, 100, is_known=False)
         await stranger.stream.receive_some()
@@ -63,7 +64,7 @@ async def test_half_of_the_room_is_filled_while_commands_are_executed():
 
 @virtual()
 async def test_the_connection_that_holds_the_most_makes_room():
-    room = PipelineRoom(10 * READ_BYTES)
+    room = PipelineRoom(10 * READ_BYTES, KeptBytes(0))
     async with trio.open_nursery() as nursery:
         large, small = Client(room, nursery, 9), Client(room, nursery, 5)
         for client in (large, small):

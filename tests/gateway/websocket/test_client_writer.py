@@ -29,12 +29,15 @@ from cluster.errors import (
     Timeout,
     Unavailable,
 )
+from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.websocket import client_writer as session_module
 from cluster.gateway.websocket.client_writer import (
     CONTROL_MAX,
+    REPLIES_BYTES,
     ClientWriter,
     HangUp,
     SendRing,
+    UnreadReplies,
     weigh,
 )
 from cluster.services.membership.traffic import Traffic
@@ -93,6 +96,8 @@ class World:
         self.asked, self.cut_off = [], []
         self.flight = InFlight(Usage(Quota()))
         self.kept, self.keep = [], self.keeping
+        self.budget = KeptBytes(0, lambda: 600_000)
+        unread = UnreadReplies(self.budget, "web")
         clock = trio.lowlevel.current_clock()
         environment = SimulatedEnvironment(1, None, clock, 0)
         spec = ChildSpec(
@@ -106,9 +111,10 @@ class World:
                 on_cut_off=lambda remote, reason: self.cut_off.append((remote, reason)),
                 flight=self.flight,
                 keep=self.keep,
+                unread=unread,
             ),
             restart=Restart.TEMPORARY,
-            mailbox=MailboxSpec(weigh=weigh),
+            mailbox=MailboxSpec(weigh=unread.weigh),
         )
         self.system = ActorSystem("n1", SupervisorSpec("", (spec,)), rng=random.Random(1))
         self.client_writer = self.system.ref("session")
@@ -360,3 +366,32 @@ def test_the_weight_of_replies_is_what_they_hold():
     restamped = WriteReply(1, bytes(16), [(0, bytes(16))] * 5, [failure] * 3, 3, 2)
     assert weigh(Replies(HEADER, [restamped])) == 5 * 16 + 3 * 200
     assert weigh(HangUp()) == 0
+
+
+@virtual()
+async def test_values_that_can_be_read_again_are_refused_when_clients_have_no_room():
+    kept, size_bytes = KeptBytes(0, lambda: 250_000), 100_000
+    unread = UnreadReplies(kept, "web")
+    read = Replies(HEADER, [ReadReply(1, [bytes(size_bytes)], [], 3, 2)])
+    small = Replies(HEADER, [ReadReply(2, [bytes(10)] * (size_bytes // 10), [], 3, 2)])
+    assert [unread.weigh(read) > REPLIES_BYTES for _ in range(3)] == [False, False, True]
+    assert (unread.weigh(small), kept.size) == (0, 3 * size_bytes)
+    assert UnreadReplies(kept, "other").weigh(read) == 0
+    assert (unread.is_dropped, kept.size) == (True, size_bytes)
+
+
+@virtual()
+async def test_replies_count_until_they_are_written_and_their_loss_cuts_the_client_off():
+    large = Replies(HEADER, [ReadReply(1, [bytes(200_000)], [], 3, 2)] * 2)
+    async with client_writer() as world:
+        world.client_writer.tell(large)
+        assert world.budget.size == 400_000
+        await trio.sleep(0.1)
+        assert (len(world.messages), world.budget.size) == (2, 0)
+        world.connection.taken = trio.Event()
+        world.client_writer.tell(large)
+        await trio.sleep(0.1)
+        assert UnreadReplies(world.budget, "other").holding.grow(300_000)
+        world.connection.taken.set()
+        await trio.sleep(0.1)
+        assert [reason for _, reason in world.cut_off] == [session_module.CUT_OFF]

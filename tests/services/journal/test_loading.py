@@ -6,17 +6,19 @@ from pathlib import Path
 import pytest
 
 from cluster.core.journal.frames import START, framed
-from cluster.core.journal.replay import Moment, SegmentHead
+from cluster.core.journal.replay import TURN_FRAMES_MAX, Moment, Replay, SegmentHead
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import HybridClock, ballot, stamp
 from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.limit import make_table
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import partition_of, partition_shift
 from cluster.errors import ConfigError
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import Directory
-from cluster.services.journal.loading import load_journal
+from cluster.services.journal.loading import load_journal, replay_segment, segment_of
 from cluster.services.journal.memory_files import MemoryFiles
 
 FORMAT_1 = Path(__file__).parent / "format-1"
@@ -271,3 +273,78 @@ async def test_segments_in_a_directory(tmp_path):
         "lock",
     ]
     directory.close()
+
+
+LIMIT = 100_000
+
+
+async def restarted(*portions):
+    """Return the table and the ledger of a node that evicts, after it has loaded these states."""
+    journal = await load_journal(
+        await written(segment(head(1), *portions)),
+        cluster="default",
+        node_id="n1",
+        partitions=PARTITIONS,
+        replication_factor=3,
+        warn=pytest.fail,
+        evicts_above=LIMIT,
+    )
+    table = make_table(PARTITIONS, LIMIT, evicts=True)
+    journal.ledger.attach(table, HybridClock(500))
+    return table, journal.ledger
+
+
+def states(pairs):
+    return [Portion([], [key], [record]) for key, record in pairs]
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_a_journal_beyond_the_limit_loses_its_oldest_values_and_no_older_one_is_back(seed):
+    rng = random.Random(seed)
+    writes = [
+        (b"%d" % rng.randrange(300), r.make(stamp(at << 16, BOOT), b"\x01" + bytes(1000)))
+        for at in range(10, 610)
+    ]
+    page = PREFIX + b"page"
+    table, ledger = await restarted(*states([(b"register", REGISTER), (page, VALUE), *writes]))
+    assert 0.8 * LIMIT < table.held_bytes < 1.4 * LIMIT
+    assert table.get_many([b"register", page]) == [REGISTER, VALUE]
+    assert all(table.get(key) for key, _ in writes[-60:])
+    evicted = {key for key, _ in writes if table.get(key) is None}
+    assert evicted == {key for key, _, _ in table.evictions.recent.values()}
+    assert all(ledger.unsaved.is_noted([key]) for key in evicted)
+    for key, record in writes:  # as another owner sends them
+        table.apply_many([key], [record])
+    assert all(
+        table.get(key) == (None if key in evicted else last) for key, last in dict(writes).items()
+    )
+
+
+async def test_markers_of_earlier_evictions_push_out_no_value():
+    values = [
+        (b"%d" % at, r.make(stamp(at << 16, BOOT), b"\x01" + bytes(1000))) for at in range(80)
+    ]
+    gone = [(b"%d" % at, r.make(stamp(at << 16, BOOT), b"\x01", 1)) for at in range(100, 900)]
+    table, ledger = await restarted(
+        *states(values), *states((key, r.expiry_marker(record)) for key, record in gone)
+    )
+    assert table.held_bytes < 1.4 * LIMIT
+    assert all(table.get(key) == record for key, record in values)
+    assert all(table.read_many([key for key, _ in gone]))
+    assert (table.evictions.count, len(ledger.unsaved)) == (0, 0)
+
+
+@pytest.mark.parametrize("has_end", [True, False])
+async def test_a_long_turn_does_not_wait_in_memory_and_counts_as_a_whole(has_end):
+    class Watched(Replay):
+        def apply(self, moment, portion):
+            assert len(self._turn) < TURN_FRAMES_MAX
+            super().apply(moment, portion)
+
+    data, count = segment(head(1), Portion([], [b"early"], [VALUE])), 3 * TURN_FRAMES_MAX + 5
+    for at in range(1, count + 1):
+        moment = Moment(goes_on=at < count or not has_end)
+        data += framed(packed(moment, Portion([], [b"%d" % at], [VALUE])), len(data))
+    replay = Watched(PARTITIONS)
+    assert await replay_segment(segment_of(1, data), None, replay) == (False, len(data))
+    assert sum(map(len, replay._records)) == 1 + count * has_end

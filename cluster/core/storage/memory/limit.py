@@ -9,8 +9,8 @@ whatever its origin. A write that does not make it larger is always accepted: de
 of held records, and resends of merged ones.
 
 The measure is `RecordTable.held_bytes`: keys, records, and a constant for each. Only records count.
-The other memory of the process does not, nor does the memory that the allocator wastes between
-records of many sizes.
+The other memory of the process does not. The memory that the allocator wastes counts only for
+writes of clients, and only while the process would otherwise outgrow its plan (`sizing`).
 
 Reserved keys (`reserved_keys`) are always accepted, except for room keys. These are refused above
 `bytes_max` if nothing can be evicted, and above `hard_max` in any case, whatever they replace.
@@ -68,6 +68,7 @@ class MemoryLimit:
         "missing",
         "refusals",
         "wanted",
+        "wasted",
     )
 
     def __init__(self, table: RecordTable, bytes_max: int, *, evicts: bool) -> None:
@@ -80,8 +81,8 @@ class MemoryLimit:
         """
         assert bytes_max > 0, "without a limit there is no need for a room"
         self._table: Final = table
-        self.bytes_max: Final = bytes_max
-        self.hard_max: Final = bytes_max * HARD_TENTHS // 10
+        self.bytes_max = bytes_max
+        self.hard_max = bytes_max * HARD_TENTHS // 10
         self.begins_max: Final = bytes_max * BEGINS_FORTIETHS // 40
         """Bytes above which a node that evicts lets clients' writes wait (`backlog`)."""
         self.evicts: Final = evicts
@@ -93,18 +94,20 @@ class MemoryLimit:
         """Bytes that waiting writes need."""
         self.missing = 0
         """Bytes kept free for a write that was refused and will be sent again."""
+        self.wasted = 0
+        """Bytes of the limit that are left unused; see `sizing.wasted_bytes`."""
         self.begun = 0
         """Bytes that the admitted writes need that are not in the table yet."""
 
     @property
     def held_bytes(self) -> int:
-        """Bytes that the records take now."""
-        return self._table.held_bytes
+        """Bytes that the records take now, with those that are wasted between them."""
+        return self._table.held_bytes + self.wasted
 
     @property
     def taken_bytes(self) -> int:
         """Bytes that the records take now, and those kept free for another node's write."""
-        return self._table.held_bytes + self.missing
+        return self.held_bytes + self.missing
 
     def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
         """Whether these records may be merged into the table: all of them, or none."""
@@ -112,7 +115,8 @@ class MemoryLimit:
         if keys and keys[0].startswith(PREFIX) and all(key.startswith(PREFIX) for key in keys):
             asks = origin == Origin.CLIENT and keys[0].startswith(ROOM_PREFIX)
             return not asks or self._has_room_for_pages()
-        limit = self.bytes_max if origin == Origin.CLIENT and not self.evicts else self.hard_max
+        is_strict = origin == Origin.CLIENT and not self.evicts
+        limit = self.bytes_max - self.wasted if is_strict else self.hard_max
         most = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
         if table.held_bytes + most <= limit:
             if self.missing and most >= self.missing:
@@ -144,13 +148,13 @@ class MemoryLimit:
         that have begun and are not in the table yet.
         """
         table, grows = self._table, self._table.growth(keys, records)
-        if grows <= 0 or table.held_bytes + self.begun + grows <= self.bytes_max:
+        if grows <= 0 or self.held_bytes + self.begun + grows <= self.bytes_max:
             self.begun += max(grows, 0)
             return range(len(keys))
         admitted = []
         for position, (key, record) in enumerate(zip(keys, records, strict=True)):
             grows = table.growth((key,), (record,))
-            if grows <= 0 or table.held_bytes + self.begun + grows <= self.bytes_max:
+            if grows <= 0 or self.held_bytes + self.begun + grows <= self.bytes_max:
                 self.begun += max(grows, 0)
                 admitted.append(position)
         self.refusals.value += len(admitted) < len(keys)
@@ -194,10 +198,17 @@ def make_table(partitions: int, bytes_max: int, *, evicts: bool) -> RecordTable:
     """
     if not (bytes_max and evicts):
         return RecordTable(partitions)
-    counters = 1 << max(bytes_max // COUNTER_PER_BYTES, COUNTERS_MIN).bit_length()
-    counters = min(counters, COUNTERS_MAX)
-    slots = max(counters // COUNTERS_PER_SLOT // partitions, 1)
-    return EvictingTable(Popularity(counters), partitions, slots=min(slots, SLOTS_MAX))
+    popularity = Popularity(_counters_for(bytes_max))
+    return EvictingTable(popularity, partitions, slots=slots_for(partitions, bytes_max))
+
+
+def _counters_for(bytes_max: int) -> int:
+    return min(1 << max(bytes_max // COUNTER_PER_BYTES, COUNTERS_MIN).bit_length(), COUNTERS_MAX)
+
+
+def slots_for(partitions: int, bytes_max: int) -> int:
+    """How many watermarks each partition of a table with this limit has."""
+    return min(max(_counters_for(bytes_max) // COUNTERS_PER_SLOT // partitions, 1), SLOTS_MAX)
 
 
 def make_memory_limit(table: RecordTable, bytes_max: int, *, evicts: bool) -> MemoryLimit | None:

@@ -16,6 +16,7 @@ from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.syntax import measured_key
 from cluster.core.redis.table import SCRIPT, RedisCommand, kind_of
 from cluster.errors import ClusterError, Effect
+from cluster.gateway.access.buffer_limit import REMEDY, Held
 from cluster.gateway.redis.batches import AnswerRoom, answer_of
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.handlers import Services
@@ -49,6 +50,9 @@ WATCHED_BYTES: Final = 4 * 1024
 HANDLED_AT_ONCE: Final = 500
 """Commands and keys that are planned or answered before other tasks run."""
 
+NO_ROOM: Final = f"OOM this node has no room for this transaction beside other clients: {REMEDY}"
+NO_ROOM_TO_WATCH: Final = Problem(f"OOM this node has no room for more watched keys: {REMEDY}")
+
 UNQUEUED: Final = frozenset(("discard", "exec", "multi", "quit", "reset", "watch"))
 """Commands that are executed within a transaction, not noted."""
 SUBSCRIBING: Final = frozenset(("psubscribe", "punsubscribe", "subscribe", "unsubscribe"))
@@ -64,10 +68,16 @@ _ENTRY_WORDS: Final = 8
 
 @attrs.define
 class _Queued:
-    """The commands since MULTI, and whether one of them was refused."""
+    """The commands since MULTI.
+
+    Attributes:
+        is_spoilt: whether one of them was refused.
+        is_dropped: whether they were dropped for lack of room, as all further ones are.
+    """
 
     commands: _Queue = attrs.field(factory=list)
     is_spoilt: bool = False
+    is_dropped: bool = False
     size_bytes: int = 0
 
 
@@ -102,13 +112,31 @@ class TransactionCommands:
         self._refusal: Final = refusal
         self._handle: Final = handle
         self._bytes_max = services.request_max
+        self._holding: Final = services.access_control.kept.holding(
+            Held.TRANSACTION, client.party, self._drop
+        )
         self._watch = Watch()
         self.reset()
 
     def reset(self) -> None:
         """End the transaction, and forget the watched keys."""
+        self._close()
+        self._holding.clear()
+
+    def _close(self) -> None:
         self.is_open = False
         self._queued = _Queued()
+        self._forget_watched()
+
+    def _drop(self) -> None:
+        """Free the commands and watched keys for lack of room. The next EXEC does nothing."""
+        self._holding.clear()
+        self._queued.commands = []
+        self._queued.is_dropped = self.is_open
+        self._forget_watched()
+        self._watch.until = -inf
+
+    def _forget_watched(self) -> None:
         self._shared.watches.end(self._watch)
         self._ordered.watched = {}
         self._watch = Watch()
@@ -144,9 +172,13 @@ class TransactionCommands:
         return problem
 
     def add(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
-        """Note a command of the open transaction."""
+        """Note a command of the open transaction.
+
+        Only EXEC reports a lack of room. An error for each further command would take room, too.
+        """
         queued = self._queued
-        queued.size_bytes += sum(map(len, words)) + WORD_BYTES * (len(words) + _ENTRY_WORDS)
+        size_bytes = sum(map(len, words)) + WORD_BYTES * (len(words) + _ENTRY_WORDS)
+        queued.size_bytes += size_bytes
         if command.name in SUBSCRIBING:
             problem = Problem(f"ERR {command.name.upper()} is not allowed in transactions here")
         elif command.name == "select" and self._crosses_ordered(words[1]):
@@ -154,9 +186,17 @@ class TransactionCommands:
         elif queued.size_bytes > self._bytes_max:
             problem = exceeds("a transaction", self._bytes_max)
         else:
-            queued.commands.append((command, words))
+            self._queue(command, words, size_bytes)
             return "QUEUED"
         return self.refuse(command.name, problem)
+
+    def _queue(self, command: RedisCommand, words: Sequence[bytes], size_bytes: int) -> None:
+        if self._queued.is_dropped:
+            return
+        if self._holding.grow(size_bytes):
+            self._queued.commands.append((command, words))
+        else:
+            self._drop()
 
     def _crosses_ordered(self, database: bytes) -> bool:
         """Whether SELECT would enter or leave an ordered database."""
@@ -186,9 +226,20 @@ class TransactionCommands:
         """WATCH key [key ...]. If it fails, so does the next EXEC, which may have been sent."""
         if self.is_open:
             return Problem("ERR WATCH inside MULTI is not allowed")
-        before = len(self._watch.versions) + len(self._ordered.watched)
+        before = self._count_watched()
         if (before + len(words) - 1) * WATCHED_BYTES > self._bytes_max:
             return self.refuse("watch", exceeds("the watched keys of a client", self._bytes_max))
+        if not self._holding.grow((len(words) - 1) * WATCHED_BYTES):
+            return self.refuse("watch", NO_ROOM_TO_WATCH)
+        with self._holding.pinned():
+            answer = await self._read_watched(words)
+        self._holding.shrink((before + len(words) - 1 - self._count_watched()) * WATCHED_BYTES)
+        return answer
+
+    def _count_watched(self) -> int:
+        return len(self._watch.versions) + len(self._ordered.watched)
+
+    async def _read_watched(self, words: Sequence[bytes]) -> Answer:
         if self._ordered.is_selected:
             problem = await self._ordered.watch(words)
             return OK if problem is None else self.refuse("watch", problem)
@@ -206,6 +257,8 @@ class TransactionCommands:
             return Problem("ERR EXEC without MULTI")
         if self._queued.is_spoilt:
             problem = Problem("EXECABORT Transaction discarded because of previous errors.")
+        elif self._queued.is_dropped:
+            problem = discarded(NO_ROOM)
         elif self._ordered.watched_in not in (None, self._client.database) or (
             self._ordered.is_selected and self.is_watching
         ):
@@ -226,12 +279,13 @@ class TransactionCommands:
         try:
             if self._watch.until == -inf:
                 return NO_LIST
-            for number, each in enumerate(self._queued.commands, 1):
-                if problem := self._refusal(*each):  # its rights have changed
-                    return discarded(problem)
-                if not number % HANDLED_AT_ONCE:
-                    await trio.lowlevel.checkpoint()
-            return await self._ordered.execute(self._queued.commands, handle)
+            with self._holding.pinned():
+                for number, each in enumerate(self._queued.commands, 1):
+                    if problem := self._refusal(*each):  # its rights have changed
+                        return discarded(problem)
+                    if not number % HANDLED_AT_ONCE:
+                        await trio.lowlevel.checkpoint()
+                return await self._ordered.execute(self._queued.commands, handle)
         finally:
             self.reset()
 
@@ -239,8 +293,15 @@ class TransactionCommands:
         """EXEC, with this room for the answers."""
         if problem := self._why_not_executed():
             return problem
+        try:
+            with self._holding.pinned():
+                return await self._execute(room)
+        finally:
+            self._holding.clear()
+
+    async def _execute(self, room: AnswerRoom) -> Answer:
         queued, watched, until = self._queued, self._watch.versions, self._watch.until
-        self.reset()
+        self._close()
         client, plan = self._client, TransactionPlan()
         database = client.database
         try:

@@ -14,7 +14,7 @@ A script outside of MULTI is a transaction of its own (`ScriptExecution`).
 """
 
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 from typing import Any, Final
 
@@ -108,11 +108,16 @@ class Transactions:
         services: of the node.
         registry: for the metric.
         rng: for the pauses before scripts run again.
-        may_fill: whether nodes refuse writes when their memory is full.
+        may_fill: returns whether nodes refuse writes when their memory is full.
     """
 
     def __init__(
-        self, services: Services, registry: Registry, rng: random.Random, *, may_fill: bool
+        self,
+        services: Services,
+        registry: Registry,
+        rng: random.Random,
+        *,
+        may_fill: Callable[[], bool],
     ) -> None:
         self.services: Final = services
         self.rng: Final = rng
@@ -179,7 +184,7 @@ class Execution:
         self._watched = watched
         await self._prepare(part)
         order = waves(part.steps.values(), watched)
-        if self._shared.may_fill and order:
+        if self._shared.may_fill() and order:
             await self._ask_for_room(order)
         for wave in order:
             for at in range(0, len(wave), KEYS_AT_ONCE):

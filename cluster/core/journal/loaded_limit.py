@@ -1,0 +1,131 @@
+"""Evicts records while a journal is replayed, so that it loads within a lower `--memory-max`.
+
+A record is dropped, and a watermark stands for it, as after any eviction (`memory.watermarks`).
+Markers go first: the journal has one for each key that was evicted lately. Then the oldest values
+go, since popularity is not saved. Registers and reserved keys stay: no owner may end them alone.
+"""
+
+import struct
+from array import array
+from collections import deque
+from collections.abc import Callable, Sequence
+from itertools import accumulate
+from typing import Final
+
+from cluster.core.reserved_keys import PREFIX
+from cluster.core.storage.clock import LOWEST_BALLOT, READING_BYTES
+from cluster.core.storage.memory.limit import HARD_TENTHS, slots_for
+from cluster.core.storage.memory.watermarks import RECENT_MAX
+from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.core.values import hash_of, partition_shift
+
+KEPT_TENTHS: Final = 9
+"""Eviction leaves this many tenths of the limit. It begins above `HARD_TENTHS`, which a node with
+the same limit has not exceeded."""
+
+UNCHECKED_SHARE: Final = 5
+"""The records are counted again after this part of their size was replayed, at the earliest."""
+
+SAMPLED_RECORDS: Final = 20_000
+"""About how many records are looked at to find the age from which on records go."""
+
+
+def _bytes_of(records: dict[bytes, bytes]) -> int:
+    size_bytes = sum(map(len, records)) + sum(map(len, records.values()))
+    return size_bytes + RECORD_OVERHEAD_BYTES * len(records)
+
+
+def _value_bytes(records: dict[bytes, bytes]) -> int:
+    return _bytes_of({key: each for key, each in records.items() if each[FLAGS_AT] & ENCODING_MASK})
+
+
+def _may_go(key: bytes, record: bytes) -> bool:
+    return record < LOWEST_BALLOT and not key.startswith(PREFIX)
+
+
+class LoadedLimit:
+    """The memory limit of one replay.
+
+    Args:
+        partitions: number of partitions of the ring.
+        bytes_max: `--memory-max`.
+
+    Attributes:
+        evicted: how many values were dropped.
+        recent: the keys of the last ones.
+    """
+
+    def __init__(self, partitions: int, bytes_max: int) -> None:
+        self._bytes_max: Final = bytes_max
+        self._slots: Final = slots_for(partitions, bytes_max)
+        self._shift: Final = partition_shift(partitions) - (self._slots.bit_length() - 1)
+        self._readings: Final[dict[int, array[int]]] = {}
+        """By partition, the watermarks for the dropped records."""
+        self._unchecked_max = bytes_max * HARD_TENTHS // 10
+        """Bytes that may still be added before the records are counted again."""
+        self.evicted = 0
+        self.recent: Final = deque[bytes](maxlen=RECENT_MAX)
+
+    def note_added(
+        self, keys: Sequence[bytes], records: Sequence[bytes], held: Sequence[dict[bytes, bytes]]
+    ) -> None:
+        """Note states that were applied to these partitions, and evict if these hold too much."""
+        added = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
+        self._unchecked_max -= added
+        if self._unchecked_max >= 0:
+            return
+        hard_max = self._bytes_max * HARD_TENTHS // 10
+        if sum(map(_bytes_of, held)) > hard_max:
+            self._drop(held, lambda record: not record[FLAGS_AT] & ENCODING_MASK)
+            if (value_bytes := sum(map(_value_bytes, held))) > hard_max:
+                last = _last_reading(held, value_bytes - self._bytes_max * KEPT_TENTHS // 10)
+                self._drop(held, lambda record: record[:READING_BYTES] <= last)
+        held_bytes = sum(map(_bytes_of, held))
+        self._unchecked_max = max(hard_max - held_bytes, held_bytes // UNCHECKED_SHARE)
+
+    def forget(self, partition: int) -> None:
+        """Note that all earlier states of a partition are void."""
+        self._readings.pop(partition, None)
+
+    def take_watermarks(self) -> dict[int, bytes]:
+        """Hand over the watermarks by partition, as `Watermarks.saved` gives them."""
+        pack = struct.Struct(f">{self._slots}Q").pack
+        found = {partition: pack(*readings) for partition, readings in self._readings.items()}
+        self._readings.clear()
+        return found
+
+    def _drop(self, held: Sequence[dict[bytes, bytes]], is_chosen: Callable[[bytes], bool]) -> None:
+        """Replace the chosen records by watermarks, as far as they may go."""
+        for partition, records in enumerate(held):
+            for key in [key for key, each in records.items() if is_chosen(each)]:
+                if _may_go(key, records[key]):
+                    self._note_dropped(partition, key, records.pop(key))
+
+    def _note_dropped(self, partition: int, key: bytes, record: bytes) -> None:
+        if partition not in self._readings:
+            self._readings[partition] = array("Q", bytes(READING_BYTES * self._slots))
+        readings, slot = self._readings[partition], (hash_of(key) >> self._shift) % self._slots
+        readings[slot] = max(readings[slot], int.from_bytes(record[:READING_BYTES]))
+        if record[FLAGS_AT] & ENCODING_MASK:
+            self.evicted += 1
+            self.recent.append(key)
+
+
+def _last_reading(held: Sequence[dict[bytes, bytes]], excess_bytes: int) -> bytes:
+    """The clock reading up to which records take about this many bytes.
+
+    Partitions are random samples of the keys, so some of them are enough to find it.
+    """
+    every = min(sum(map(len, held)) // SAMPLED_RECORDS + 1, len(held))
+    sample = sorted(
+        (record[:READING_BYTES], RECORD_OVERHEAD_BYTES + len(key) + len(record))
+        for records in held[::every]
+        for key, record in records.items()
+        if _may_go(key, record)
+    )
+    totals = accumulate(size_bytes * every for _, size_bytes in sample)
+    for (reading, _), total in zip(sample, totals, strict=True):
+        if total >= excess_bytes:
+            return reading
+    return LOWEST_BALLOT

@@ -1,0 +1,125 @@
+"""The rule for the memory of a node's process, and how that memory is divided.
+
+A node plans with one figure, its **planned memory**: one and a half times `--memory-max` and
+200 MiB, or without that option its container's limit. Records come first. Clients and hints get
+what the records leave.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import attrs
+
+MIB: Final = 1 << 20
+
+BESIDE_RECORDS_BYTES: Final = 200 * MIB
+"""The part of the planned memory that does not depend on `--memory-max`."""
+
+OWN_BYTES: Final = 128 * MIB
+"""Of this, what the node needs itself: its code, hints, markers, and work under way."""
+
+RECORD_EIGHTHS: Final = 11
+"""Memory that is set aside for records and their hints, in eighths of what the records count."""
+
+CLIENTS_SHARE: Final = 16
+"""Clients get this part of the planned memory in any case."""
+
+HINTS_SHARE: Final = 8
+HINTS_BYTES_MIN: Final = 16 * MIB
+"""Hints get this part of `--memory-max`, and this many bytes more."""
+
+RESERVE_SHARE: Final = 6
+RESERVE_BYTES_MIN: Final = 48 * MIB
+RESERVE_BYTES_MAX: Final = 1024 * MIB
+"""A node without `--memory-max` keeps as much free as this part of its resident memory, within
+these bounds."""
+
+SMALL_BYTES: Final = 512
+"""Python keeps objects up to this size in blocks of 1 MiB. A block is freed only when it is empty,
+and larger objects cannot use its gaps."""
+
+MARGIN_BYTES: Final = 16 * MIB
+BAND_SHARE: Final = 16
+"""Waste counts in full from this margin below the planned memory. It begins to count lower by
+another margin, and by this part of `--memory-max`."""
+
+
+@attrs.frozen
+class Spare:
+    """How far a process is from the nearest limit of the system.
+
+    Attributes:
+        name: what an operator calls that limit.
+        limit_bytes: its size.
+        free_bytes: how much of it is unused.
+        reserve_bytes: how much of that is meant for reads, deletes and repairs.
+    """
+
+    name: str
+    limit_bytes: int
+    free_bytes: int
+    reserve_bytes: int
+
+    @property
+    def above_reserve(self) -> int:
+        """The free bytes beside the reserve; negative while the reserve is in use."""
+        return self.free_bytes - self.reserve_bytes
+
+
+@attrs.frozen
+class MachineMemory:
+    """The memory of a process that runs one node and nothing else.
+
+    Attributes:
+        container_bytes: the smallest limit of the system.
+        resident_bytes: measures the resident memory of the process.
+        spare: measures how far it is from the nearest limit.
+    """
+
+    container_bytes: int
+    resident_bytes: Callable[[], int]
+    spare: Callable[[], Spare]
+
+
+def planned_bytes(memory_max: int) -> int:
+    """The memory that a node with this `--memory-max` needs."""
+    return memory_max * 3 // 2 + BESIDE_RECORDS_BYTES
+
+
+def memory_max_within(container_bytes: int) -> int:
+    """The highest `--memory-max` that fits a container, in whole MiB; 0 if none does."""
+    return max(container_bytes - BESIDE_RECORDS_BYTES, 0) * 2 // 3 // MIB * MIB
+
+
+def left_for_clients(planned: int, held_bytes: int) -> int:
+    """The bytes that a node with this planned memory and these records may keep for clients."""
+    left = planned - OWN_BYTES - held_bytes * RECORD_EIGHTHS // 8
+    return max(left, planned // CLIENTS_SHARE)
+
+
+def left_for_hints(memory_max: int) -> int:
+    """The bytes that the hints of a node with this `--memory-max` may take."""
+    return memory_max // HINTS_SHARE + HINTS_BYTES_MIN
+
+
+def reserve_of(resident_bytes: int) -> int:
+    """The memory that a node of this size keeps free for reads, deletes and repairs."""
+    return min(max(resident_bytes // RESERVE_SHARE, RESERVE_BYTES_MIN), RESERVE_BYTES_MAX)
+
+
+def wasted_bytes(memory_max: int, resident_bytes: int, most_records: int) -> int:
+    """How much of `--memory-max` a node leaves unused, so that it keeps to its planned memory.
+
+    When large values replace small ones, a few keys remain in each block of the small ones, and the
+    large ones need memory beside these blocks. That waste cannot be measured cheaply. So it counts
+    the more, the nearer the process is to its planned memory. A third of the limit always fits.
+
+    Args:
+        memory_max: the limit.
+        resident_bytes: of the process.
+        most_records: the most that the node has held; only these can have left gaps.
+    """
+    band = MARGIN_BYTES + memory_max // BAND_SHARE
+    excess = resident_bytes - (planned_bytes(memory_max) - MARGIN_BYTES - band)
+    most = min(memory_max * 2 // 3, most_records * SMALL_BYTES)
+    return most * min(max(excess, 0), band) // band

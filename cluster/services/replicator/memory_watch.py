@@ -1,0 +1,102 @@
+"""Measures the memory of the process for the replicator, and adapts its memory limit to that.
+
+It needs no timer: records grow only by mail, so the replicator asks before it handles some.
+"""
+
+from math import inf
+from typing import Final
+
+from cluster.core.replication.context import CoordinatorContext
+from cluster.core.storage.memory.container import ContainerLimit, is_filling_up, is_near
+from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare, wasted_bytes
+from cluster.core.telemetry.metrics import Counter
+from cluster.services.node_context import NodeContext
+
+LOOK_S: Final = 0.1
+NEAR_LOOK_S: Final = 0.02
+"""Least time between two measurements; the second applies near a limit of the system."""
+
+BUGGIFIED_LOOK_S: Final = 0.5
+BUGGIFIED_RATE: Final = 0.15
+"""How long and how often a simulated container is full, if buggify chooses that."""
+
+_FULL: Final = Spare("a simulated container", 1024 * MIB, 8 * MIB, 64 * MIB)
+_EMPTY: Final = Spare("a simulated container", 1024 * MIB, 1024 * MIB, 64 * MIB)
+
+
+class MemoryWatch:
+    """See the module.
+
+    Attributes:
+        look_at: the time from which `look` is due.
+    """
+
+    def __init__(
+        self, node: NodeContext, context: CoordinatorContext, machine: MachineMemory | None
+    ) -> None:
+        """Watch a table, given the memory of its process; None: only buggify limits that."""
+        self._node: Final = node
+        self._context: Final = context
+        self._machine: Final = machine
+        is_played = node.environment.is_buggified and context.memory_limit is None
+        self.look_at = -inf if machine is not None or is_played else inf
+        self._most_records = 0
+        self._has_warned = False
+
+    def look(self) -> None:
+        """Measure, and adapt the limit."""
+        context, machine, limit = self._context, self._machine, self._context.memory_limit
+        if machine is None:
+            is_full = self._node.environment.buggify("container_is_full", BUGGIFIED_RATE)
+            self._follow(_FULL if is_full else _EMPTY)
+            self.look_at = context.now + BUGGIFIED_LOOK_S
+        elif limit is None or isinstance(limit, ContainerLimit):
+            spare = machine.spare()
+            self._follow(spare)
+            self._warn_early(spare)
+            self.look_at = context.now + (NEAR_LOOK_S if is_near(spare) else LOOK_S)
+        else:
+            self._count_waste(limit, machine.resident_bytes())
+            self.look_at = context.now + LOOK_S
+
+    def _follow(self, spare: Spare) -> None:
+        context, limit = self._context, self._context.memory_limit
+        if isinstance(limit, ContainerLimit):
+            limit.follow(spare)
+        elif is_near(spare):
+            context.memory_limit = ContainerLimit(context.table, spare)
+            context.memory_limit.refusals = self._refusals()
+
+    def _refusals(self) -> Counter:
+        family = self._node.registry.find("hypercache_dist_full_refusals_total")
+        counter = None if family is None else family.labels()
+        assert isinstance(counter, Counter), "the memory manager has made it"
+        return counter
+
+    def _warn_early(self, spare: Spare) -> None:
+        held = self._context.table.held_bytes
+        if self._has_warned:
+            self._has_warned = is_filling_up(spare, 2 * held)
+        elif is_filling_up(spare, held):
+            self._has_warned = True
+            text = (
+                f"memory is running out: records take {held // MIB} MiB, and "
+                f"{spare.free_bytes // MIB} MiB are left of {spare.name}, "
+                f"{spare.limit_bytes // MIB} MiB. At {spare.reserve_bytes // MIB} MiB this node "
+                "refuses writes: delete something, give it more memory, or allow --eviction lfu"
+            )
+            self._node.log("warning", text)
+            self._node.happened("memory", self._node.node_id, text)
+
+    def _count_waste(self, limit: MemoryLimit, resident_bytes: int) -> None:
+        self._most_records = max(self._most_records, len(self._context.table))
+        limit.wasted = wasted_bytes(limit.bytes_max, resident_bytes, self._most_records)
+        if limit.wasted and not self._has_warned:
+            self._has_warned = True
+            self._node.log(
+                "warning",
+                f"the process takes {resident_bytes // MIB} MiB, nearly all that is planned for "
+                "--memory-max: it holds fewer records while that lasts. If values have become "
+                "larger, a restart frees the memory of the small ones; this line is logged once",
+            )

@@ -1,0 +1,40 @@
+"""The options for memory, beside the limit of a container."""
+
+import pytest
+
+from cluster.config import load
+
+MIB = 1 << 20
+
+
+def loaded(line):
+    return load(line.split(), {}, container_bytes=500 * MIB)
+
+
+@pytest.mark.parametrize(
+    ("line", "memory_mib", "hints_mib"),
+    [
+        ("", 0, 256),
+        ("--eviction none", 0, 256),
+        ("--eviction lfu", 200, 41),
+        ("--eviction lfu --memory-max 0", 0, 256),
+        ("--memory-max 16MiB", 16, 18),
+        ("--memory-max 16MiB --hint-bytes-max 256MiB", 16, 256),
+        ("--memory-max 8GiB", 8192, 256),
+    ],
+)
+def test_limits_that_are_not_given_are_derived(line, memory_mib, hints_mib):
+    config = loaded(line)
+    assert (config.memory_max_bytes, config.hint_bytes_max) == (memory_mib * MIB, hints_mib * MIB)
+
+
+def test_a_limit_that_is_missing_or_too_high_gets_a_warning_with_the_remedy():
+    def misfit(line, *, is_machine=False):
+        return loaded(line).misfit("the limit", 500 * MIB, is_machine=is_machine)
+
+    assert misfit("--memory-max 200MiB") == misfit("", is_machine=True) == ""
+    assert "no --memory-max: writes are refused" in misfit("")
+    assert misfit("--memory-max 201MiB") == (
+        "--memory-max needs 502 MiB, and the limit is 500 MiB: the node may be killed when it "
+        "fills up; set --memory-max 200MiB, or give it more memory"
+    )

@@ -1,0 +1,59 @@
+"""Real nodes whose system gives them little memory."""
+
+import sys
+
+import pytest
+import redis
+import trio
+
+from cluster.launch import launch_cluster
+from cluster.net.addresses import parse_address
+
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.skipif(sys.platform != "linux", reason="only Linux limits all memory by ulimit"),
+]
+
+LIMITED = (
+    "import resource, runpy; resource.setrlimit(resource.RLIMIT_DATA, (300 << 20, 300 << 20)); "
+    "runpy.run_module('cluster.node', run_name='__main__')"
+)
+VALUE = bytes(200_000)
+
+
+def fill(client, prefix):
+    """Write until ten writes in a row are refused; returns the written keys and the error."""
+    keys, refusals = [], []
+    while len(refusals) < 10:
+        assert len(keys) < 1500, "more than the limit"
+        try:
+            client.set(f"{prefix}{len(keys)}", VALUE)
+        except redis.OutOfMemoryError as error:
+            refusals.append(str(error))
+        else:
+            keys.append(f"{prefix}{len(keys)}")
+            refusals.clear()
+    return keys, refusals[-1]
+
+
+def fill_and_free(address):
+    with redis.Redis(*parse_address(address), socket_timeout=60) as client:
+        keys, refusal = fill(client, "old")
+        assert len(keys) > 250
+        assert "is about to run out of memory" in refusal
+        assert "left of the limit of ulimit -d, 300 MiB: delete something" in refusal
+        assert client.exists(*keys) == len(keys), "nothing is evicted"
+        assert client.get(keys[0]) == VALUE
+        assert client.delete(*keys[:200]) == 200
+        assert len(fill(client, "new")[0]) > 10
+
+
+async def test_a_node_warns_and_refuses_writes_before_its_memory_runs_out():
+    command, options = (sys.executable, "-c", LIMITED), ("--resp", "127.0.0.1:0")
+    async with launch_cluster(1, command=command, options=options) as cluster:
+        (node,) = cluster.nodes
+        await trio.to_thread.run_sync(fill_and_free, node.resp)
+        log = node.log_path.read_text()
+        assert "there is no --memory-max" in log
+        assert "memory is running out" in log
+        assert await node.terminate() == 0
