@@ -78,6 +78,8 @@ SITES: Final = (
     "session_one_message_per_frame",
     "client_asks_owners",
     "ordered_small_pages",
+    "clients_run_out_of_memory",
+    "container_is_full",
 )
 """All buggify sites of the product: every name that `Environment.buggify` is called with."""
 

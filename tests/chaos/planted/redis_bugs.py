@@ -1,9 +1,11 @@
 """Known bugs of the Redis port, planted one at a time; see `bugs`. Most were in release 0.1.0."""
 
 from contextlib import contextmanager
+from math import inf
 from unittest.mock import patch
 
 from cluster.core.redis import calls
+from cluster.core.redis.table import COMMANDS
 from cluster.gateway.control.channels import Channels
 from cluster.gateway.redis import batches
 from cluster.gateway.redis.records.own_copy import LocalReads
@@ -79,3 +81,25 @@ def scripts_write_on_any_value():
 def own_copy_forgets_writes():
     """The own copy answers READONLY clients though it lacks what they have written."""
     return patch.object(LocalReads, "wrote", lambda *_: None)
+
+
+def lost_watches_are_forgotten():
+    """A client that has lost its watched keys for lack of room executes its transaction."""
+    drop = TransactionCommands._drop
+
+    def forgetful(self):
+        drop(self)
+        self._watch.until = inf
+
+    return patch.object(TransactionCommands, "_drop", forgetful)
+
+
+def dropped_commands_count_as_done():
+    """A transaction that has lost a SET for lack of room still runs, and answers OK for it."""
+
+    def queue(self, command, words, size_bytes):
+        if not self._holding.grow(size_bytes) and command.name == "set":
+            command, words = COMMANDS["unwatch"], [b"unwatch"]
+        self._queued.commands.append((command, words))
+
+    return patch.object(TransactionCommands, "_queue", queue)

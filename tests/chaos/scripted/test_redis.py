@@ -144,3 +144,25 @@ async def test_a_client_deletes_a_key_that_only_its_node_still_has(world):
         await other.delete("key")
         await client.delete("key")
         await client.get("key")
+
+
+LITTLE_ROOM = {"client_memory_max_bytes": 5_000, **REDIS}
+"""One watched key fits, or a transaction of six small commands."""
+
+
+@shows({bugs.dropped_commands_count_as_done: violation.REGULAR_READS}, **LITTLE_ROOM)
+async def test_a_transaction_finds_no_room_for_its_last_commands(world):
+    keys = [f"key{number}" for number in range(12)]
+    async with redis_at(world, "n1", TRANSACTION) as client, redis_at(world, "n1") as other:
+        await attempt(client.set_many, {key: client.new_value() for key in keys})
+        await other.get_many(keys)
+
+
+@shows({bugs.lost_watches_are_forgotten: violation.LINEARIZABLE}, **LITTLE_ROOM)
+async def test_a_watch_makes_room_for_a_transaction_that_writes_its_key(world):
+    async with (
+        redis_at(world, "n1", WATCH) as watcher,
+        redis_at(world, "n1", TRANSACTION) as other,
+        under_way(watcher.add, "key", "watched", for_s=WATCHING_S / 2),
+    ):
+        await other.set_many({"key": "first", "other": "second"})
