@@ -7,6 +7,7 @@ x-node: &node
   pull_policy: never  # n1 builds it; several builds of one tag would race
   restart: unless-stopped
   stop_grace_period: 30s  # a clean shutdown takes up to 10 s
+  mem_limit: 1024m  # one and a half times HYPERCACHE_MEMORY_MAX, and 200 MiB
   healthcheck:  # healthy: ready to serve
     test: [CMD, python, -c, "import urllib.request as web; web.urlopen('http://127.0.0.1:8946/readyz')"]
     interval: 10s
@@ -18,6 +19,7 @@ x-options: &options
   HYPERCACHE_SEED: n1:7946,n2:7946,n3:7946
   HYPERCACHE_BOOTSTRAP_EXPECT: 3
   HYPERCACHE_DATA_DIR: /var/lib/hypercache
+  HYPERCACHE_MEMORY_MAX: 512MiB
   HYPERCACHE_INSECURE: 1  # only containers of this network reach the nodes
 
 services:

@@ -16,6 +16,7 @@ import yaml
 
 from cluster.cli.main import parse_line
 from cluster.config import load
+from cluster.core.storage.memory.sizing import planned_bytes
 from cluster.gateway.http.actor import HEALTH_CHECKS
 from cluster.parsing.values import duration_s, port_of
 
@@ -46,6 +47,8 @@ def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
         given = {option: str(value) for option, value in service["environment"].items()}
         config = configs[name] = load([], IMAGE | given)
         assert config.node_id == name
+        assert config.memory_max_bytes
+        assert planned_bytes(config.memory_max_bytes) <= int(service["mem_limit"][:-1]) << 20
         assert config.advertise in config.seeds
         assert service["volumes"] == [f"{name}:{config.data_dir}"]
         [(port, path)] = ASKED.findall(service["healthcheck"]["test"][-1])
