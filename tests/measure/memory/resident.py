@@ -1,4 +1,4 @@
-"""Measures the resident memory of real nodes: `python tests/measure/memory.py [CASE ...]`.
+"""Measures the memory of real nodes: `python tests/measure/memory/resident.py [CASE ...]`.
 
 Each case prints the peak and the last value, beside what the manual plans for `--memory-max`.
 `MEMORY_MIB` sets that limit; the default is 64. It needs Linux and redis-py.
