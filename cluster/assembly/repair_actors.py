@@ -55,7 +55,9 @@ def _anti_entropy(wiring: Wiring) -> AntiEntropy:
         wiring.node,
         AntiEntropyOptions(
             interval_s=config.sync_interval_s,
-            ages=PurgeAges(config.tombstone_ttl_ms, config.clock_offset_max_ms),
+            ages=PurgeAges(
+                config.tombstone_ttl_ms, config.clock_offset_max_ms, bool(config.memory_max_bytes)
+            ),
             marks_missed=config.no_hints,
         ),
     )

@@ -101,6 +101,7 @@ def _replicator(
             partitions=config.virtual_nodes,
             clock_offset_max_ms=config.clock_offset_max_ms,
             tombstone_ttl_ms=config.tombstone_ttl_ms,
+            tombstone_max_bytes=config.tombstone_max_bytes,
             on_serving=on_serving,
             on_fenced=on_fenced,
             sync_interval_ms=0 if config.no_anti_entropy else round(config.sync_interval_s * 1000),

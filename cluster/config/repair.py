@@ -23,11 +23,17 @@ class RepairOptions:
     repairs the peer."""
 
     tombstone_ttl_ms: int = milliseconds(
-        "tombstone-ttl", "1m", "30d", "4h", "shortest time to keep tombstones of deleted keys"
+        "tombstone-ttl", "1m", "30d", "4h", "shortest time to keep tombstones, without --memory-max"
     )
-    """A tombstone is purged later, once every owner is known to have it. Writes and hints older
-    than half of this are refused. Restart a node that was cut off for longer. Must exceed
-    `--hint-ttl` by more than 10 minutes."""
+    """A tombstone is purged later, once every owner is known to have it. If all owners have a
+    memory limit, that happens within minutes. Writes and hints older than half of this are refused.
+    Restart a node that was cut off for longer. Must exceed `--hint-ttl` by more than 10 minutes."""
+
+    tombstone_max_bytes: int = size(
+        "tombstone-bytes-max", "0B", "1024GiB", "32MiB", "memory for tombstones beside --memory-max"
+    )
+    """Each deleted, expired or evicted key and each released lock takes its key and about 150
+    bytes until it is purged. What exceeds this size counts for `--memory-max`."""
 
     hint_count_max: int = count(
         "hint-count-max", "0", "1000000000", "1000000", "most hints in total"

@@ -27,6 +27,8 @@ EXPIRY_WRONG_S: Final = 2 * DAY_S
 """Time before it expires at which it counts as wrong: afterwards, others refuse the node."""
 BEHIND_S: Final = 30.0
 """Age of changes that are not on the disk from which on that is wrong."""
+GONE_SHARE_MAX: Final = 0.1
+"""Share of `--memory-max` above which tombstones and markers are named as a cause."""
 MARKER_BYTES: Final = 190
 MARKERS_MIN: Final = 1_000
 """Memory for the marker of a removed page or an expired key, and how many are worth a warning."""
@@ -230,6 +232,7 @@ def _memory(nodes: Sequence[NodeAnswers]) -> Finding:
     seen = [
         f"{each.id} uses {size_text(memory_of(each.status))} of "
         f"{size_text(each.status['memory_max'])}"
+        + (f", {size_text(gone)} of it for keys that are gone" if (gone := _gone(each)) else "")
         for each in full
     ]
     headline = nodes_that((each.id for each in full), "is low on memory", "are low on memory")
@@ -240,15 +243,30 @@ def _memory(nodes: Sequence[NodeAnswers]) -> Finding:
         seen.insert(0, f"nodes refuse writes, {refused:.0f} in an hour")
     if evicted:
         seen.insert(0, f"{evicted:.0f} values were evicted so far, {_share(share)} in an hour")
+    advice = (
+        "raise --memory-max on all nodes, add nodes (hypercache plan join), or let values live "
+        "shorter (--ttl); what was evicted reads as absent"
+    )
+    if any(map(_gone, full)):
+        advice = (
+            "keys that are gone are purged within minutes while all owners run: start those that "
+            f"are away, or raise --tombstone-bytes-max; otherwise {advice}"
+        )
     return judged(
         "there is memory for all values",
         named(seen),
-        "raise --memory-max on all nodes, add nodes (hypercache plan join), or let values live "
-        "shorter (--ttl); what was evicted reads as absent",
+        advice,
         "as far as --memory-max goes",
         headline=headline,
         is_warning=refused < 1 and share < EVICTED_SHARE_MAX,
     )
+
+
+def _gone(node: NodeAnswers) -> int:
+    """Return the bytes of `--memory-max` that tombstones and markers take; 0 if they are few."""
+    status = node.status
+    counted = int(status.get("tombstone_bytes", 0) - status.get("tombstone_bytes_max", 0))
+    return counted if counted > GONE_SHARE_MAX * status["memory_max"] else 0
 
 
 def _markers(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
@@ -259,10 +277,13 @@ def _markers(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
     seen, away_s = [], max(each.metric("hints_oldest_age_seconds") for each in nodes)
     for each in [node for node in nodes if node.away and "ordered_records" in node.status]:
         status = each.status
-        others = status["keys"] + status["ordered_records"] + each.metric("tombstones")
+        others = status["keys"] + status["ordered_records"]
+        if not status["memory_max"]:  # then tombstones stay for hours anyway
+            others += each.metric("tombstones")
         if (count := int(status["records"] - others)) >= MARKERS_MIN:
             rate = count * MARKER_BYTES / (away_s or each.uptime_s)
-            left = age_text(max(0, status["memory_max"] - memory_of(status)) / rate)
+            spare = max(0, status.get("tombstone_bytes_max", 0) - status.get("tombstone_bytes", 0))
+            left = age_text((max(0, status["memory_max"] - memory_of(status)) + spare) / rate)
             seen.append(
                 f"{each.id} holds {size_text(count * MARKER_BYTES)}, gains about "
                 f"{size_text(int(rate * HOUR_S))} an hour, and "
@@ -270,9 +291,10 @@ def _markers(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
             )
     advice = (
         "start the owners that are away, or remove them (hypercache plan remove); until then, "
-        "only nodes with --memory-max and --eviction lfu drop markers to make room"
+        "only nodes with --memory-max and --eviction lfu drop markers to make room, and none of "
+        "counters or locks"
     )
-    headline = "Markers of expired keys and pages pile up while an owner is away"
+    headline = "Markers of deleted and expired keys pile up while an owner is away"
     if seen:
         yield judged("markers are purged", named(seen), advice, headline=headline, is_warning=True)
 

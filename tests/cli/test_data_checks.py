@@ -155,7 +155,16 @@ def test_markers_that_pile_up_while_an_owner_is_away():
 
     assert seen() == ["n1 holds 10.0 MiB, gains about 60.0 MiB an hour, and has no limit"]
     assert seen(memory_max=220 * MIB)[0].endswith("reaches --memory-max in 3 h")
+    assert seen(tombstones=55_000, memory_max=220 * MIB) == seen(memory_max=220 * MIB)
     assert seen("alive alive alive") == seen(tombstones=55_000) == []
+
+
+@pytest.mark.parametrize(("tombstone_mib", "is_blamed"), [(40, False), (112, True)])
+def test_a_full_node_blames_tombstones_only_if_they_count(tombstone_mib, is_blamed):
+    sizes = {"tombstone_bytes": tombstone_mib * MIB, "tombstone_bytes_max": 32 * MIB}
+    [(_, seen, advice)] = found(seen_by("n1", memory_max=100 * MIB, memory_bytes=99 * MIB, **sizes))
+    assert seen.endswith("80.0 MiB of it for keys that are gone") == is_blamed
+    assert ("--tombstone-bytes-max" in advice) == is_blamed
 
 
 def test_scripts_that_were_refused():

@@ -61,7 +61,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "sync-interval": "5s", "no-anti-entropy": "true",
         "rebalance-rate": "8MiB", "rebalance-sources": "2", "no-rebalance": "true",
         "no-hints": "true", "hint-ttl": "1h", "tombstone-ttl": "2h", "hint-count-max": "5",
-        "hint-bytes-max": "1MiB",
+        "hint-bytes-max": "1MiB", "tombstone-bytes-max": "1MiB",
         "hint-node-count-max": "4", "hint-node-bytes-max": "512KiB",
         "read-consistency": "one", "write-consistency": "ALL",
         "trace": "/t", "trace-sample": "0.5", "otlp": "http://c.example:4318", "otlp-sample": "1",

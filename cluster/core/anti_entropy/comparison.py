@@ -106,6 +106,7 @@ class SessionResult:
         root: the sum of the roots that both nodes had, if all shared partitions were equal; else
             None.
         their_interval_ms: the peer's `DigestReply.interval_ms`.
+        purges_early: whether both nodes purge tombstones early.
         divergent: number of keys of which one of the two nodes was behind.
         pulled: number of the peer's records that were new here.
         pushed: number of records that the peer has taken.
@@ -121,6 +122,7 @@ class SessionResult:
     lacking_leaves: list[int] = attrs.field(factory=list)
     root: int | None = None
     their_interval_ms: int = 0
+    purges_early: bool = False
     divergent: int = 0
     pulled: int = 0
     pushed: int = 0
@@ -160,7 +162,7 @@ class Comparison:
         self._result: Final = result
         self._geometry: Final = geometry
         self._new_id: Final = new_id
-        self._ages: Final = ages
+        self._ages = ages
         self._first: Final = frozenset(first)
         self._limits: Final = limits
         self.left_out = False
@@ -233,6 +235,8 @@ class Comparison:
         elif not dirty:
             self._result.root = root
         self._result.their_interval_ms = theirs.interval_ms
+        self._ages = self._ages.agreed(peer_purges_early=theirs.purges_early)
+        self._result.purges_early = self._ages.purges_early
         # Differences that need no repair stay, and may use up a session. So each starts elsewhere.
         start = hash_of(b"%d" % self._result.at_ms) % max(1, len(dirty))
         turned = [*dirty[start:], *dirty[:start]]

@@ -22,12 +22,17 @@ from typing import Final, TypeAlias
 
 import attrs
 
+from cluster.core.anti_entropy.tombstone_gc import EARLY_AGE_MS, MESSAGE_LIFETIME_MS
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
 from cluster.core.storage.record import EXPIRES, EXPIRY_BYTES, TOMBSTONE
 from cluster.core.values import COUNTER_BITS
 
 ABSENT: Final = b""
 """The version of a key that a node does not hold; lower than every other version."""
+
+EARLY_REPAIR_MS: Final = EARLY_AGE_MS + MESSAGE_LIFETIME_MS - 5_000
+"""Age up to which owners that purge early send each other missing tombstones: until shortly before
+the first of them can have its proof."""
 
 _FLAGGED: Final = STAMP_BYTES + 1
 _EXPIRING: Final = _FLAGGED + EXPIRY_BYTES
@@ -44,6 +49,14 @@ class PurgeAges:
     offset_ms: int
     """Time after its expiry from which on a record may have been purged: as far as clocks may
     differ."""
+    purges_early: bool = False
+    """Whether this node purges tombstones early if the other owners do; see `tombstone_gc`."""
+
+    def agreed(self, *, peer_purges_early: bool) -> "PurgeAges":
+        """The ages for a comparison with another owner."""
+        if self.purges_early and peer_purges_early:
+            return attrs.evolve(self, tombstone_ms=EARLY_REPAIR_MS)
+        return attrs.evolve(self, purges_early=False)
 
     def is_purgeable(self, version: bytes, wall_ms: int) -> bool:
         """Whether a node that lacks the record with this version may have purged it."""

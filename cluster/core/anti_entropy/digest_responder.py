@@ -89,6 +89,7 @@ class DigestResponder:
         warming: Callable[[], int] = lambda: 0,
         hinted: Callable[[], Iterable[int]] = lambda: (),
         interval_ms: int = 0,
+        purges_early: bool = False,
     ) -> None:
         """Set up the responder.
 
@@ -100,6 +101,7 @@ class DigestResponder:
             warming: returns the partitions whose local copy is not complete yet, as a bitmap.
             hinted: returns the partitions for which this node queues hints.
             interval_ms: the interval of this node's own comparisons; 0: it begins none.
+            purges_early: whether this node purges tombstones early if all owners do.
         """
         self._node_id: Final = node_id
         self._boot: Final = boot
@@ -108,6 +110,7 @@ class DigestResponder:
         self._which_are_warming: Final = warming
         self._hinted: Final = hinted
         self._interval_ms: Final = interval_ms
+        self._purges_early: Final = purges_early
         self._shared: dict[NodeId, list[int]] = {}
         self._view: RingView | None = None
         self.counters: Final = ResponderCounters()
@@ -225,7 +228,12 @@ class DigestResponder:
         is_equal = question.root and not warming and root_sum(roots) == question.root
         sums = b"" if is_equal else packed(roots)
         return self._reply(
-            question, sums=sums, warming=warming, hinted=hinted, interval_ms=self._interval_ms
+            question,
+            sums=sums,
+            warming=warming,
+            hinted=hinted,
+            interval_ms=self._interval_ms,
+            purges_early=self._purges_early,
         )
 
     def _warming(self, shared: Sequence[int]) -> bytes:

@@ -33,6 +33,10 @@ that one an older record has the newer one. With five owners, two may lack it. O
 receive an older record between the two comparisons, and pass it on to the other before it is
 repaired itself. This case is not excluded.
 
+**Early purging.** The proof does not depend on the age limit. If all owners of a partition have a
+memory limit, they purge tombstones from `EARLY_AGE_MS` on, much as they purge expired records. They
+tell each other in comparisons, since an owner that keeps a tombstone would send it back for hours.
+
 The second comparison also serves as the first one for records that have passed their age limit by
 then. Work is done in slices. This module does not compare, and it reads no clock.
 
@@ -64,6 +68,10 @@ from cluster.core.values import COUNTER_BITS, BootId, NodeId, hash_of
 
 MESSAGE_LIFETIME_MS: Final = 65_000
 """Longer than any message between nodes is valid, which is 60 s at most."""
+
+EARLY_AGE_MS: Final = 15_000
+"""Age limit of tombstones for early purging. The stamp of a register may be 10 s old when it is
+written, and must not be past its age limit by then."""
 
 BATCH_MS: Final = 2 * MESSAGE_LIFETIME_MS
 """Leaves time for all owners to retire a batch of registers, and then to compare twice."""
@@ -142,6 +150,7 @@ class TombstoneGc:
         *,
         tombstone_ttl_ms: int,
         offset_ms: int,
+        purges_early: bool = False,
         settle_ms: int = MESSAGE_LIFETIME_MS,
         is_hinted: Callable[[int], bool] = lambda _: False,
         is_current: Callable[[NodeId, BootId], bool] = lambda _node, _boot: True,
@@ -154,6 +163,7 @@ class TombstoneGc:
             promises: its promises.
             tombstone_ttl_ms: least age of a tombstone before it is purged.
             offset_ms: how far two clocks may differ.
+            purges_early: whether this node has a memory limit; see the module.
             settle_ms: least time between the two comparisons.
             is_hinted: whether this node queues hints for a partition.
             is_current: whether no newer boot of a node is known.
@@ -162,6 +172,10 @@ class TombstoneGc:
         self._table: Final = table
         self._promises: Final = promises
         self._ttl_ms: Final = tombstone_ttl_ms
+        self._least_age_ms: Final = EARLY_AGE_MS if purges_early else tombstone_ttl_ms
+        """The age limit of tombstones if all other owners purge early."""
+        self._early_peers: Final[set[NodeId]] = set()
+        """The owners whose last comparison with this node has agreed on early purging."""
         self._offset_ms: Final = offset_ms
         self._settle_ms: Final = settle_ms
         self._is_hinted: Final = is_hinted
@@ -200,6 +214,7 @@ class TombstoneGc:
         if is_same:
             return  # a member has another address
         self._since_ms = wall_ms
+        self._early_peers.clear()
         for partition in [each for each in self._due_ms if self._node_id not in view.rows[each]]:
             del self._due_ms[partition]
             self._not_before_ms.pop(partition, None)
@@ -222,7 +237,7 @@ class TombstoneGc:
         digests = self._table.digests
         if digests.tombstones:
             came = digests.tombstones.items()
-            self._note((p, (_number(hlc) >> COUNTER_BITS) + self._ttl_ms) for p, hlc in came)
+            self._note((p, (_number(hlc) >> COUNTER_BITS) + self._least_age_ms) for p, hlc in came)
             digests.tombstones.clear()
         if digests.expiries:
             self._note((p, _number(at) + self._offset_ms) for p, at in digests.expiries.items())
@@ -237,6 +252,8 @@ class TombstoneGc:
         wall_ms: int,
         boot: BootId = 0,
         lacking_leaves: Sequence[int] | None = None,
+        *,
+        purges_early: bool = False,
     ) -> None:
         """Note that partitions were compared with another owner. Call `note_new_markers` before.
 
@@ -249,7 +266,12 @@ class TombstoneGc:
             boot: boot of the other owner.
             lacking_leaves: leaves in which one of the two nodes lacked a register past its age
                 limit; None if the comparison did not look for that.
+            purges_early: whether both nodes purge early.
         """
+        if purges_early:
+            self._early_peers.add(node_id)
+        else:
+            self._early_peers.discard(node_id)
         if at_ms > wall_ms + self._offset_ms:
             return
         began_ms = at_ms - self._offset_ms  # by any clock
@@ -342,7 +364,9 @@ class TombstoneGc:
         if partition in self._busy:
             began_ms -= began_ms % BATCH_MS
         records = self._table.partition(partition)
-        latest = (max(0, began_ms - self._ttl_ms) << COUNTER_BITS | _COUNTERS).to_bytes(8, "big")
+        is_agreed = self._early_peers.issuperset(self._others(partition) or ())
+        age_ms = self._least_age_ms if is_agreed else self._ttl_ms
+        latest = (max(0, began_ms - age_ms) << COUNTER_BITS | _COUNTERS).to_bytes(8, "big")
         expiry = max(0, began_ms - self._offset_ms).to_bytes(EXPIRY_BYTES, "big")
         self._table.purge_cutoffs.note(partition, latest, expiry, but)
         most = min(PURGED_MAX, limit // PURGE_COST + 1)
@@ -424,9 +448,9 @@ class TombstoneGc:
         return [owner for owner in owners if owner != self._node_id]
 
     def _purgeable_at_ms(self, record: bytes) -> int:
-        """Return when a tombstone or expiring record passes its age limit."""
+        """Return when a tombstone or expiring record passes its age limit, at the earliest."""
         if record[FLAGS_AT] >= TOMBSTONE:
-            return (_number(reading_of(record)) >> COUNTER_BITS) + self._ttl_ms
+            return (_number(reading_of(record)) >> COUNTER_BITS) + self._least_age_ms
         return aging_from_ms(record) + self._offset_ms
 
 

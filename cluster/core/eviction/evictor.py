@@ -11,6 +11,10 @@ value did. It is kept for 5 s, and all markers together take a twentieth of the 
 it is dropped, and a watermark stands for it (`watermarks`). So every eviction makes room at once,
 even while an owner is unreachable and the owners cannot agree on anything.
 
+**Tombstones go first.** If markers take more memory than the table leaves uncounted, a node that
+needs room drops those of ordinary keys before it evicts a value. It tells no other owner: the
+watermark refuses every record that the tombstone would have refused.
+
 All owners notice the need at about the same time, so each one evicts its share. A node that has
 fewer records left than its share lets others begin. Otherwise the quickest node would evict all
 records that it decides for.
@@ -34,14 +38,15 @@ from cluster.core.eviction.registers import MARKER_BYTES, EvictRegister, Registe
 from cluster.core.eviction.victims import VictimSampler, eviction_marker
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.replication.writes import WriteCoordinator
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import is_ballot
+from cluster.core.storage.clock import hlc_of, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import NodeId, partition_of, partition_shift
+from cluster.core.values import COUNTER_BITS, NodeId, partition_of, partition_shift
 
 LOOK_FORTIETHS: Final = 28
 """Memory use from which room may be needed for the markers of registers, in fortieths of the
@@ -203,7 +208,12 @@ class Evictor:
             self._missing, self._missing_until_ms = memory_limit.missing, wall_ms + PATIENCE_MS
         elif memory_limit.missing and not wall_ms < self._missing_until_ms <= wall_ms + PATIENCE_MS:
             memory_limit.missing = self._missing = 0  # the write was not sent again
-        self.free_markers()
+        dropped = self.forgotten
+        if self.free_markers():
+            if not found and self.forgotten == dropped:
+                self._rest_until_ms = wall_ms + PAUSE_MS
+            memory_limit.has_victims = True
+            return found
         held = memory_limit.held_bytes
         taken = held + self._registers.to_keep_free
         wanted_max = memory_limit.begins_max
@@ -235,11 +245,14 @@ class Evictor:
 
     # ------------------------------------------------------------------ how much
 
-    def free_markers(self) -> None:
+    def free_markers(self) -> bool:
         """Drop markers that are old, or that take too much memory.
 
         Markers of evicted records are found in the order of the evictions. Markers of expired
-        records are searched for, partition by partition, if room is needed.
+        records and tombstones are searched for, partition by partition, if room is needed.
+
+        Returns:
+            Whether the search will make more room in a moment, so that no value is to be evicted.
         """
         wall_ms = self._context.wall_ms
         table, count, most = self._table, 0, self._markers_max
@@ -257,17 +270,43 @@ class Evictor:
                 break
             key, _ = table.ended.popleft()
             count += self._drop_marker(key, table.get(key))
-        looked = 0 if self._memory_limit.held_bytes > self._low else LOOKED_MAX
-        while (
-            table.gone - table.gone_registers > most
-            and looked < LOOKED_MAX
-            and count < MARKERS_FREED_MAX
-        ):
-            records = table.partition(self._next_partition)
-            self._next_partition = (self._next_partition + 1) % table.partitions
-            looked += len(records) + 1
-            count += sum(self._drop_marker(key, record) for key, record in list(records.items()))
         self.forgotten += count
+        return self._search_markers(MARKERS_FREED_MAX - count)
+
+    def _search_markers(self, most: int) -> bool:
+        """Drop about `most` markers of the next partitions; returns as `free_markers`."""
+        table = self._table
+        is_urgent = self._memory_limit.held_bytes > self._memory_limit.begins_max
+        young_from_ms = self._context.wall_ms - MARKER_KEPT_LEAST_MS
+        looked = dropped = young = 0
+        while looked < LOOKED_MAX and dropped < most and self._markers_take_room():
+            partition = self._next_partition
+            self._next_partition = (partition + 1) % table.partitions
+            records = table.partition(partition)
+            looked += len(records) + 1
+            is_whole = not table.watermarks.lacking >> partition & 1
+            for key, record in list(records.items()):
+                if record[rec.FLAGS_AT] != rec.TOMBSTONE:
+                    dropped += self._drop_marker(key, record)
+                elif is_whole and not is_ballot(record) and not key.startswith(PREFIX):
+                    if is_urgent or hlc_of(record) >> COUNTER_BITS <= young_from_ms:
+                        self._replace_by_watermark(key, record)
+                        dropped += 1
+                    else:  # its watermark would evict the writes that are still under way
+                        young += 1
+        self.forgotten += dropped
+        goes_on = dropped > 0 or (young > 0 and not self._memory_limit.wanted)
+        return goes_on and self._markers_take_room()
+
+    def _markers_take_room(self) -> bool:
+        """Whether room is needed, and enough markers of ordinary keys count to search for them."""
+        table = self._table
+        ordinary = table.gone - table.gone_registers + table.tombstones - table.deleted_registers
+        if ordinary <= self._markers_max or not table.counted_marker_bytes:
+            return False
+        limit = self._memory_limit
+        taken = limit.held_bytes + self._registers.to_keep_free
+        return bool(limit.wanted or limit.missing) or taken > self._low
 
     def _drop_marker(self, key: bytes, record: bytes | None) -> bool:
         """Replace a marker by a watermark; returns False if the record stays."""
@@ -277,9 +316,12 @@ class Evictor:
         if self._table.watermarks.lacking >> partition & 1:  # an older record may yet be pulled
             self._put_off.setdefault(partition, {})[key] = rec.expiry_of(record)
             return False
+        self._replace_by_watermark(key, record)
+        return True
+
+    def _replace_by_watermark(self, key: bytes, record: bytes) -> None:
         self._table.watermarks.raise_for(key, record)
         self._table.remove(key)
-        return True
 
     @property
     def _fair_share(self) -> float:

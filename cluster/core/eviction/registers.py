@@ -13,7 +13,8 @@ some minutes, or as long as an owner is unreachable. For a counter it takes as m
 counter did. So room is reserved in advance, a fifth of the limit if all records are registers, and
 only as many registers are evicted as fit into it. Otherwise a single write that waits for room
 would evict all registers, and still wait. Larger registers, such as most results of cached
-functions, free more than their markers take, and need no such room.
+functions, free more than their markers take, and need no such room. The memory that the table does
+not count (`RecordTable.uncounted_bytes_max`) is used first, and replaces as much of the reserve.
 """
 
 from collections.abc import Callable
@@ -35,6 +36,8 @@ fifth."""
 SAMPLE_MS: Final = 1_000
 SAMPLED: Final = 200
 """How often the share of registers is estimated, and from how many records."""
+LOOKED_MAX: Final = 5_000
+"""Most records that are looked at to find these among markers."""
 
 UNDER_WAY_MAX: Final = 64
 """Registers whose eviction is under way at the same time."""
@@ -89,10 +92,17 @@ class RegisterEvictions:
         return int(self._share * self._bytes_max) // RESERVE_SHARE
 
     @property
+    def _uncounted_room_bytes(self) -> int:
+        """Memory that further markers can take without counting for the limit."""
+        table = self._table
+        taken = table.marker_bytes + len(self.under_way) * MARKER_BYTES
+        return max(0, table.uncounted_bytes_max - taken)
+
+    @property
     def to_keep_free(self) -> int:
         """Bytes to keep free for the markers of registers that are yet to be evicted."""
         if self._share:
-            return max(0, self._reserve_bytes - self._marker_bytes)
+            return max(0, self._reserve_bytes - self._marker_bytes - self._uncounted_room_bytes)
         return 0
 
     def sample_registers(self) -> None:
@@ -102,11 +112,13 @@ class RegisterEvictions:
             return
         self._sample_at_ms = wall_ms + SAMPLE_MS
         table, live = self._table, list[bool]()
+        looked = 0
         for _ in range(table.partitions):
-            records = islice(table.partition(self._next_partition).values(), SAMPLED)
+            records = list(islice(table.partition(self._next_partition).values(), SAMPLED))
+            looked += len(records)
             self._next_partition = (self._next_partition + 1) % table.partitions
             live += [is_ballot(each) for each in records if each[rec.FLAGS_AT] & rec.ENCODING_MASK]
-            if len(live) >= SAMPLED:
+            if len(live) >= SAMPLED or looked >= LOOKED_MAX:
                 break
         self._share = sum(live) / max(len(live), 1)
 
@@ -114,7 +126,8 @@ class RegisterEvictions:
         """Whether a register of a partition may be evicted now."""
         if len(self.under_way) >= UNDER_WAY_MAX:
             return False
-        if len(record) < 2 * MARKER_BYTES and self._marker_bytes >= self._reserve_bytes:
+        has_room = self._uncounted_room_bytes or self._marker_bytes < self._reserve_bytes
+        if len(record) < 2 * MARKER_BYTES and not has_room:
             return False
         routes = self._context.routes
         return routes.route(routes.groups[partition]).serves[Level.LINEARIZABLE]

@@ -19,7 +19,7 @@ is evicted by a step of its own (`eviction.registers`).
 """
 
 import random
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from typing import Final
 
 from cluster.core.reserved_keys import PREFIX, any_reserved
@@ -61,6 +61,12 @@ def _may_be_lock(record: bytes, wall_ms: int) -> bool:
     value_bytes = len(record) - rec.HEADER_BYTES - rec.EXPIRY_BYTES
     is_bytes = record[rec.FLAGS_AT] & rec.ENCODING_MASK == rec.BYTES
     return expiry_ms <= wall_ms + SOON_MS or (is_bytes and value_bytes <= TOKEN_BYTES_MAX)
+
+
+def _keys_of_values(records: Mapping[bytes, bytes]) -> list[bytes]:
+    """The keys that have a value and are not reserved."""
+    keys = [key for key, record in records.items() if record[rec.FLAGS_AT] & rec.ENCODING_MASK]
+    return [key for key in keys if not key.startswith(PREFIX)]
 
 
 class VictimSampler:
@@ -133,8 +139,9 @@ class VictimSampler:
         for partition in rng.sample(partitions, min(PARTITIONS_MAX, len(partitions))):
             records = self._table.partition(partition)
             keys = self._some_of(list(records))
-            if any_reserved(keys):
-                keys = self._some_of([key for key in records if not key.startswith(PREFIX)])
+            values = sum(1 for key in keys if records[key][rec.FLAGS_AT] & rec.ENCODING_MASK)
+            if any_reserved(keys) or 2 * values < len(keys):
+                keys = self._some_of(_keys_of_values(records))
             for key in keys:
                 record = records[key]
                 if not record[rec.FLAGS_AT] & rec.ENCODING_MASK:

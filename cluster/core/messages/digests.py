@@ -53,6 +53,7 @@ class DigestReply:
         refused: the `FailureCode` if the request was refused, else 0.
         interval_ms: level 0: this node begins a comparison within this time after its copies have
             changed; 0: it does not promise that.
+        purges_early: level 0: whether this node purges tombstones early if all owners do.
     """
 
     exchange_id: int
@@ -66,6 +67,7 @@ class DigestReply:
     hinted: list[int]
     refused: int = 0
     interval_ms: int = 0
+    purges_early: bool = False
 
 
 @attrs.frozen
@@ -102,6 +104,7 @@ class Compared:
         root: the sum of the roots that both had, if all partitions that both own were equal. Each
             of the two then begins the next comparison once its own sum is another. None: the
             receiver must not rely on that.
+        purges_early: whether both nodes purge tombstones early.
     """
 
     at_ms: int
@@ -109,6 +112,7 @@ class Compared:
     except_leaves: list[int]
     lacking_leaves: list[int] | None = None
     root: int | None = None
+    purges_early: bool = False
 
 
 Question: TypeAlias = DigestRequest | RecordsRequest

@@ -39,7 +39,7 @@ from cluster.core.replication.request import PendingRequest
 from cluster.core.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.storage.record import EXPIRY_BYTES, HEADER_BYTES
+from cluster.core.storage.record import ENCODING_MASK, EXPIRY_BYTES, FLAGS_AT, HEADER_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.values import Level
 
@@ -228,8 +228,9 @@ class Backlog:
         head = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
         counts = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
         held = RecordTable.get_many(context.table, request.keys)
+        markers_count = context.table.counted_marker_bytes > 0
         for key, body, before in zip(request.keys, request.bodies, held, strict=False):
-            if before is None:
+            if before is None or not (before[FLAGS_AT] & ENCODING_MASK or markers_count):
                 if context.routes.of_key(key).local:
                     grows += RECORD_OVERHEAD_BYTES + len(key) + head + len(body)
             elif not counts:  # an existing counter grows by a few bytes at most

@@ -414,6 +414,7 @@ class Replica:
         # A client's write is no older than its deadline allows. The age of a record that an owner
         # holds now does not matter: its copy was compared before any owner purged.
         oldest = max(0, self._context.wall_ms - self.age_max_ms) << COUNTER_BITS
+        oldest = max(oldest, self._context.table.purge_cutoffs.latest_reading + 1)
         if origin == Origin.CLIENT and hlc_of(lowest) < oldest:
             self.counters.replica_refused_too_old += 1
             return FailureCode.TOO_OLD

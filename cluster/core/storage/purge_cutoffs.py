@@ -25,20 +25,23 @@ class PurgeCutoffs:
     Attributes:
         expiries: by partition, the time up to which expired records were purged, as in a record;
             empty if nothing was purged.
+        latest_reading: the highest clock reading up to which tombstones were purged; 0: none.
     """
 
-    __slots__ = ("_but", "_readings", "expiries")
+    __slots__ = ("_but", "_readings", "expiries", "latest_reading")
 
     def __init__(self, partitions: int) -> None:
         self.expiries: Final = [b""] * partitions
         self._readings: Final = [b""] * partitions
         self._but: Final[dict[int, frozenset[int]]] = {}
+        self.latest_reading = 0
 
     def clear(self) -> None:
         """Forget all purges, since their proofs are no longer valid."""
         for partition in range(len(self.expiries)):
             self.expiries[partition] = self._readings[partition] = b""
         self._but.clear()
+        self.latest_reading = 0
 
     def drop(self, partition: int) -> None:
         """Forget the purges of a partition whose local copy is dropped."""
@@ -55,6 +58,7 @@ class PurgeCutoffs:
             but: leaves that are left out.
         """
         self._readings[partition], self.expiries[partition] = reading, expiry
+        self.latest_reading = max(self.latest_reading, int.from_bytes(reading, "big"))
         if but:
             self._but[partition] = but
         else:

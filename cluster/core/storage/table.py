@@ -17,6 +17,11 @@ values make up about one in `_SWEEP_WORTH` of the records at most, and useless s
 work for every write of one, and containers that grow to millions of keys where keys share their
 time to live.
 
+**Markers**, which here are all records without a value and the ballots of retired registers, stay
+until the owners agree (`anti_entropy.tombstone_gc`). That takes minutes, so their memory depends on
+the rate of deletes, not on the size of a cache. Up to `uncounted_bytes_max` it does not count as
+held.
+
 The table reads no clock and checks no record: records from outside were checked before
 (`values.check_key`, `record.check`). It does not know owners and quorums. It reports its changes to
 its digests (`merkle`).
@@ -130,6 +135,8 @@ class TableStatistics:
         expiring: records that have a value and an expiry.
         gone: expiry markers: expired records whose value was dropped.
         reserved: reserved keys that have a value.
+        held_bytes: memory as it counts for a limit.
+        marker_bytes: memory of tombstones, expiry markers and retired registers, counted or not.
     """
 
     records: int
@@ -138,6 +145,8 @@ class TableStatistics:
     expiring: int
     gone: int
     reserved: int = 0
+    held_bytes: int = 0
+    marker_bytes: int = 0
 
 
 class RecordTable:
@@ -153,12 +162,14 @@ class RecordTable:
     __slots__ = (
         "_bookmarks",
         "_bytes",
+        "_marker_bytes",
         "_partitions",
         "_rest_until_ms",
         "_shift",
         "_sweep_at",
         "_sweep_next",
         "changes",
+        "deleted_registers",
         "digests",
         "dropped",
         "expiring",
@@ -170,6 +181,7 @@ class RecordTable:
         "reserved",
         "retired_registers",
         "tombstones",
+        "uncounted_bytes_max",
         "unsaved",
     )
 
@@ -197,8 +209,13 @@ class RecordTable:
         self._rest_until_ms = 0
         self._sweep_next = 0
         self._bytes = 0
+        self._marker_bytes = 0
+        self.uncounted_bytes_max = 0
+        """Most memory of markers that is left out of `held_bytes`."""
         self.tombstones = 0
         """Number of tombstones that are held."""
+        self.deleted_registers = 0
+        """Number of tombstones of level LINEARIZABLE."""
         self.expiring = 0
         """Number of records that have a value and an expiry."""
         self.gone = 0
@@ -219,8 +236,19 @@ class RecordTable:
 
     @property
     def held_bytes(self) -> int:
-        """Memory that the records take, overhead included; known without counting."""
-        return self._bytes + self.retired_registers.bytes
+        """Memory of the records with overhead, as it counts for a limit; known without counting."""
+        retired = self.retired_registers.bytes
+        return self._bytes + retired - min(self._marker_bytes + retired, self.uncounted_bytes_max)
+
+    @property
+    def marker_bytes(self) -> int:
+        """Memory of tombstones, expiry markers and retired registers, counted or not."""
+        return self._marker_bytes + self.retired_registers.bytes
+
+    @property
+    def counted_marker_bytes(self) -> int:
+        """The part of `held_bytes` that markers take."""
+        return max(0, self.marker_bytes - self.uncounted_bytes_max)
 
     def growth(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
         """By how many bytes `held_bytes` would grow if these records were merged.
@@ -229,14 +257,22 @@ class RecordTable:
         expiry: it is how memory is freed.
         """
         grows = 0
+        markers = self.marker_bytes
+        uncounted = min(markers, self.uncounted_bytes_max)
         for key, record, held in zip(keys, records, RecordTable.get_many(self, keys), strict=True):
+            has_value = record[FLAGS_AT] & ENCODING_MASK
             if held is None:
-                grows += RECORD_OVERHEAD_BYTES + len(key) + len(record)
+                size = _size_of(key, record)
+                grows += size
             elif record > held:
-                more = len(record) - len(held)
-                if more < 0 or record[FLAGS_AT] & ENCODING_MASK:
-                    grows += more
-        return grows
+                size = _size_of(key, record if has_value else min(record, held, key=len))
+                before = _size_of(key, held)
+                grows += size - before
+                markers -= 0 if held[FLAGS_AT] & ENCODING_MASK else before
+            else:
+                continue
+            markers += 0 if has_value else size
+        return grows + uncounted - min(markers, self.uncounted_bytes_max)
 
     def get(self, key: bytes) -> bytes | None:
         """The record held for the key, in any state; None if there is none."""
@@ -303,7 +339,7 @@ class RecordTable:
                         partition, hashed >> leaf_shift, record
                     ):
                         continue
-                    self._count_in(partition, record)
+                    self._count_in(partition, key, record)
                 added_bytes += RECORD_OVERHEAD_BYTES + len(key) + len(record)
                 if key >= PREFIX:
                     self.reserved += _is_reserved_value(key, record)
@@ -312,8 +348,8 @@ class RecordTable:
                 if not is_plain:
                     if _was_later(held, record):
                         continue
-                    self._count_out(held)
-                    self._count_in(partition, record)
+                    self._count_out(key, held)
+                    self._count_in(partition, key, record)
                     if key >= PREFIX:
                         self.reserved += _is_reserved_value(key, record)
                         self.reserved -= _is_reserved_value(key, held)
@@ -376,7 +412,7 @@ class RecordTable:
                 overwritten.marks[hashed ^ hash(old[:LAST_BYTE])] = old[LAST_BYTE]
                 marked.append(old)
             if held[FLAGS_AT] >= EXPIRES:
-                self._count_out(held)
+                self._count_out(key, held)
                 old = version(held)
             if marks is None:
                 change = digest_of(new, hashed) ^ digest_of(old, hashed)
@@ -388,7 +424,9 @@ class RecordTable:
                 marks[partition] = True
         overwritten.highest = max(marked)
         self.tombstones += len(deleted)
+        self.deleted_registers += len(deleted) * is_ballot(tombstone)
         self._bytes += len(deleted) * len(tombstone) - freed_bytes
+        self._marker_bytes += len(deleted) * _size_of(b"", tombstone) + sum(map(len, deleted))
         if self.changes is not None:
             self.changes.note(deleted, [tombstone] * len(deleted))
         if self.unsaved is not None:
@@ -410,14 +448,15 @@ class RecordTable:
         size = sum(map(len, records)) + sum(map(len, held))
         self._bytes += size + RECORD_OVERHEAD_BYTES * len(records)
         if max(map(flags_of, held), default=0) >= EXPIRES:
-            for record in held:
+            for key, record in records.items():
                 if record[FLAGS_AT] >= EXPIRES:
-                    self._count_in(partition, record)
+                    self._count_in(partition, key, record)
         self.digests.rebuild(partition)
 
     def take_over(self, other: "RecordTable") -> None:
         """Takes over everything that another table holds, which is not used any more."""
         assert not len(self), "nothing is merged"
+        other.uncounted_bytes_max = self.uncounted_bytes_max
         for name in RecordTable.__slots__:
             setattr(self, name, getattr(other, name))
 
@@ -427,8 +466,8 @@ class RecordTable:
         held = self._partitions[hashed >> self._shift].pop(key)
         self.removals[hashed >> self._shift] += 1
         self._bookmarks.pop(key, None)
-        self._bytes -= RECORD_OVERHEAD_BYTES + len(key) + len(held)
-        self._count_out(held)
+        self._bytes -= _size_of(key, held)
+        self._count_out(key, held)
         self.reserved -= _is_reserved_value(key, held)
         self.digests.removed(hashed, held)
         self.overwritten.note(hashed, held)
@@ -457,8 +496,8 @@ class RecordTable:
         """Frees the memory of up to `limit` dropped records. Returns how many were freed."""
         records = self.dropped.take(limit)
         for key, record in records:
-            self._bytes -= RECORD_OVERHEAD_BYTES + len(key) + len(record)
-            self._count_out(record)
+            self._bytes -= _size_of(key, record)
+            self._count_out(key, record)
         return len(records)
 
     def retire_record(self, key: bytes) -> None:
@@ -536,6 +575,8 @@ class RecordTable:
             expiring=self.expiring,
             gone=self.gone,
             reserved=self.reserved,
+            held_bytes=self.held_bytes,
+            marker_bytes=self.marker_bytes,
         )
 
     def next_sweep_ms(self) -> int | None:
@@ -574,7 +615,7 @@ class RecordTable:
         self._rest_until_ms = wall_ms + rest_ms if rest_ms else 0
         return dropped
 
-    def _count_in(self, partition: int, record: bytes) -> None:
+    def _count_in(self, partition: int, key: bytes, record: bytes) -> None:
         flags = record[FLAGS_AT]
         if flags >= EXPIRES:
             self.digests.note_marker(partition, record)
@@ -585,19 +626,25 @@ class RecordTable:
                 self._sweep_at[partition] = expiry
         elif flags & TOMBSTONE:
             self.tombstones += 1
+            self.deleted_registers += is_ballot(record)
+            self._marker_bytes += _size_of(key, record)
         elif flags & EXPIRES:
             self.gone += 1
             self.gone_registers += is_ballot(record)
+            self._marker_bytes += _size_of(key, record)
 
-    def _count_out(self, record: bytes) -> None:
+    def _count_out(self, key: bytes, record: bytes) -> None:
         flags = record[FLAGS_AT]
         if flags & _LIVE_EXPIRING > EXPIRES:
             self.expiring -= 1
         elif flags & TOMBSTONE:
             self.tombstones -= 1
+            self.deleted_registers -= is_ballot(record)
+            self._marker_bytes -= _size_of(key, record)
         elif flags & EXPIRES:
             self.gone -= 1
             self.gone_registers -= is_ballot(record)
+            self._marker_bytes -= _size_of(key, record)
 
     def _next_due(self, wall: bytes) -> int | None:
         """The next partition to sweep: round robin, so the one not swept for longest."""
@@ -623,6 +670,7 @@ class RecordTable:
         for key, record in over:
             records[key] = rest = expiry_marker(record)
             self._bytes += len(rest) - len(record)
+            self._marker_bytes += _size_of(key, rest)
             self.gone_registers += is_ballot(record)
         self.reserved -= _reserved_values(dict(over)) if self.reserved else 0
         self.expiring -= len(over)
@@ -631,6 +679,10 @@ class RecordTable:
         if self.unsaved is not None:
             self.unsaved.note([key for key, _ in over])
         return len(over)
+
+
+def _size_of(key: bytes, record: bytes) -> int:
+    return RECORD_OVERHEAD_BYTES + len(key) + len(record)
 
 
 def _is_reserved_value(key: bytes, record: bytes) -> bool:

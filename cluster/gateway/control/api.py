@@ -23,7 +23,6 @@ from cluster.core.journal.ledger import BEHIND_S
 from cluster.core.membership.restart import LASTING, obstacles
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
-from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.telemetry.events import EventLog
 from cluster.errors import ClusterError, InternalError, InvalidValue, Timeout
 from cluster.gateway.access.access_control import AccessControl, Principal
@@ -377,7 +376,8 @@ class ControlApi(ControlAccess):
 
         `keys` counts the keys that readers see, without those of ordered databases, which lie in
         `ordered_records`; `records` also counts tombstones and expiry markers. `memory_bytes` is
-        the number that `memory_max` limits; 0 there means no limit.
+        the number that `memory_max` limits; 0 there means no limit. With a limit it leaves out
+        `tombstone_bytes`, the memory of keys that are gone, up to `tombstone_bytes_max`.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
         """
         ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
@@ -416,8 +416,10 @@ class ControlApi(ControlAccess):
             "ordered_records": held["records_reserved"],
             "records": held["records"],
             "bytes": held["records_bytes"],
-            "memory_bytes": held["records_bytes"] + RECORD_OVERHEAD_BYTES * held["records"],
+            "memory_bytes": held["records_held_bytes"],
             "memory_max": self._config.memory_max_bytes,
+            "tombstone_bytes": held["records_marker_bytes"],
+            "tombstone_bytes_max": self._config.tombstone_max_bytes,
             "disk": await self._disk(timeout_s),
             "loss": voting.loss and attrs.asdict(voting.loss),
             "placement": PLACEMENT_VERSION,

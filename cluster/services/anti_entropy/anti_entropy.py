@@ -248,7 +248,12 @@ class AntiEntropy(Behaviour[Any]):
         self._schedule.ended(node, under_way.marked, ctx.now(), result.outcome, root)
         if result.compared and result.equal:
             told = Compared(
-                result.at_ms, result.equal, result.except_leaves, result.lacking_leaves, root
+                result.at_ms,
+                result.equal,
+                result.except_leaves,
+                result.lacking_leaves,
+                root,
+                result.purges_early,
             )
             self._tell_equal(
                 ctx, node, under_way.session.boot, told, told.at_ms, under_way.their_ms
@@ -303,7 +308,7 @@ class AntiEntropy(Behaviour[Any]):
         equal, but, lacking = told.partitions, told.except_leaves, told.lacking_leaves
         ctx.tell(
             self._node.actor("replicator"),
-            ComparedEqual(node, at_ms, equal, but, boot, lacking, told_ms),
+            ComparedEqual(node, at_ms, equal, but, boot, lacking, told_ms, told.purges_early),
         )
 
     def _stop(self, ctx: Context[Any], node: str, outcome: str, reason: str) -> None:

@@ -226,6 +226,7 @@ class ComparedEqual:
         told_ms: the latest known reading of the other owner's clock; 0: none.
         lacking_leaves: of the equal leaves, those in which one of the two lacks the deleted or
             expired record of a register; None: this was not checked.
+        purges_early: whether both nodes purge tombstones early.
     """
 
     node_id: str
@@ -235,6 +236,7 @@ class ComparedEqual:
     boot: int = 0
     lacking_leaves: list[int] | None = None
     told_ms: int = 0
+    purges_early: bool = False
 
 
 @attrs.frozen

@@ -142,6 +142,7 @@ class DigestAnswers:
             warming=lambda: voting.incomplete,
             hinted=lambda: bits_of(self._hinted()),
             interval_ms=options.sync_interval_ms,
+            purges_early=bool(settings.memory_max),
         )
         self.purge: Final = TombstoneGc(
             settings.node_id,
@@ -149,6 +150,7 @@ class DigestAnswers:
             context.promises,
             tombstone_ttl_ms=options.tombstone_ttl_ms,
             offset_ms=context.clock.offset_max_ms,
+            purges_early=bool(settings.memory_max),
             is_hinted=lambda partition: bool(self._hinted() >> partition & 1),
             is_current=context.routes.is_current,
         )
@@ -156,6 +158,10 @@ class DigestAnswers:
             "hypercache_dist_tombstones", "Tombstones: records of deleted keys."
         )
         tombstones.follow(lambda: table.tombstones)
+        registry.gauge(
+            "hypercache_dist_tombstone_bytes",
+            "Memory of tombstones and markers of expired keys; see --tombstone-bytes-max.",
+        ).follow(lambda: table.marker_bytes)
         given_up = registry.gauge(
             "hypercache_dist_registers_retired",
             "Deleted or expired keys of level LINEARIZABLE that are not purged yet.",
@@ -290,6 +296,7 @@ class DigestAnswers:
             wall_ms,
             told.boot,
             told.lacking_leaves,
+            purges_early=told.purges_early,
         )
 
     # ------------------------------------------------------------------ questions

@@ -26,6 +26,7 @@ class ReplicatorOptions:
         partitions: number of partitions of the ring.
         clock_offset_max_ms: how far two clocks may differ.
         tombstone_ttl_ms: least age at which a tombstone may be purged.
+        tombstone_max_bytes: memory of markers that does not count for a memory limit.
         on_serving: called once, when a quorum is reachable for every key.
         on_fenced: called with a peer that has fenced this boot, and the fence; the node has to
             start again in a later boot.
@@ -41,6 +42,7 @@ class ReplicatorOptions:
     tombstone_ttl_ms: int
     on_serving: Callable[[], None]
     on_fenced: Callable[[str, int], None] = lambda *_: None
+    tombstone_max_bytes: int = 0
     sync_interval_ms: int = 0
     journal: JournalLedger | None = None
     copy_reader: CopyReader = attrs.field(factory=CopyReader)

@@ -249,6 +249,13 @@ def test_a_new_write_with_an_old_stamp_is_refused_as_a_whole():
     assert world.replica.counters.replica_refused_too_old == 1
 
 
+def test_a_write_of_a_client_is_too_old_once_later_tombstones_are_purged():
+    world = old_world()
+    world.table.purge_cutoffs.note(0, at(-90_000)[:8], bytes(8), frozenset())
+    assert send(world, {b"k": value(-90_000)}, Origin.CLIENT) == FailureCode.TOO_OLD
+    assert send(world, {b"k": value(-89_999)}, Origin.CLIENT) == 0
+
+
 def test_hints_that_are_too_old_are_left_out_of_their_batch_and_the_others_taken():
     world = old_world()
     limit = -TTL_MS // 2

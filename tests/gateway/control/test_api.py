@@ -61,6 +61,8 @@ async def test_status():
             "bytes": 7,
             "memory_bytes": 7 + RECORD_OVERHEAD_BYTES,
             "memory_max": 0,
+            "tombstone_bytes": 0,
+            "tombstone_bytes_max": 32 << 20,
             "disk": None,
             "loss": None,
             "placement": 1,

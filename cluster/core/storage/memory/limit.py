@@ -41,6 +41,9 @@ BEGINS_FORTIETHS: Final = 39
 """`begins_max` in fortieths of `bytes_max`; the rest is for writes that begin at other nodes at the
 same time."""
 
+BLAMED_SHARE: Final = 10
+"""A refusal names markers as its cause if they take more than this part of `bytes_max`."""
+
 COUNTER_PER_BYTES: Final = 512
 COUNTERS_MIN: Final = 1 << 12
 COUNTERS_MAX: Final = 1 << 24
@@ -170,10 +173,17 @@ class MemoryLimit:
         Args:
             grows: by how many bytes the write would have made the node larger; 0 if unknown.
         """
+        if (markers := self._table.counted_marker_bytes) > self.bytes_max // BLAMED_SHARE:
+            return (
+                f"holds {self.held_bytes} of {self.bytes_max} bytes, {markers} of them for keys "
+                "that are gone: these are purged within minutes while all owners run; start those "
+                "that are away, or raise --tombstone-bytes-max"
+            )
         if self.evicts and not self.has_victims:
+            what = "the ordered databases" if self._table.reserved else "the cache, such as locks"
             return (
                 f"holds {self.held_bytes} of {self.bytes_max} bytes and finds nothing to evict: "
-                "take something out of the ordered databases, or raise --memory-max"
+                f"take something out of {what}, or raise --memory-max"
             )
         if self.evicts:
             more = f" and has no room for {grows} more" if grows else ""
