@@ -28,6 +28,18 @@ THEMES: Final[dict[str, tuple[str, str]]] = {
         "parts=purging tombstone_ttl_ms=60000 ttl_ms=0",
         "reorder repair registers restart ring",
     ),
+    "tombstones": (
+        "parts=eviction memory_max=100000 deletes=1 ttl_ms=0",
+        "quiet reorder repair restart registers ring direct",
+    ),
+    "early-purging": (
+        "parts=purging memory_max=100000 evicts=0 ttl_ms=0",
+        "reorder repair registers restart ring",
+    ),
+    "mixed-purging": (
+        "parts=purging,eviction memory_max=100000 deletes=1 purges_late=3 ttl_ms=0",
+        "quiet reorder repair registers restart ring",
+    ),
     "expiry": ("parts=expiry ttl_ms=600", "quiet reorder repair direct suspect restart ring pause"),
     "expiring-races": (
         "parts=expiry ttl_ms=600",

@@ -2,6 +2,7 @@
 
 To the judge, an eviction is a delete that takes effect once or never. So a value may vanish, but
 neither it nor an older one may come back. The setup needs a `memory_max` that is never reached.
+With `deletes=1` most moves delete values instead, so that watermarks stand for tombstones.
 """
 
 import random
@@ -42,7 +43,7 @@ class Evicting(WorldPart):
             node.settle()
 
     def do_drop(self, name: str) -> None:
-        """Let a node drop its eviction markers. Their watermarks may evict other keys, too."""
+        """Let a node drop markers and tombstones. Their watermarks may evict other keys, too."""
         if node := self.world.awake(name):
             held = [key for key in KEYS if node.record(key)]
             self._memories[name].drop_markers()
@@ -60,7 +61,7 @@ class Evicting(WorldPart):
     def move(self, rng: random.Random) -> Iterator[Step]:
         """Drop markers, or evict while some peers miss that."""
         nodes = self.world.nodes
-        if any(self._memories[name].table.ended for name in nodes) and rng.randrange(4):
+        if any(self._memories[name].has_markers for name in nodes) and rng.randrange(4):
             yield from self._drop(rng)
             return
         if not rng.randrange(3):
@@ -73,10 +74,16 @@ class Evicting(WorldPart):
         yield from [("hold", name, peer) for peer in late]
         if rng.randrange(3):
             yield "set", name, rng.choice("xxxz")
-        yield "evict", name
+        yield self._ending(rng, name)
         yield from [(rng.choice(("park", "lose")), name, peer) for peer in late]
         if rng.randrange(2):
             yield from self._drop(rng)
+
+    def _ending(self, rng: random.Random, name: str) -> Step:
+        """Draw the step by which a node ends a value."""
+        if self.world.setup.options.get("deletes") and rng.randrange(5):
+            return "delete", name, "x", rng.choice("QQQL")
+        return "evict", name
 
     def _hand_on(self, rng: random.Random) -> Iterator[Step]:
         """Evict a value that one owner has missed, and read at a new or restarted owner."""
@@ -84,7 +91,7 @@ class Evicting(WorldPart):
         names = rng.sample(self.world.names, len(self.world.names))
         first, second, behind, *others = sorted(names, key=lambda name: name not in owners)
         yield "set", first, "x", "A"
-        for step, fate in ((("set", first, "x"), "park"), (("evict", first), "lose")):
+        for step, fate in ((("set", first, "x"), "park"), (self._ending(rng, first), "lose")):
             yield from (("hold", first, behind), step, ("wait", "12"), (fate, first, behind))
         yield from [("drop", first), ("drop", second)] * bool(rng.randrange(4))
         if others and rng.randrange(2):
@@ -106,7 +113,7 @@ class Evicting(WorldPart):
         names = rng.sample(self.world.names, len(self.world.names))
         first, holder, behind, *_ = sorted(names, key=lambda name: name not in owners)
         yield from (("hold", first, behind), ("set", first, "x"), ("wait", "12"))
-        yield from (("hold", first, holder), ("evict", first), ("drop", first))
+        yield from (("hold", first, holder), self._ending(rng, first), ("drop", first))
         yield from (("lose", first, holder), ("lose", first, behind))
         for reader, unasked in ((rng.choice((first, behind)), holder), (behind, first)):
             yield "suspect", reader, unasked
@@ -116,7 +123,7 @@ class Evicting(WorldPart):
     def _drop(self, rng: random.Random) -> Iterator[Step]:
         names = list(self.world.nodes)
         yield from [
-            ("drop", e) for e in names if self._memories[e].table.ended and rng.randrange(5)
+            ("drop", e) for e in names if self._memories[e].has_markers and rng.randrange(5)
         ]
         if rng.randrange(3):
             stale = [name for name in names if value_in(self.world.nodes[name].record("x"))]
@@ -162,8 +169,12 @@ class _Memory(Extension):
         self._limit: Final = _Pressure(self.table, node.context.settings.memory_max, evicts=True)
         rng, uses = random.Random(node.boot), self.table.popularity  # noqa: S311 - it has to repeat
         self._evictor: Final = node.coordinator.evictor(self._limit, uses, rng)
-        no_room = _Pressure(self.table, 1, evicts=True)
+        no_room = MemoryLimit(self.table, 1, evicts=True)
         self.drop_markers: Final = node.coordinator.evictor(no_room, uses, rng).free_markers
+
+    @property
+    def has_markers(self) -> bool:
+        return bool(self.table.ended or self.table.tombstones)
 
     def evict(self) -> None:
         self._limit.wanted = 1

@@ -1,6 +1,7 @@
 """Comparisons of copies, and the purging of tombstones and registers that they allow.
 
 Users must notice neither, so the judge knows nothing of them. Steps stand in for the timers.
+With a `memory_max` nodes purge early, except for the one whose number is `purges_late`.
 """
 
 import itertools
@@ -44,8 +45,12 @@ class Purging(WorldPart):
 
     def started(self, node: NodeHost) -> None:
         """Add the anti-entropy of a new boot."""
-        self._owners[node.name] = owner = _Owner(node)
+        self._owners[node.name] = owner = _Owner(node, self._purges_early(node))
         node.extensions.append(owner)
+
+    def _purges_early(self, node: NodeHost) -> bool:
+        late = self.world.setup.options.get("purges_late")
+        return bool(node.context.settings.memory_max) and node.name != f"n{late}"
 
     def do_age(self) -> None:
         """Wait for longer than a message lives: frames that are under way are lost."""
@@ -121,17 +126,19 @@ class Purging(WorldPart):
 class _Owner(Extension):
     """Stands for the anti-entropy actor, and for the replicator's answers to it."""
 
-    def __init__(self, node: NodeHost) -> None:
+    def __init__(self, node: NodeHost, purges_early: bool) -> None:
         self._node: Final = node
         context, ttl_ms = node.context, 2 * node.dispatcher.replica.age_max_ms
-        self._ages: Final = PurgeAges(ttl_ms, context.clock.offset_max_ms)
+        self._ages: Final = PurgeAges(ttl_ms, context.clock.offset_max_ms, purges_early)
         self.gc: Final = TombstoneGc(
             node.name, node.table, context.promises, tombstone_ttl_ms=ttl_ms,
             offset_ms=self._ages.offset_ms, is_current=context.routes.is_current,
+            purges_early=purges_early,
         )  # fmt: skip
         self._responder: Final = DigestResponder(
-            node.name, node.boot, node.table, warming=lambda: node.voting.incomplete
-        )
+            node.name, node.boot, node.table, warming=lambda: node.voting.incomplete,
+            purges_early=purges_early,
+        )  # fmt: skip
         self._sessions: Final[dict[str, RepairSession]] = {}
         node.handlers |= {
             digests.DigestRequest: self._on_question,
@@ -196,7 +203,9 @@ class _Owner(Extension):
         wall_ms = self._node.context.wall_ms
         self.gc.note_new_markers(wall_ms)
         found = min(told.at_ms, wall_ms), told.partitions, told.except_leaves
-        self.gc.compared(peer, *found, wall_ms, boot, told.lacking_leaves)
+        self.gc.compared(
+            peer, *found, wall_ms, boot, told.lacking_leaves, purges_early=told.purges_early
+        )
 
     def _carry_out(self, session: RepairSession, actions: list[queries.Action]) -> None:
         node, peer, result = self._node, session.peer, session.result
@@ -219,6 +228,8 @@ class _Owner(Extension):
             del self._sessions[peer]
         if result.compared and result.equal:
             leaves = result.except_leaves, result.lacking_leaves
-            told = digests.Compared(result.at_ms, result.equal, *leaves)
+            told = digests.Compared(
+                result.at_ms, result.equal, *leaves, purges_early=result.purges_early
+            )
             self._note(peer, session.boot, told)
             node.tell(peer, told)

@@ -17,6 +17,25 @@ def test_a_value_is_evicted_and_only_a_register_keeps_its_marker(level, markers)
     world.finish()
 
 
+@pytest.mark.parametrize(("level", "markers"), [("Q", 0), ("L", 1)])
+def test_only_the_tombstone_of_a_register_survives_a_drop(level, markers):
+    world = make_world("parts=eviction memory_max=100000")
+    world.play(f"set n1 x; delete n1 x {level}; drop n1")
+    assert len(world.nodes["n1"].table) == markers
+    world.finish()
+
+
+@pytest.mark.parametrize(
+    ("setup", "kept"),
+    [("memory_max=100000 evicts=0", 0), ("memory_max=100000 purges_late=3", 2), ("", 2)],
+)
+def test_tombstones_are_purged_early_only_if_all_owners_have_a_limit(setup, kept):
+    world = make_world(f"parts=purging {setup}")
+    world.play(f"delete n1 x; delete n1 y L; {PURGE}")
+    assert [len(node.table) for node in world.nodes.values()] == [kept] * 3
+    world.finish()
+
+
 def test_eviction_asks_for_a_limit():
     with pytest.raises(ScheduleError, match="memory_max"):
         make_world("parts=eviction")
