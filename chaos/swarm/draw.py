@@ -23,6 +23,7 @@ from chaos.swarm.loads.bursts import (
     steady_burst,
     uneven_steps,
 )
+from chaos.swarm.loads.deletes import DELETES, deleting_loads
 from chaos.swarm.loads.expiry import EXPIRY, TOKENS, expiring_loads, renewals_step
 from chaos.swarm.loads.large import (
     LARGE_LIKELY,
@@ -101,6 +102,7 @@ LIKELY: Final = {
     EXPIRY: 0.6,
     ORDERED: 0.25,
     FULL_MEMORY: 0.08,
+    DELETES: 0.12,
     "ordered_small_pages": 0.8,
 }
 """Probabilities of kinds and sites that differ from the others; see also `LARGE_LIKELY`.
@@ -204,7 +206,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         for kind in kinds
         if random_stream(seed, f"plan/on/{kind}").random() < likely.get(kind, KIND_RATE)
     )
-    on = on or (rng.choice(list(kinds)),)
+    on = _compatible(on, is_large=is_large) or (rng.choice(list(kinds)),)
     if "ring" in on:
         options["rebalance_rate"] = _pace(random_stream(seed, "plan/pace"))
     victim = ""
@@ -245,7 +247,22 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         outcast=outcast,
     )
     plan = _with_contention(plan, moments, may_have_redis="redis" in kinds)
-    return _with_expiry(plan) if ALONE.isdisjoint(on) else plan
+    return _with_expiry(plan) if ALONE.isdisjoint(on) else _with_deletes(plan)
+
+
+def _compatible(on: tuple[str, ...], *, is_large: bool) -> tuple[str, ...]:
+    """Leave out `deletes` where their small memory limit does not fit."""
+    fits = not is_large and WITH_ORDERED.isdisjoint(on)
+    return tuple(kind for kind in on if fits or kind != DELETES)
+
+
+def _with_deletes(plan: Plan) -> Plan:
+    """Give a plan of this kind its clients and its memory limit."""
+    if DELETES not in plan.kinds:
+        return plan
+    options = dict(plan.options) | ({"resp": RESP} if "redis" in plan.kinds else {})
+    loads = deleting_loads(random_stream(plan.seed, "plan/deletes"), options)
+    return attrs.evolve(plan, options=options, loads=_numbered(loads))
 
 
 def _with_expiry(plan: Plan) -> Plan:

@@ -15,6 +15,7 @@ from typing import Any, Final
 import attrs
 
 from chaos.swarm.loads.bursts import BURST, UNEVEN
+from chaos.swarm.loads.deletes import DELETES
 from chaos.swarm.loads.expiry import EXPIRY
 from chaos.swarm.loads.ordered import FULL_MEMORY, ONLY_ORDERED, ORDERED
 from chaos.swarm.outage import EMPTY, LATE, NEVER, OLD
@@ -445,6 +446,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     FULL_MEMORY: lambda _: [],
     EXPIRY: lambda _: [],
     ONLY_ORDERED: lambda _: [],
+    DELETES: lambda _: [],
 }
 """Functions that draw a fault, by kind, in the order in which they are called."""
 

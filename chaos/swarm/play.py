@@ -30,6 +30,7 @@ from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
 from chaos.swarm.cached_calls import CachedCalls
 from chaos.swarm.loads.bursts import BURST, STEADY_BUSY_MS
+from chaos.swarm.loads.deletes import DELETES, Deletes
 from chaos.swarm.loads.expiry import LATE_RENEWALS
 from chaos.swarm.loads.locks import LockLoad
 from chaos.swarm.loads.ordered import ALONE, FULL_MEMORY, WITH_ORDERED, catches_up
@@ -106,7 +107,8 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         """Play both phases, then let the cluster come to rest."""
         cached_calls = CachedCalls(world, plan)
         locks = [LockLoad(world=world, **x.options) for x in plan.loads if "lock" in x.options]
-        watcher = await _safety(world, plan, cached_calls, locks)
+        deletes = Deletes(world, plan) if DELETES in plan.kinds else None
+        watcher = await _safety(world, plan, cached_calls, locks, deletes)
         await _liveness(world, plan, watcher)
         buggify_sites.stop()
         await _demand_commands(world, plan)
@@ -119,6 +121,8 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         await world.settle(timeout=SETTLE_S, idle_s=IDLE_S if ALONE.isdisjoint(plan.kinds) else 0.0)
         await world.demand_one_leader()
         cached_calls.judge()
+        if deletes:
+            await deletes.judge()
         for lock in locks:
             await lock.judge()
 
@@ -126,7 +130,11 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
 
 
 async def _safety(
-    world: World, plan: Plan, cached_calls: CachedCalls, locks: list[LockLoad]
+    world: World,
+    plan: Plan,
+    cached_calls: CachedCalls,
+    locks: list[LockLoad],
+    deletes: Deletes | None,
 ) -> KeyWatcher | None:
     async with AsyncExitStack() as stack:
         for load in plan.loads:
@@ -140,6 +148,8 @@ async def _safety(
         async with trio.open_nursery() as nursery:
             if ALONE.isdisjoint(plan.kinds):
                 nursery.start_soon(cached_calls.run)
+            if deletes:
+                nursery.start_soon(deletes.run)
             for lock in locks:
                 nursery.start_soon(lock.run)
             await steps.run()

@@ -5,13 +5,14 @@ from collections.abc import Collection
 from typing import Any, Final
 
 from chaos.clients.ordered.load import MIX
+from chaos.swarm.loads.deletes import DELETES
 
 ORDERED: Final = "ordered"
 FULL_MEMORY: Final = "full_memory"
 ONLY_ORDERED: Final = "only_ordered"
 WITH_ORDERED: Final = frozenset((ORDERED, FULL_MEMORY, ONLY_ORDERED))
 """Kinds whose plans have clients of ordered databases."""
-ALONE: Final = frozenset((FULL_MEMORY, ONLY_ORDERED))
+ALONE: Final = frozenset((FULL_MEMORY, ONLY_ORDERED, DELETES))
 """Kinds whose plans have no other clients. With a memory limit, no checker of ordinary keys could
 tell a loss from an eviction that a node has made just before it ended."""
 
@@ -46,7 +47,9 @@ def catches_up(kinds: Collection[str]) -> bool:
 
     Commits need the disks of a majority, so faults of disks may stop them nearly throughout.
     """
-    return ("outage" in kinds or "bad_disks" in kinds) and not ALONE.isdisjoint(kinds)
+    return ("outage" in kinds or "bad_disks" in kinds) and not ALONE.isdisjoint(
+        {*kinds} - {DELETES}
+    )
 
 
 def ordered_loads(rng: random.Random, options: dict[str, Any], *, is_full: bool) -> list[Any]:

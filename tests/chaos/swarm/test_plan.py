@@ -17,7 +17,7 @@ ALL_KINDS = tuple(kind for kind in KINDS if kind != "only_ordered")
 SEEDS = range(300)
 SMALL_SEEDS = [seed for seed in SEEDS if not large_size(seed)]
 """Seeds whose plans have all the usual loads; see `test_large` for the others."""
-ORDINARY = tuple(kind for kind in DEFAULT_KINDS if kind not in (*WITH_ORDERED, EXPIRY))
+ORDINARY = tuple(kind for kind in DEFAULT_KINDS if kind not in (*WITH_ORDERED, EXPIRY, "deletes"))
 
 
 def test_a_seed_always_draws_the_same_plan():
@@ -197,7 +197,10 @@ def test_plans_with_only_ordered_databases_have_no_other_clients_but_all_faults(
     plans = [draw(seed, chosen_kinds("+only_ordered")) for seed in SEEDS]
     assert all(plan.loads and plan.nodes <= 6 for plan in plans)
     assert all("database" in load.options for plan in plans for load in plan.loads)
-    assert {kind for plan in plans for kind in plan.kinds} >= {*DEFAULT_KINDS} - {"lost_writes"}
+    assert {kind for plan in plans for kind in plan.kinds} >= {*DEFAULT_KINDS} - {
+        "lost_writes",
+        "deletes",
+    }
     assert 0.1 < sum("memory_max_bytes" in plan.options for plan in plans) / len(plans) < 0.2
 
 
