@@ -1,4 +1,4 @@
-"""Locks, as their holders see them: one block runs at a time, and tokens rise.
+"""Locks, as their holders see them: one block runs at a time, tokens rise, and waiters get a turn.
 
 A holder stops `CLOCKS_APART_S` before its lease ends. So blocks may overlap only by as much as the
 clocks differ beyond that, or if a power cut may have lost the first holder's lease. Tokens rise in
@@ -13,10 +13,14 @@ import attrs
 
 from chaos.checkers.phrases import moment
 from chaos.checkers.power_cuts import Doubt
-from chaos.history.violation import EXCLUSION, FENCING, Violation
+from chaos.history.violation import EXCLUSION, FENCING, LIVENESS, Violation
 
 CLOCKS_APART_S: Final = 0.5
 """The difference between the clocks of nodes that locks have to tolerate, in seconds."""
+
+OVERTAKEN_MAX: Final = 1
+"""How often later callers may get a lock before a waiter, while nothing is broken. One of them can
+be quicker while the waiter joins the line."""
 
 
 @attrs.frozen(kw_only=True)
@@ -70,6 +74,29 @@ def check(
             )
             found.setdefault(FENCING, Violation(FENCING, text, name, second.entered_s))
     return list(found.values())
+
+
+def check_turns(name: str, holds: Sequence[Hold]) -> list[Violation]:
+    """Return a violation if later callers have overtaken a waiter too often.
+
+    Args:
+        name: of the lock.
+        holds: of a time without faults. Their blocks are longer than the pauses of a waiter.
+    """
+    for waiter in holds:
+        overtaking = [
+            each
+            for each in holds
+            if each.asked_s > waiter.asked_s and each.entered_s < waiter.entered_s
+        ]
+        if len(overtaking) > OVERTAKEN_MAX:
+            text = (
+                f"a waiter did not get its turn: {waiter.client} asked for a lock at "
+                f"{moment(waiter.asked_s)}, and got it at {moment(waiter.entered_s)}, after "
+                f"{len(overtaking)} callers that had asked later."
+            )
+            return [Violation(LIVENESS, text, name, waiter.entered_s)]
+    return []
 
 
 def _may_be_lost(hold: Hold, doubts: Sequence[Doubt]) -> bool:

@@ -1,7 +1,7 @@
 """Clients that compete for one lock by `cache.lock`; `chaos.checkers.locks` judges their blocks."""
 
 import math
-from contextlib import AbstractAsyncContextManager, ExitStack, suppress
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, ExitStack, suppress
 from typing import Final
 
 import attrs
@@ -22,6 +22,10 @@ LONG_TTLS: Final = 1.5
 """A short block takes `SHORT_S`, and a long one so many times to live: it needs renewals."""
 CUT_OFF_SHARE: Final = 0.4
 """Part of the long blocks whose client loses its network, so that the lock has to expire."""
+TURN_S: Final = 0.7
+TURNS: Final = 4
+"""After the faults, one client takes the lock again at once, for at most so many blocks of `TURN_S`
+seconds. The other clients have to get their turn meanwhile."""
 
 
 @attrs.define(kw_only=True, eq=False)
@@ -75,13 +79,40 @@ class LockLoad:
         )
 
     async def judge(self) -> None:
-        """Demand that the lock is free and can be renewed after the faults; check all blocks."""
+        """Demand that the lock is free, renewable and fair after the faults; check all blocks."""
         world = self.world
         wait_s = self.ttl_s + world.clocks_apart_s + WAIT_S
         try:
             async with world.client(timeout_s=WAIT_S) as client, self.held_by(client, wait_s):
                 await world.sleep(LONG_TTLS * self.ttl_s if self.long_share else SHORT_S)
-        except ClusterError as error:
-            text = f"a lock cannot be taken and kept after the faults: {error}"
+            if self.clients > 1:
+                await self._demand_turns()
+        except* ClusterError as errors:
+            text = f"a lock cannot be taken and kept after the faults: {errors.exceptions[0]}"
             world.found([Violation(LIVENESS, text, self.lock, world.now_s())])
         world.found(locks.check(self.lock, self.holds, world.clocks_apart_s, world.doubts()))
+
+    async def _demand_turns(self) -> None:
+        """Let the other clients wait for the lock while one takes it again and again."""
+        world = self.world
+        first = len(self.holds)
+        wait_s = (TURNS + self.clients) * (TURN_S + WAIT_S)
+
+        async def take(client: Client) -> None:
+            async with self.held_by(client, wait_s):
+                await world.sleep(TURN_S)
+
+        async with AsyncExitStack() as stack:
+            greedy, *others = [
+                await stack.enter_async_context(world.client(timeout_s=WAIT_S))
+                for _ in range(self.clients)
+            ]
+            async with trio.open_nursery() as nursery:
+                async with self.held_by(greedy, wait_s):
+                    for client in others:
+                        nursery.start_soon(take, client)
+                    await world.sleep(TURN_S)
+                for _ in range(TURNS - 1):
+                    if nursery.child_tasks:
+                        await take(greedy)
+        world.found(locks.check_turns(self.lock, self.holds[first:]))

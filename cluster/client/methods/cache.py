@@ -6,6 +6,7 @@ the methods that build on those: locks, loading, watching, listing, and question
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager
 from functools import cached_property, partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, overload
@@ -19,7 +20,8 @@ from cluster.client.methods.atomic import AtomicCache
 from cluster.client.methods.calls import one_call, single
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.loading.load_request import Loading
-from cluster.client.methods.lock import LOCK_SUFFIX, LockBlock, hold
+from cluster.client.methods.lock import LOCK_SUFFIX, Lock, LockBlock, hold
+from cluster.client.methods.lock_line import LockLine, place_key
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.values import (
     ConsistencyOrName,
@@ -29,6 +31,7 @@ from cluster.client.values import (
     encode_key,
     seconds_of,
 )
+from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError
 
 if TYPE_CHECKING:
@@ -97,8 +100,9 @@ class Cache(AtomicCache):
         A lock cannot stop a process that was paused and resumes after the lock has expired. So the
         protected resource should refuse tokens (`Lock.token`) below the highest that it has seen.
 
-        The lock is not reentrant, and waiting clients get it in no particular order. It is stored
-        as the key `<name>:lock`.
+        The lock is not reentrant. Waiting callers get it in turn, roughly in the order in which
+        they came. It is stored as the key `<name>:lock`, and its next waiter as
+        `<name>:lock:next:lock`.
 
         Args:
             name: any key; a value stored under the same key is not affected.
@@ -113,9 +117,14 @@ class Cache(AtomicCache):
         """
         key = encode_key(name) + LOCK_SUFFIX
         new_waiting = partial(Waiting, self._driver, check_timeout(timeout))
-        return LockBlock(
-            lambda: hold(name, self._lease(key, seconds_of(ttl)), new_waiting, self._driver)
-        )
+        place = place_key(key, KEY_BYTES_MAX - len(self._prefix))
+
+        def new_block() -> AbstractAsyncContextManager[Lock]:
+            lease = self._lease(key, seconds_of(ttl))
+            line = LockLine(self._decide, self._read_value, self._driver, place)
+            return hold(name, lease, line, new_waiting, self._driver)
+
+        return LockBlock(new_block)
 
     async def get_or_load(
         self,

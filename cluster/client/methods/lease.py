@@ -9,6 +9,10 @@ The holder counts the time on its own clock, from before it sent the request, an
 largest difference between the clocks of nodes. So it stops using a lease before the lease expires
 at any node. This does not help if the process is paused and resumes late. For that the stamp of the
 lease serves as a fencing token (see `lock`).
+
+A holder renews and releases its lease on the condition that its stamp is unchanged. So it learns
+without a further request that a waiter has marked the lease (see `lock_line`). If a waiter is still
+there at the end, the holder leaves a *reservation* for it: a short lease that no client holds.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -18,9 +22,8 @@ from math import inf
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from cluster.client.entry import Stamp
-from cluster.client.methods.retry_pauses import PASSING, PAUSE_FIRST_S, PAUSE_MAX_S, Waiting
-from cluster.client.values import ttl_to_ms
-from cluster.core.backoff import RetryDelays
+from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, AttemptDelays, Waiting
+from cluster.client.values import has_stamp, ttl_to_ms
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, lease_body, stamp_of
 from cluster.errors import ClusterError, Effect, InvalidValue, Timeout
@@ -51,6 +54,13 @@ long.
 A node that has exited meanwhile never answers, and another one answers at once.
 """
 
+RELEASE_LATENCIES: Final = 4
+"""The first attempt waits at least this many times as long as the last answer took, so that slow
+nodes do not get each release several times."""
+
+RESERVATION_S: Final = 1.0
+"""Time to live of a reservation; the first waiter looks at the lease at least twice in it."""
+
 RELEASE_S_MAX: Final = 60.0
 """Seconds for which a task of the client keeps trying to release a lease. This limits the number of
 such tasks in an outage.
@@ -59,11 +69,20 @@ such tasks in an outage.
 CALL_S_MIN: Final = 0.001
 """Timeout in seconds of an operation on a lease that is about to expire: 0 is not allowed."""
 
+_RESERVED: Final = lease_body(0)
+
 _CLOSED: Final = "its client was closed"
 _DELETED: Final = "somebody deleted it"
 _OVER: Final = "its time was over, as this client stood still"
 
 Decide: TypeAlias = Callable[..., Awaitable[tuple[bytes, bytes | None]]]
+HasWaiter: TypeAlias = Callable[[float], Awaitable[bool]]
+"""Tells within some seconds whether a caller waits for the lease."""
+
+
+def is_reservation(record: bytes | None) -> bool:
+    """Whether a record keeps a released lease for its first waiter."""
+    return record is not None and body_of(record) == _RESERVED
 
 
 class Lease:
@@ -77,6 +96,7 @@ class Lease:
         call_timeout_s: time limit of one operation in seconds.
 
     Attributes:
+        key: of the lease.
         token: the stamp with which the lease was taken; None before that.
         other: the record of the client that held the lease at the last attempt to take it; None:
             no other client did.
@@ -95,14 +115,21 @@ class Lease:
         self._decide = decide
         self._driver = driver
         self._now = driver.now
-        self._key = key
+        self.key: Final = key
         if not ttl_to_ms(ttl_s) or ttl_s < LEASE_S_MIN:
             raise InvalidValue(f"a lease lasts {LEASE_S_MIN:g} s at least, not {ttl_s!r}")
         self._ttl_s = ttl_s
         self._call_timeout_s = call_timeout_s
-        self._body = lease_body(driver.rng.getrandbits(LEASE_OWNER_BITS))
+        self._body = lease_body(driver.rng.getrandbits(LEASE_OWNER_BITS) or 1)  # 0 is reserved
         self._ends_at = -inf
         """Until when this client may use the lease, on the client's clock."""
+        self._version = b""
+        """The stamp of this client's last write of the lease; empty once it may be marked."""
+        self._has_waiter: HasWaiter | None = None
+        """None if the release is to leave no reservation."""
+        self._release_answer_s = RELEASE_ANSWER_S
+        self._may_be_renewed = False
+        """Whether the last attempts to renew the lease may have succeeded without an answer."""
         self._in_doubt = False
         """Whether an attempt to take the lease may have succeeded without an answer."""
         self._taking_until = -inf
@@ -121,35 +148,45 @@ class Lease:
         return not self._is_over and not self.lost and self._now() < self._ends_at
 
     @property
+    def is_in_doubt(self) -> bool:
+        """Whether an attempt to take the lease may have succeeded without an answer."""
+        return self._in_doubt
+
+    @property
     def _is_fresh(self) -> bool:
         """Whether the lease lasts until its next renewal."""
         return self._now() + self._ttl_s / RENEWALS < self._ends_at
 
-    async def try_take(self) -> bool:
+    async def try_take(self, *, is_reserved: bool = False) -> bool:
         """Take the lease if it is free; returns whether this client has it now.
+
+        Args:
+            is_reserved: take the lease if it is reserved, and not if it is free.
 
         Raises:
             ClusterError: the outcome is unknown, came too late, or no node could be reached. Try
                 again, or give up with `leave`. Its effect includes that of earlier attempts.
         """
         try:
-            return await self._attempt()
+            return await self._attempt(_RESERVED if is_reserved else b"")
         except ClusterError as error:
             if self._in_doubt:
                 error.after(Effect.UNKNOWN)
             raise
 
-    async def _attempt(self) -> bool:
+    async def _attempt(self, replaced: bytes) -> bool:
         asked_at = self._now()
         was_in_doubt, self._in_doubt = self._in_doubt, True
         self._taking_until = asked_at + self._call_timeout_s
+        kind = AtomicKind.REPLACE if replaced else AtomicKind.ADD
         try:
-            stamp, record = await self._ask(AtomicKind.ADD, body=self._body)
+            stamp, record = await self._ask(kind, body=self._body, condition=replaced)
         except ClusterError as error:
             self._in_doubt = was_in_doubt or error.effect is not Effect.NONE
             self._taking_until = -inf
             raise
         self.other = None
+        self._version = stamp
         if stamp:
             self._ends_at = self._end_of(asked_at)
         elif record is None or body_of(record) != self._body:
@@ -171,24 +208,31 @@ class Lease:
     async def leave(self) -> None:
         """Release the lease unless that was done, so that no client waits for an unused lease.
 
-        This is needed if an attempt to take the lease succeeded without an answer, or if a signal
-        handler raised just before or after the block that holds the lease.
+        This is needed if an attempt to take or renew the lease succeeded without an answer, or if a
+        signal handler raised just before or after the block that holds the lease.
         """
         self._is_over = True
         if self._in_doubt:
             self._ends_at = self._now() + self._ttl_s
-        elif self.token is None or self.lost:
+        elif self.token is None:
+            return
+        elif self.lost:
+            if self._may_be_renewed and not self._is_left:
+                self._ends_at = self._now() + self._ttl_s
+                self._release_later()
             return
         if not self._is_left:
             await self._release()
 
     @asynccontextmanager
-    async def held(self, on_loss: Callable[[], None]) -> AsyncIterator[None]:
+    async def held(self, on_loss: Callable[[], None], has_waiter: HasWaiter) -> AsyncIterator[None]:
         """Renew the lease while a block runs, and release it afterwards.
 
         Args:
             on_loss: called if the lease ends before the block does; `lost` then says why.
+            has_waiter: asked at the release, if the lease was marked.
         """
+        self._has_waiter = has_waiter
         over = self._driver.new_event()
         try:
             try:
@@ -241,7 +285,7 @@ class Lease:
 
     async def _renew_in_time(self, over: "OneShotEvent") -> str:
         """Renew the lease; returns why it is lost, or an empty text if it is not."""
-        backoff = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, self._driver.rng)
+        delays = AttemptDelays(self._driver.rng)
         why = "this client stood still"
         while self._now() < self._ends_at:
             limit_s = max(RENEWAL_ANSWER_S, (self._ends_at - self._now()) / 2)
@@ -249,21 +293,50 @@ class Lease:
                 renewed = await self._renew(limit_s)
             except ClusterError as error:
                 why = str(error)
+                delay_s = delays.after(error)
             else:
                 return "" if renewed else _DELETED
             left_s = max(0.0, self._ends_at - self._now())
-            if await over.wait(min(backoff.next_delay(), left_s)):
+            # A long pause leaves time for one more attempt.
+            if await over.wait(min(delay_s, max(left_s / 2, PAUSE_MAX_S), left_s)):
                 return ""
         return f"it could not be renewed in time: {why}"
 
     async def _renew(self, limit_s: float = inf) -> bool:
         asked_at = self._now()
-        stamp, _ = await self._ask(
-            AtomicKind.REPLACE, body=self._body, condition=self._body, limit_s=limit_s
-        )
+        was_in_doubt = self._may_be_renewed
+        self._may_be_renewed = True
+        try:
+            stamp = await self._if_unmarked(AtomicKind.REPLACE, self._body, limit_s)
+            if stamp is None:
+                stamp = await self._if_held(AtomicKind.REPLACE, self._body, limit_s)
+        except ClusterError as error:
+            self._may_be_renewed = was_in_doubt or error.effect is not Effect.NONE
+            raise
+        self._may_be_renewed = False
         if stamp:
             self._ends_at = self._end_of(asked_at)
         return bool(stamp)
+
+    async def _if_unmarked(self, kind: AtomicKind, body: bytes, limit_s: float) -> bytes | None:
+        """Replace or delete the lease, if it is as this client has written it.
+
+        Returns:
+            The new stamp; empty bytes if the lease is gone; None if it may be marked.
+        """
+        version = self._version
+        if not version:
+            return None
+        condition = has_stamp(version)
+        stamp, record = await self._ask(kind, body=body, condition=condition, limit_s=limit_s)
+        self._version = stamp
+        is_marked = not stamp and record is not None and body_of(record) == self._body
+        return None if is_marked else stamp
+
+    async def _if_held(self, kind: AtomicKind, body: bytes, limit_s: float) -> bytes:
+        """Replace or delete the lease; returns the new stamp, or empty bytes if it is gone."""
+        stamp, _ = await self._ask(kind, body=body, condition=self._body, limit_s=limit_s)
+        return stamp
 
     async def _release(self) -> None:
         """Delete the lease if this client still has it.
@@ -278,11 +351,15 @@ class Lease:
         try:
             await self._driver.finish(partial(self._try_delete, limit_s), limit_s)
         finally:
-            if not self._is_released and not self._driver.is_closed:
-                self._may_be_released = True
-                with suppress(RuntimeError):  # no thread can be started, or the client is closing
-                    self._driver.start_soon(self._delete_later)
-            self._is_left = True
+            self._release_later()
+
+    def _release_later(self) -> None:
+        """Leave the release to a task of the client, unless it is done."""
+        if not self._is_released and not self._driver.is_closed:
+            self._may_be_released = True
+            with suppress(RuntimeError):  # no thread can be started, or the client is closing
+                self._driver.start_soon(self._delete_later)
+        self._is_left = True
 
     async def _try_delete(self, limit_s: float) -> None:
         with suppress(*PASSING):
@@ -311,14 +388,12 @@ class Lease:
             ClusterError: the outcome is still unknown at the time limit, or no node can be reached.
         """
         waiting = Waiting(self._driver, limit_s)
-        answer_s = RELEASE_ANSWER_S
         while True:
+            answer_s = self._release_answer_s
+            # Also for the client's task, if this attempt is cancelled.
+            self._release_answer_s = min(2 * answer_s, self._call_timeout_s)
             try:
-                stamp, _ = await self._ask(
-                    AtomicKind.DELETE,
-                    condition=self._body,
-                    limit_s=min(answer_s, waiting.left_s),
-                )
+                stamp = await self._give_up(answer_s, waiting)
             except PASSING as error:
                 self._may_be_released |= error.effect is not Effect.NONE
                 why = error
@@ -329,7 +404,34 @@ class Lease:
                     self.lost = _DELETED
                 return
             await waiting.pause(why)
-            answer_s *= 2
+            if not waiting.left_s:
+                raise why
+
+    async def _give_up(self, answer_s: float, waiting: Waiting) -> bytes:
+        """Delete the lease, or leave a reservation; returns as `_if_held`."""
+        stamp = await self._if_unmarked(AtomicKind.DELETE, b"", min(answer_s, waiting.left_s))
+        if stamp is None:
+            stamp = await self._reserve(answer_s, waiting)
+        if stamp is None:
+            stamp = await self._if_held(AtomicKind.DELETE, b"", min(answer_s, waiting.left_s))
+        return stamp
+
+    async def _reserve(self, answer_s: float, waiting: Waiting) -> bytes | None:
+        """Replace the lease by a reservation; returns as `_if_held`, or None to have it deleted.
+
+        This is tried only once: it can fail where a delete works, as on a disk that is behind.
+        """
+        has_waiter = self._has_waiter
+        self._has_waiter = None
+        try:
+            limit_s = max(CALL_S_MIN, min(answer_s, waiting.left_s))
+            if has_waiter is None or not await has_waiter(limit_s):
+                return None
+            return await self._if_held(AtomicKind.REPLACE, _RESERVED, min(answer_s, waiting.left_s))
+        except PASSING:
+            raise
+        except ClusterError:  # a full node, for one, still deletes
+            return None
 
     def _end_of(self, asked_at: float) -> float:
         return asked_at + self._ttl_s - CLOCKS_APART_S
@@ -341,7 +443,10 @@ class Lease:
         if self.token is not None:
             timeout_s = min(timeout_s, self._ends_at - self._now())
         timeout_s = max(CALL_S_MIN, timeout_s)
-        ttl_s = self._ttl_s if body else None
-        return await self._decide(
-            self._key, kind, body=body, condition=condition, ttl=ttl_s, timeout=timeout_s
+        ttl_s = {self._body: self._ttl_s, _RESERVED: RESERVATION_S}.get(body)
+        asked_at = self._now()
+        outcome = await self._decide(
+            self.key, kind, body=body, condition=condition, ttl=ttl_s, timeout=timeout_s
         )
+        self._release_answer_s = max(RELEASE_ANSWER_S, RELEASE_LATENCIES * (self._now() - asked_at))
+        return outcome

@@ -12,6 +12,8 @@ The protected resource has to help. Each holder gets a higher token than all hol
 the resource remembers the highest token that it has seen and refuses lower ones (Kleppmann, "How to
 do distributed locking", 2016). The reports of Jepsen on etcd 3.4.3 and Hazelcast 3.8.3 show what
 happens without such tokens.
+
+Callers that find the lock taken get it in turn (`lock_line`).
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -28,6 +30,7 @@ import attrs
 from cluster.client.entry import Stamp
 from cluster.client.methods.calls import one_call
 from cluster.client.methods.lease import Lease
+from cluster.client.methods.lock_line import LockLine
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.values import Key
 from cluster.errors import ClusterError, Contended, LockLost, WrongContext
@@ -104,19 +107,24 @@ class LockBlock(AbstractAsyncContextManager[Lock], AsyncContextDecorator):
 async def hold(
     name: Key,
     lease: Lease,
+    line: LockLine,
     new_waiting: Callable[[], Waiting],
     driver: "Driver",
 ) -> AsyncIterator[Lock]:
     """Hold a lease as a lock while a block runs; see `Cache.lock`."""
     try:
         with one_call(driver, "lock"):
-            await _take(lease, new_waiting())
+            await _take(lease, line, new_waiting())
+        line.leave_soon()
         assert lease.token is not None, "it was taken"
         with driver.new_block() as block:
-            async with lease.held(on_loss=block.cancel):
+            async with lease.held(on_loss=block.cancel, has_waiter=line.has_waiter):
                 yield Lock(name, lease.token, lease)
     finally:
-        await lease.leave()
+        try:
+            await lease.leave()
+        finally:
+            await line.leave()
     if lease.lost:
         raise LockLost(
             f"a lock ended before its block did: {lease.lost}; another client may "
@@ -124,10 +132,10 @@ async def hold(
         )
 
 
-async def _take(lease: Lease, waiting: Waiting) -> None:
+async def _take(lease: Lease, line: LockLine, waiting: Waiting) -> None:
     while True:
         try:
-            if await lease.try_take():
+            if await line.try_take(lease, waiting):
                 return
             why: ClusterError = Contended(
                 "the lock was held by others all the time; wait longer (timeout) or try again"

@@ -1,5 +1,7 @@
 """Pauses between attempts that other clients or failures can spoil, until a time limit."""
 
+import math
+import random
 from typing import TYPE_CHECKING, Final
 
 from cluster.client.machine.call_log import waiting_for
@@ -22,6 +24,12 @@ if TYPE_CHECKING:
 
 PAUSE_FIRST_S: Final = 0.005
 PAUSE_MAX_S: Final = 0.5
+_DOUBLINGS: Final = math.ceil(math.log2(PAUSE_MAX_S / PAUSE_FIRST_S))
+
+OVERLOADED_FIRST_S: Final = 0.25
+OVERLOADED_MAX_S: Final = 4.0
+"""Limits of the pauses after `Overloaded`. The client has tried other nodes by then, as far as its
+retry budget allows; quick further attempts would get around that budget."""
 
 PASSING: Final = (
     ClockSkew,
@@ -35,8 +43,33 @@ PASSING: Final = (
 """Temporary errors: an operation that may safely run twice can be tried again."""
 
 
+class AttemptDelays:
+    """The delays after failed attempts, which grow and are jittered."""
+
+    def __init__(self, rng: random.Random) -> None:
+        self._rng = rng
+        self._usual = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, rng)
+        self._overloaded: RetryDelays | None = None
+
+    def after(self, why: ClusterError) -> float:
+        """Return the seconds to wait after an attempt that has failed with this error."""
+        if not isinstance(why, Overloaded):
+            return self._usual.next_delay()
+        if self._overloaded is None:
+            self._overloaded = RetryDelays(OVERLOADED_FIRST_S, OVERLOADED_MAX_S, self._rng)
+        return why.retry_after_s + self._overloaded.next_delay()
+
+    def restart(self) -> None:
+        """Begin again with the shortest delay, unless nodes are overloaded."""
+        self._usual.reset()
+
+    def slow_down(self) -> None:
+        """Go on with the longest delays."""
+        self._usual.failures = max(self._usual.failures, _DOUBLINGS)
+
+
 class Waiting:
-    """The pauses of one caller between its attempts, which grow and are jittered.
+    """The pauses of one caller between its attempts, until a time limit.
 
     Args:
         driver: provides the clock and the randomness.
@@ -50,12 +83,20 @@ class Waiting:
         self._driver, self._core = driver, driver.core
         self._now, self._sleep = driver.now, driver.sleep
         self._deadline = driver.deadline(check_timeout(timeout_s))
-        self._backoff = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, driver.rng)
+        self._delays = AttemptDelays(driver.rng)
 
     @property
     def left_s(self) -> float:
         """Seconds until the time limit; never negative."""
         return max(0.0, self._deadline - self._now())
+
+    def restart(self) -> None:
+        """Begin again with short pauses."""
+        self._delays.restart()
+
+    def slow_down(self) -> None:
+        """Go on with the longest pauses."""
+        self._delays.slow_down()
 
     async def pause(self, why: ClusterError) -> None:
         """Wait before the next attempt; once the time limit has passed, raise the last error.
@@ -67,8 +108,6 @@ class Waiting:
         is_vain = self._driver.is_closed or self._core.all_away
         if not left_s or (isinstance(why, Unavailable) and is_vain):
             raise why
-        delay_s = self._backoff.next_delay()
-        if isinstance(why, Overloaded):
-            delay_s += why.retry_after_s
+        delay_s = self._delays.after(why)
         with waiting_for("contention" if isinstance(why, Contended) else "backoff"):
             await self._sleep(min(delay_s, left_s))

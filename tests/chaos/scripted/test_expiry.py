@@ -85,16 +85,21 @@ async def hold(load, client, for_s, is_cut_off=False):
 
 @shows({bugs.holders_outstay_their_lease: EXCLUSION, bugs.added_values_never_expire: LIVENESS})
 async def test_the_holder_of_a_lock_is_cut_off(world):
-    load = LockLoad(world=world, lock="job", ttl_s=2.0)
+    load = LockLoad(world=world, lock="job", clients=1, ttl_s=2.0)
     async with world.client() as first, world.client() as second:
         async with under_way(hold, load, first, 5, True, for_s=0.2):
             await attempt(hold, load, second, 0.1)
         await load.judge()
 
 
+@shows({bugs.holders_ignore_waiters: LIVENESS})
+async def test_the_holder_of_a_lock_takes_it_again_at_once(world):
+    await LockLoad(world=world, lock="job").judge()
+
+
 @shows({bugs.tokens_are_random: FENCING, bugs.renewals_keep_the_expiry: LIVENESS})
 async def test_a_lock_is_taken_often_and_then_for_long(world):
-    load = LockLoad(world=world, lock="job", long_share=1.0)
+    load = LockLoad(world=world, lock="job", clients=1, long_share=1.0)
     async with world.client() as client:
         for _ in range(12):
             await hold(load, client, 0)

@@ -74,7 +74,8 @@ def _made(
         return None
     if message.kind == AtomicKind.DELETE:
         return rec.tombstone(new_stamp())
-    return rec.make(new_stamp(), message.bodies[index], expiry)
+    kept = rec.expiry_of(held) if message.kind == AtomicKind.UPDATE else expiry
+    return rec.make(new_stamp(), message.bodies[index], kept)
 
 
 def _meets(held: bytes, condition: bytes) -> bool:

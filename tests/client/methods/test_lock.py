@@ -19,6 +19,7 @@ from cluster.client.methods import lease as lease_module
 from cluster.client.methods import lock as lock_module
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.lock import LockBlock, hold
+from cluster.client.methods.lock_line import LockLine
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.core.messages.operations import Atomic, AtomicKind
 from cluster.core.storage import record as rec
@@ -142,7 +143,7 @@ class Alone:
         if kind == AtomicKind.ADD and self.held is None:
             self.held = body
             return b"\x80" * 16, None
-        if kind == AtomicKind.DELETE and self.held == condition:
+        if kind == AtomicKind.DELETE and condition in (self.held, b"\0" + b"\x80" * 16):
             self.held = None
             return b"\x80" * 16, None
         return b"", rec.make(b"\x80" * 16, self.held) if self.held else None
@@ -169,7 +170,8 @@ def block_of(driver):
 
     def new():
         lease = Lease(driver.decide, driver, b"job:lock", 60.0, 1.0)
-        return hold("job", lease, lambda: Waiting(driver, 1.0), driver)
+        line = LockLine(driver.decide, Mock(), driver, b"job:lock:next:lock")
+        return hold("job", lease, line, lambda: Waiting(driver, 1.0), driver)
 
     return LockBlock(new)
 

@@ -1,13 +1,14 @@
 """Bugs of expiry, locks and rate limits, planted one at a time; see `bugs`."""
 
 from contextlib import contextmanager
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import attrs
 
 from cluster.client.entry import Stamp
 from cluster.client.limiting import RateLimit
 from cluster.client.methods.lease import Lease
+from cluster.client.methods.lock_line import LockLine
 from cluster.core.paxos import atomic, proposal
 from cluster.core.paxos.atomic import Act
 from cluster.core.storage import record as rec
@@ -85,12 +86,17 @@ def holders_outstay_their_lease():
     return patch.object(Lease, "_end_of", lambda lease, asked_at: asked_at + 2 * lease._ttl_s)
 
 
+def holders_ignore_waiters():
+    """A holder frees its lock for all, and takes it again before a waiter looks, as in 0.3.0."""
+    return patch.object(LockLine, "has_waiter", AsyncMock(return_value=False))
+
+
 def tokens_are_random():
     """The token of a lock is made of its holder's random number."""
     try_take = Lease.try_take
 
-    async def taking(lease):
-        if is_taken := await try_take(lease):
+    async def taking(lease, **how):
+        if is_taken := await try_take(lease, **how):
             lease.token = Stamp((2 * lease._body)[-len(lease.token) :])
         return is_taken
 

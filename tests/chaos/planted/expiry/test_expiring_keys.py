@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from chaos.history.violation import EXCLUSION, FENCING, LINEARIZABLE, RATE_LIMITS
+from chaos.history.violation import EXCLUSION, FENCING, LINEARIZABLE, LIVENESS, RATE_LIMITS
 from chaos.swarm.draw import draw
 from chaos.swarm.loads.expiry import EXPIRY, MIXES
 from tests.chaos.kit.search import search_plans
@@ -24,6 +24,7 @@ pytestmark = pytest.mark.nightly
         (bugs.expiry_is_not_sealed, LINEARIZABLE),
         (bugs.renewals_keep_the_expiry, EXCLUSION),
         (bugs.holders_outstay_their_lease, EXCLUSION),
+        (bugs.holders_ignore_waiters, LIVENESS),
         (bugs.tokens_are_random, FENCING),
         (bugs.limits_allow_one_more, RATE_LIMITS),
     ],

@@ -1,0 +1,296 @@
+"""Callers that wait for a lock get it in turn, and locks add no work to nodes in trouble."""
+
+from collections import Counter
+from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import count
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from cluster.client.methods import lease, lock_line
+from cluster.client.methods.lock_line import PLACE_S, place_key
+from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused
+from cluster.core.storage.record import lease_body
+from cluster.errors import Contended, LockLost, Overloaded
+from tests.client.kit.fake_cluster import (
+    NODES,
+    PATIENCE_S,
+    everywhere,
+    in_time,
+    run_in,
+    until,
+    wall_ms_now,
+)
+from tests.client.kit.fakes import WALL_MS
+
+LOCK = b"job:lock"
+PLACE = b"job:lock:next:lock"
+
+
+def in_time_with(*cases):
+    """As `in_time`, for a test with parameters."""
+
+    def decorate(check):
+        @pytest.mark.parametrize("case", cases, ids=str)
+        def test(case):
+            run_in("memory", lambda town: check(town, *case), NODES, {"wall_ms": wall_ms_now})
+
+        return test
+
+    return decorate
+
+
+async def take_again_and_again(cache, block_s, ttl=10):
+    while True:
+        async with cache.lock("job", ttl=ttl):
+            await trio.sleep(block_s)
+
+
+async def seconds_to_take(cache, **options):
+    asked_at = trio.current_time()
+    async with cache.lock("job", **options):
+        return trio.current_time() - asked_at
+
+
+@asynccontextmanager
+async def meanwhile(function, *arguments):
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(function, *arguments)
+        await trio.sleep(0.05)
+        yield
+        nursery.cancel_scope.cancel()
+
+
+def on_atomic(town, script):
+    for node in town.nodes:
+        node.script = lambda m, node=node: (
+            script(node, m) if isinstance(m, Atomic) else NotImplemented
+        )
+
+
+def refusal(message, code=FailureCode.OVERLOADED):
+    return Refused(message.request_id, code, "refused", 50)
+
+
+def kinds(town):
+    return Counter(AtomicKind(each.kind).name for each in town.requests(Atomic))
+
+
+# With a ttl of 3, each block of 1.01 s ends just after a renewal.
+@in_time_with((1, 10, False), (1, 10, True), (1.01, 3, False), (0.1, 1, False))
+async def test_a_waiter_gets_its_turn_although_the_holder_takes_it_again(
+    town, block_s, ttl, shared
+):
+    async with (
+        town.client("a") as one,
+        town.client("b") as other,
+        meanwhile(take_again_and_again, one, block_s, ttl),
+    ):
+        for _ in range(3):
+            assert await seconds_to_take(one if shared else other) < block_s + 0.6
+            await trio.sleep(0.6)
+
+
+@everywhere(wall_ms=count(WALL_MS).__next__)  # so slow that nothing expires
+async def test_every_kind_of_client_lets_a_waiter_go_first(town):
+    order = []
+
+    async def take(cache, name):
+        async with cache.lock("job", ttl=600, timeout=60):
+            order.append(name)
+
+    with (
+        patch.object(lease, "RELEASE_ANSWER_S", PATIENCE_S),
+        patch.object(lock_line, "ANSWER_S", PATIENCE_S),
+    ):
+        async with town.connect() as cache, trio.open_nursery() as nursery:
+            async with cache.lock("job", ttl=600) as lock:
+                nursery.start_soon(take, cache, "waiter")
+                await until(lambda: not town.nodes[0].table[LOCK].startswith(lock.token))
+            await take(cache, "holder")
+    assert order == ["waiter", "holder"]
+
+
+@pytest.mark.slow
+@in_time
+async def test_many_waiters_get_it_in_the_order_in_which_they_came(town):
+    order = []
+    tokens = []
+
+    async def work(cache, number):
+        for _ in range(2):
+            async with cache.lock("job") as lock:
+                order.append(number)
+                tokens.append(lock.token)
+                await trio.sleep(1)
+
+    async with AsyncExitStack() as stack:
+        caches = [await stack.enter_async_context(town.client(name)) for name in "abc"]
+        async with trio.open_nursery() as nursery:
+            for number in range(9):
+                nursery.start_soon(work, caches[number % 3], number)
+                await trio.sleep(0.03)
+    assert order == [*range(9), *range(9)]
+    assert tokens == sorted(set(tokens))
+
+
+@in_time
+async def test_a_lock_without_waiters_costs_one_request_for_each_step(town):
+    async with town.client("a") as cache:
+        for _ in range(5):
+            async with cache.lock("job", ttl=3):
+                await trio.sleep(1.5)
+    assert kinds(town) == {"ADD": 5, "REPLACE": 5, "DELETE": 5}
+    assert {key for each in town.requests(Atomic) for key in each.keys} == {LOCK}
+    assert not town.requests(Read)
+
+
+@in_time
+async def test_a_waiter_that_has_crashed_holds_up_others_only_briefly(town):
+    async with (
+        town.client("a") as holder,
+        town.client("b") as crashing,
+        town.client("c") as other,
+        trio.open_nursery() as nursery,
+    ):
+        async with holder.lock("job", ttl=60):
+            nursery.start_soon(seconds_to_take, crashing)
+            await trio.sleep(1)
+            town.network.kill("b")
+        assert 0.5 < await seconds_to_take(other) < PLACE_S + 0.6
+        nursery.cancel_scope.cancel()
+
+
+@in_time_with((False,), (True,))
+async def test_a_waiter_that_gives_up_leaves_nothing_behind(town, cancelled):
+    async with town.client("a") as holder, town.client("b") as other:
+        async with holder.lock("job"):
+            if cancelled:
+                with trio.move_on_after(1):
+                    await seconds_to_take(other)
+            else:
+                with pytest.raises(Contended):
+                    await seconds_to_take(other, timeout=1)
+            assert kinds(town)["UPDATE"] == 1
+        assert await other.get_many([LOCK, PLACE]) == {}
+
+
+@in_time
+async def test_a_reservation_without_a_waiter_is_taken_at_once(town):
+    async with town.client("a") as cache:
+        await cache.add(LOCK, "0" * 16, ttl=60)
+        assert await seconds_to_take(cache, timeout=0.05) < 0.05
+
+
+@in_time
+async def test_a_mark_changes_neither_value_nor_expiry(town):
+    """Holders of release 0.3.0 renew and release their locks by the value."""
+    async with town.client("a") as old, town.client("b") as new:
+        await old.add(LOCK, "0123456789abcdef", ttl=5)
+        before = await old.get_entry(LOCK)
+        async with meanwhile(seconds_to_take, new):
+            await trio.sleep(2)
+            after = await old.get_entry(LOCK)
+    assert after.stamp > before.stamp
+    assert (after.value, after.expires_at) == (before.value, before.expires_at)
+
+
+@in_time_with((FailureCode.FULL,), (FailureCode.UNAVAILABLE,), (FailureCode.FORBIDDEN,))
+async def test_a_lock_works_without_its_line(town, code):
+    on_atomic(town, lambda _, m: refusal(m, code) if m.keys == [PLACE] else NotImplemented)
+
+    async def hold(cache):
+        async with cache.lock("job"):
+            await trio.sleep(1)
+
+    async with town.client("a") as one, town.client("b") as other, meanwhile(hold, one):
+        assert await seconds_to_take(other) < 1.6
+
+
+@in_time_with((FailureCode.FULL,), (FailureCode.UNAVAILABLE,))
+async def test_a_lock_is_deleted_if_its_reservation_is_refused(town, code):
+    on_atomic(
+        town, lambda _, m: refusal(m, code) if m.bodies == [lease_body(0)] else NotImplemented
+    )
+
+    async def hold(cache):
+        async with cache.lock("job", ttl=60):
+            await trio.sleep(1)
+
+    async with town.client("a") as one, town.client("b") as other, meanwhile(hold, one):
+        assert await seconds_to_take(other) < 2
+
+
+@in_time
+async def test_a_waiter_further_back_finds_out_that_it_has_the_lock(town):
+    """Its attempt had no answer, and an earlier waiter has the first place."""
+    async with town.client("a", timeout=0.5) as cache:
+        await cache.add(PLACE, "0" * 15 + "1", ttl=60)
+        await cache.add(LOCK, "0123456789abcdef", ttl=0.05)
+
+        def lose_one_grant(node, message):
+            reply = node.answer(message)
+            if message.keys == [LOCK] and reply.stamps[0]:
+                on_atomic(town, lambda *_: NotImplemented)
+                return None
+            return reply
+
+        on_atomic(town, lose_one_grant)
+        assert await seconds_to_take(cache, ttl=60) < 1.5
+
+
+def test_long_names_have_places_of_their_own():
+    keys = {place_key("ä".encode() * 509 + end + b":lock", 1023) for end in (b"a", b"b")}
+    assert len(keys) == 2
+    assert all(len(key) <= 1023 and key.decode().endswith(":next:lock") for key in keys)
+
+
+# ---------------------------------------------------------------------- nodes in trouble
+
+
+@in_time
+async def test_overloaded_nodes_are_asked_rarely(town):
+    async with town.client("a") as cache:
+        on_atomic(town, lambda _, message: refusal(message))
+        counted = patch.object(cache, "_decide", wraps=cache._decide)
+        with counted as decide, pytest.raises(Overloaded):
+            await seconds_to_take(cache, timeout=30)
+    assert 5 < decide.call_count < 25
+
+
+@in_time
+async def test_a_release_is_repeated_until_nodes_accept_it(town):
+    async with town.client("a") as cache:
+        async with cache.lock("job", ttl=60):
+            until_s = trio.current_time() + 5
+            on_atomic(
+                town, lambda _, m: refusal(m) if trio.current_time() < until_s else NotImplemented
+            )
+        await trio.sleep_until(until_s + 4.5)
+        assert await cache.get(LOCK) is None
+
+
+@in_time
+async def test_slow_nodes_get_a_release_once(town):
+    async with town.client("a") as cache:
+        town.network.faults.delay(["n1", "n2", "n3"], "a", 0.6, 0.6)
+        async with cache.lock("job", ttl=30):
+            pass
+        await trio.sleep(5)
+    assert kinds(town) == {"ADD": 1, "DELETE": 1}
+
+
+@in_time
+async def test_a_lost_lock_is_released_if_its_renewals_took_effect_without_an_answer(town):
+    def renew_silently(node, message):
+        reply = node.answer(message)
+        return None if message.kind == AtomicKind.REPLACE else reply
+
+    async with town.client("a") as cache:
+        on_atomic(town, renew_silently)
+        with pytest.raises(LockLost, match="could not be renewed in time"):
+            async with cache.lock("job", ttl=9):
+                await trio.sleep(20)
+        await trio.sleep(1)
+        assert await cache.get(LOCK) is None
