@@ -14,6 +14,7 @@ from cluster.client import Consistency
 from cluster.core.telemetry.history import STEP_S, sample_of
 from cluster.diagnosis.answers import Answer, SurveyedMember
 from cluster.errors import InvalidValue
+from cluster.gateway.access.turns import SHED_TOTAL, WAIT_SECONDS
 from cluster.gateway.control.overview import (
     INTERVAL_S,
     findings_of,
@@ -93,11 +94,18 @@ async def test_the_doctor_and_top_read_the_load_from_the_samples_of_nodes():
         for name in cluster.names:
             busy = cluster[name].node.registry.counter("hypercache_dist_busy_seconds_total", "x")
             busy.follow(lambda: 0.8 * trio.current_time())
-        await trio.sleep(70)
+        await trio.sleep(60)
+        registry = cluster["n2"].node.registry
+        registry.find(SHED_TOTAL).labels("redis").add(120)
+        registry.find(WAIT_SECONDS).labels("redis").observe(1.0)
+        await trio.sleep(10)
         findings = json.loads((await shell.run("doctor", "--json")).out)["findings"]
         overview = json.loads((await shell.run("top", "--json")).out)["overview"]
         assert [row["busy"] for row in overview["nodes"]] == [0.8] * 3
+        assert [row["shed_per_s"] for row in overview["nodes"]] == [0, 2, 0]
+        assert 0.7 < overview["nodes"][1]["wait_p99_s"] <= 1.0
         for found in (findings, overview["findings"]):
+            assert "n2 refused 120 in the last minute" in [each["seen"] for each in found]
             [headroom] = [each for each in found if each["check"] == HEADROOM]
             assert headroom["headline"] == "The cluster could not bear the loss of a node"
 

@@ -54,3 +54,21 @@ async def test_keys_sort_and_quit(shared_cluster):
     assert b"HyperCache default" in page  # on a busy machine, findings take the lines below
     assert b"requests" in page
     assert is_as_before
+
+
+async def test_real_nodes_report_their_load_and_their_clients(shared_cluster):
+    async with connect(*shared_cluster.addresses, timeout=PATIENCE_S) as cache:
+        with trio.fail_after(PATIENCE_S):
+            while True:
+                for _ in range(100):
+                    await cache.get("key of top")
+                rows = (await cache.control("overview"))["nodes"]
+                clients = (await cache.control("busiest_clients"))["clients"]
+                if clients and all(row["busy"] is not None for row in rows):
+                    break
+                await trio.sleep(1)  # the first sample comes after five seconds
+    assert [each["client"] for each in clients] == ["127.0.0.1"]
+    for row in rows:
+        assert 0 < row["busy"] <= 1
+        assert row["cpu_cores"] > 0
+        assert 10 << 20 < row["resident_bytes"] < row["container_bytes"]
