@@ -12,6 +12,7 @@ from chaos.explore.schedule import Setup
 from cluster.core.dispatch import Dispatcher
 from cluster.core.messages import operations as messages
 from cluster.core.messages.operations import FailureCode
+from cluster.core.replication.admission import RETRY_AFTER_MS
 from cluster.core.replication.context import Effects, NodeReply, NodeRequest, Settings
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.requests.replica import TOMBSTONE_TTL_MS_DEFAULT
@@ -196,7 +197,8 @@ class NodeHost:
             self.send(client, [RingState(list(view.as_wire()))])
         for message in () if asks else frame.messages:
             if self.refusal is FailureCode.OVERLOADED and hasattr(message, "request_id"):
-                self.context.answer(session, messages.Refused(message.request_id, self.refusal, ""))
+                refused = messages.Refused(message.request_id, self.refusal, "", RETRY_AFTER_MS)
+                self.context.answer(session, refused)
             elif not isinstance(message, messages.DirectRequest):
                 self.coordinator.submit(session, [message])
             elif answer := self.dispatcher.direct.serve(session, message, same_ring=same):

@@ -11,6 +11,10 @@ copies, is late or refuses, if answers differ, for registers, and after a change
 write that is handed over includes the stamps with which it was tried (`BatchOperation.tried`),
 since an owner may have stored it. The coordinator continues with the latest of them.
 
+If owners are late or overloaded, a hand-over makes busy nodes do the same work twice. So it counts
+as a retry (`in_flight.budget`). Without budget, a late round waits until half of its time has
+passed, and one that was refused fails.
+
 An owner that does not acknowledge a completed write may have missed it. The client tells another
 owner that has the write, which then keeps a hint. If the client exits before that, the effect is
 the same as when a coordinator exits.
@@ -317,11 +321,12 @@ class DirectQuorums:
             operation.steps += (round_.steps,)
         if len(round_.pieces) == 1 and not operation.chain:
             operation.chain = round_.chain
+        left_s = min(operation.deadline for operation, _ in round_.pieces) - now
+        round_.patient_until = now + left_s / 2
         if round_.is_mixed:
             view = self._router.view
             assert view is not None, "a change of the ring ends all rounds"
             round_.spread(view.owner_sets_of(round_.column()))
-            left_s = min(operation.deadline for operation, _ in round_.pieces) - now
             round_.alone_at = now + min(TOGETHER_S, left_s / 2)
             self._wake_by(round_.alone_at)
         self._open[round_.request_id] = round_
@@ -392,6 +397,8 @@ class DirectQuorums:
             return False
         self._has_answered(round_, link.node_id, answer_name(reply), now)
         self._note_refusal(round_, link.node_id, reply.code, now)
+        if reply.code is FailureCode.OVERLOADED and reply.retry_after_ms:  # else it is too large
+            round_.overload = reply
         self._go_on(round_, now)
         return True
 
@@ -428,7 +435,7 @@ class DirectQuorums:
                 self._wait_no_more(round_)
             self._next_rest = max(self._next_rest // 2, REST_FIRST)
         if findings.apart:
-            self._pass_on(findings.apart)
+            self._pass_on(findings.apart, round_.overload)
 
     def _settle(self, piece: "Piece", outcome: Any, asked: int) -> None:
         """Give keys of an operation their outcome."""
@@ -514,14 +521,20 @@ class DirectQuorums:
         self._request_hints(round_)
         if len(round_.refused) == len(round_.asked) and not round_.is_doubtful:
             round_.untry()
-        self._pass_on(round_.left())
+        self._pass_on(round_.left(), round_.overload)
 
-    def _pass_on(self, pieces: Iterable["Piece"]) -> None:
+    def _pass_on(self, pieces: Iterable["Piece"], overload: Refused | None = None) -> None:
+        """Hand keys over to a coordinator; after a refusal for overload, as a retry."""
         for operation, indices in pieces:
-            if not operation.done:
-                self.handed_over += 1
-                self._rest, self._next_rest = self._next_rest, min(2 * self._next_rest, REST_MAX)
+            if operation.done:
+                continue
+            self.handed_over += 1
+            self._rest = self._next_rest
+            self._next_rest = min(2 * self._next_rest, REST_MAX)
+            if overload is None:
                 self._operations.take_over(operation, indices)
+            else:
+                self._operations.retry_later(operation, indices, overload, self._heard_at)
 
     # ---------------------------------------------------------------- time, nodes and ring
 
@@ -544,8 +557,10 @@ class DirectQuorums:
                 self._look(round_, now + usual_s)
             elif round_.is_done:
                 late.update(dict.fromkeys(self._request_hints(round_)))
-            else:
+            elif now >= round_.patient_until or self._operations.budget.take(now):
                 self._give_up(round_, now)
+            else:
+                self._look(round_, round_.patient_until)
         return [link for link in late if link.is_up]
 
     def _look(self, round_: "DirectRound", at: float) -> None:

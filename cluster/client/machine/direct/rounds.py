@@ -21,6 +21,7 @@ from cluster.core.messages.operations import (
     DirectRead,
     DirectWrite,
     FailureCode,
+    Refused,
     ReplicaReadReply,
     ReplicaWriteReply,
 )
@@ -86,6 +87,11 @@ class DirectRound(ABC):
     chain: int = 0
     steps: list[Step] = attrs.field(factory=list)
     """Its attempts and answers, which its operations share."""
+    patient_until: float = inf
+    """When half of its time has passed. Until then, a late round is handed over to a coordinator
+    only if the retry budget allows it."""
+    overload: Refused | None = None
+    """The refusal of an owner that has too much to do."""
     look_at: float = inf
     """When the round counts as too slow."""
     alone_at: float = inf

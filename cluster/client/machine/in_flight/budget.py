@@ -1,9 +1,10 @@
 """Limits the retries of a client, so that they do not add to the load of a busy cluster.
 
-Each retry after a refusal uses up a budget that grows with successful requests. So retries always
-stay a fixed share of the useful traffic, like with the retry budgets of Finagle and gRPC
-("Metastable Failures in the Wild", OSDI 2022, describes what happens without one). The budget also
-grows a little with time, so that a client with few requests can retry at all.
+Retries after a refusal, hedged reads, and hand-overs from the direct path because of late or
+overloaded owners use up one budget, which grows with successful requests. So they always stay a
+fixed share of the useful traffic, like with the retry budgets of Finagle and gRPC ("Metastable
+Failures in the Wild", OSDI 2022, describes what happens without one). The budget also grows a
+little with time, so that a client with few requests can retry at all.
 """
 
 from typing import Final

@@ -38,7 +38,13 @@ from cluster.client.machine.in_flight.explain import (
     too_many,
     too_silent,
 )
-from cluster.client.machine.in_flight.refusals import FOR_GOOD, NextStep, RefusedKey, next_step
+from cluster.client.machine.in_flight.refusals import (
+    FOR_GOOD,
+    NextStep,
+    RefusedKey,
+    next_step,
+    refusal_of,
+)
 from cluster.client.machine.in_flight.requests import (
     SWEEP_SLACK,
     Deadlines,
@@ -50,7 +56,7 @@ from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import OPEN, BatchOperation, ControlOperation, NodePart
 from cluster.client.machine.output import Actions
 from cluster.client.machine.routing import Router, sizes_of
-from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.operations import FailureCode, Refused
 from cluster.core.values import Level
 from cluster.errors import ClusterError
 
@@ -187,6 +193,16 @@ class OperationsInFlight:
         """Let a node coordinate keys that the client has tried on the direct path."""
         operation.alone = bool(operation.tried)
         self._place(operation, indices)
+
+    def retry_later(
+        self, operation: BatchOperation, indices: Sequence[int], refusal: Refused, now: float
+    ) -> None:
+        """Retry keys that an overloaded owner has refused, if the budget allows; else fail them."""
+        operation.alone = bool(operation.tried)
+        refusals = [refusal_of(index, refusal) for index in indices]
+        for each in self._put_off(operation, refusals, now):
+            operation.set_outcome(each.index, error_of(operation, each))
+        self.concluded(operation)
 
     def forget(self, operation: BatchOperation) -> None:
         """Drop an operation whose caller has left; later answers are ignored."""

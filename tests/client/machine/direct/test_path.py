@@ -7,10 +7,11 @@ from cluster.client.machine.core import KEYS_BEFORE_DIRECT
 from cluster.client.machine.direct.cluster_clock import ClusterClock
 from cluster.client.machine.operation import ReadOperation, WriteOperation
 from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX
+from cluster.core.messages.operations import FailureCode
 from cluster.core.storage.clock import STAMP_BYTES, stamp
 from cluster.core.storage.record import stamp_of, tombstone
 from cluster.core.values import COUNTER_BITS, Level
-from cluster.errors import Timeout, Unavailable
+from cluster.errors import Overloaded, Timeout, Unavailable
 from tests.client.kit.real_nodes import Caller
 from tests.core.owners.votes.races import seen
 
@@ -243,3 +244,52 @@ def test_connections_to_nodes_that_have_moved_are_forgotten():
     caller.direct.set_links([], caller.now)
     found = caller.direct._needed, caller.direct._ways
     assert found == ({}, {})
+
+
+def use_up_budget(caller):
+    """Take all retries, also those of the next seconds."""
+    caller.core._operations.budget._tokens = -100.0
+
+
+def test_without_budget_a_late_write_is_handed_over_only_after_half_of_its_time():
+    caller = Caller()
+    caller.cut_off("n2", "n3")
+    use_up_budget(caller)
+    caller.set(KEY, timeout=2.0)
+    caller.play("wait 450; wait 450")
+    assert caller.direct.handed_over == 0
+    caller.play("wait 200")
+    assert caller.direct.handed_over == 1
+
+
+def test_a_late_write_is_handed_over_at_the_cost_of_a_retry():
+    caller = Caller()
+    caller.cut_off("n2", "n3")
+    caller.set(KEY)
+    caller.play("wait 60")
+    assert (caller.direct.handed_over, caller.core._operations.budget.taken) == (1, 1)
+
+
+@pytest.mark.parametrize("has_budget", [True, False])
+@pytest.mark.parametrize("method", ["get", "set"])
+def test_a_call_that_overloaded_owners_refuse_is_repeated_within_the_budget(method, has_budget):
+    caller = Caller()
+    if not has_budget:
+        use_up_budget(caller)
+    for node in caller.world.nodes.values():
+        node.refusal = FailureCode.OVERLOADED
+    call = getattr(caller, method)(KEY)
+    for node in caller.world.nodes.values():
+        node.refusal = None
+    assert call.done != has_budget
+    caller.play("wait 200")
+    assert call.done
+    assert isinstance(call.outcomes[0], Overloaded) != has_budget
+
+
+def test_a_write_that_one_owner_has_taken_is_never_reported_as_refused():
+    caller = Caller()
+    use_up_budget(caller)
+    for name in ("n2", "n3"):
+        caller.world.nodes[name].refusal = FailureCode.OVERLOADED
+    assert type(caller.set(KEY).outcomes[0]) is Timeout
