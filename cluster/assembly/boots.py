@@ -24,6 +24,7 @@ from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import COUNTER_BITS, WALL_MS_MAX, BootId
 from cluster.environment import RealEnvironment
 from cluster.errors import ConfigError, NodeFailed
+from cluster.gateway.access.arrivals import Arrivals
 from cluster.gateway.access.exposed_files import exposure
 from cluster.gateway.access.identity_file import IdentityFile, identities_of
 from cluster.gateway.control.fault_topic import NodeFaults
@@ -73,12 +74,14 @@ class _FaultyPort(SocketPort):
         super().__init__(listeners)
         self._serve: Final = partial(serve_with_faults, me, table, rng)
 
-    async def accept(self, connections: trio.Nursery, handle: Handle, failures: Counter) -> None:
+    async def accept(
+        self, connections: trio.Nursery, handle: Handle, arrivals: Arrivals, failures: Counter
+    ) -> None:
         async def serve(stream: RespStream) -> None:
             assert isinstance(stream, TcpStream), "this port has made it"
             await self._serve(handle, stream)
 
-        await super().accept(connections, serve, failures)
+        await super().accept(connections, serve, arrivals, failures)
 
 
 class Boots:

@@ -15,12 +15,13 @@ import trio
 
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost
-from cluster.gateway.redis.port import Handle, RespStream
+from cluster.gateway.access.arrivals import Arrivals
+from cluster.gateway.redis.port import ACCEPTED_AT_ONCE, Handle, RespStream
 from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.interface import Connection, Transport
 from cluster.net.simulation.connection import MemoryConnection
 from cluster.net.simulation.network import MemoryTransport
-from cluster.net.simulation.processor import Contents, Processor
+from cluster.net.simulation.processor import OPENING_S, Contents, Processor
 
 RESP_PORT: Final = 6379
 CUT_RATE: Final = 0.15
@@ -45,7 +46,7 @@ class MemoryStream:
         self._received = 0
         self._unread = b""
         self._receiving = trio.CancelScope()
-        self._is_closed = False
+        self.is_closed = False
         self._is_at_end = False
         self.frame_sizes: list[int] = []
         """Into which the last `send_all` has cut its data."""
@@ -101,6 +102,10 @@ class MemoryStream:
         """Whether there is something to receive that `end` does not report."""
         return bool(self._unread) or self._is_at_end
 
+    def put_back(self, data: bytes) -> None:
+        """Return data to the stream, to be received before everything else."""
+        self._unread = data + self._unread
+
     def _take(self, bytes_max: int) -> bytes:
         data, self._unread = self._unread[:bytes_max], self._unread[bytes_max:]
         return data
@@ -121,7 +126,7 @@ class MemoryStream:
             self._unread, self._is_at_end = data, not data
 
     def _error(self, why: str) -> Exception:
-        return (trio.ClosedResourceError if self._is_closed else trio.BrokenResourceError)(why)
+        return (trio.ClosedResourceError if self.is_closed else trio.BrokenResourceError)(why)
 
     def wake_receiver(self) -> None:
         """Interrupt the task that receives; the stream stays open."""
@@ -135,7 +140,7 @@ class MemoryStream:
 
     def close(self) -> None:
         """Close at once."""
-        self._is_closed = True
+        self.is_closed = True
         self.end.shut("", CLOSE_NORMAL)
 
 
@@ -192,6 +197,20 @@ class MemoryPoller:
         """Do nothing: it holds nothing of the system."""
 
 
+async def _has_turn(arrivals: Arrivals, stream: MemoryStream) -> bool:
+    """Wait until a new connection is served; returns False if it is dropped instead."""
+    is_decided = trio.Event()
+
+    def drop() -> None:
+        stream.close()
+        is_decided.set()
+
+    arrivals.add(stream, is_decided.set, drop)
+    if not is_decided.is_set():
+        await is_decided.wait()
+    return not stream.is_closed
+
+
 class MemoryPort:
     """A `RespPort` on the simulated network.
 
@@ -207,7 +226,9 @@ class MemoryPort:
         self._rng: Final = rng
         self.address: Final = f"{host}:{RESP_PORT}"
 
-    async def accept(self, connections: trio.Nursery, handle: Handle, failures: Counter) -> None:
+    async def accept(
+        self, connections: trio.Nursery, handle: Handle, arrivals: Arrivals, failures: Counter
+    ) -> None:
         """Run `handle` for each connection. The transport owns them, and runs until all end."""
         del failures
         serving, open_ends, is_over = trio.CancelScope(), set[Connection](), trio.Event()
@@ -216,14 +237,17 @@ class MemoryPort:
             if is_over.is_set():
                 return
             open_ends.add(end)
-            await handle(MemoryStream(end, self._rng))
+            stream = MemoryStream(end, self._rng)
+            if await _has_turn(arrivals, stream):
+                self._transport.processor.charge(OPENING_S)
+                await handle(stream)
             open_ends.remove(end)
             if is_over.is_set() and not open_ends:
                 serving.cancel()
 
         async def serve() -> None:
             with serving, suppress(OSError):  # the host was killed before it listened
-                await self._transport.serve(self.address, serve_one)
+                await self._transport.serve(self.address, serve_one, at_once=ACCEPTED_AT_ONCE)
 
         connections.start_soon(serve)
         try:

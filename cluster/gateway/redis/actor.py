@@ -19,6 +19,7 @@ from cluster.core.identity.shared_capacity import SharedCapacity
 from cluster.core.redis.answers import Problem, encoded
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import Principal
+from cluster.gateway.access.arrivals import Arrivals
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.control.api import AnswerTopic
 from cluster.gateway.own_client import OwnDriver
@@ -220,8 +221,7 @@ class RedisActor(Behaviour[Any]):
         try:
             async with trio.open_nursery() as connections:
                 with self._accepting:
-                    failures = self._ended.labels("not_accepted")
-                    await self._port.accept(connections, self._accept, failures)
+                    await self._listen(connections)
                 for waiting in self._open.values():
                     if waiting is not None:
                         waiting.wake_receiver()
@@ -229,6 +229,18 @@ class RedisActor(Behaviour[Any]):
                 connections.cancel_scope.deadline = trio.current_time() + GRACE_S
         finally:
             self._stopped.set()
+
+    async def _listen(self, connections: trio.Nursery) -> None:
+        """Accept connections, and start each in the nursery at its turn."""
+        arrivals = Arrivals(
+            self._services.access_control.turns,
+            lambda: self._connections_max - len(self._open),
+            self._ended.labels("given_up"),
+        )
+        failures = self._ended.labels("not_accepted")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(arrivals.run)
+            await self._port.accept(connections, self._accept, arrivals, failures)
 
     async def _accept(self, tcp: RespStream) -> None:
         """Serve one connection from its first byte to its last. Raises no `Exception`."""

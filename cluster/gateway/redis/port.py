@@ -4,18 +4,22 @@ import selectors
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, Protocol, TypeAlias
 
 import trio
 
 from cluster.core.telemetry.metrics import Counter
 from cluster.core.values import hash_of
+from cluster.gateway.access.arrivals import Arrivals
 from cluster.net.tcp.accept_loop import Listeners
 from cluster.net.tcp.bind import bound_address, open_port
+from cluster.net.tcp.stream import TcpStream
 from cluster.net.tls.stream import ByteStream
 
 BACKLOG: Final = 511
 """Most connections that the system queues until they are accepted, as at Redis."""
+ACCEPTED_AT_ONCE: Final = 64
 UNTAKEN_S: Final = 60.0
 """A connection ends if the client accepts no bytes of its answers for this long."""
 
@@ -77,8 +81,10 @@ class RespPort(Protocol):
     def address(self) -> str:
         """Where it listens, as `host:port`."""
 
-    async def accept(self, connections: trio.Nursery, handle: Handle, failures: Counter) -> None:
-        """Start `handle` in the nursery for each connection, until cancelled."""
+    async def accept(
+        self, connections: trio.Nursery, handle: Handle, arrivals: Arrivals, failures: Counter
+    ) -> None:
+        """Start `handle` in the nursery for each connection at its turn, until cancelled."""
 
     def poller(self) -> Poller:
         """Return a new poller for the connections of this port."""
@@ -133,14 +139,31 @@ class SocketPort:
         self._listeners: Final = listeners
         self.address: Final = bound_address(listeners[0])
 
-    async def accept(self, connections: trio.Nursery, handle: Handle, failures: Counter) -> None:
-        """Start `handle` in the nursery for each connection, until cancelled."""
+    async def accept(
+        self, connections: trio.Nursery, handle: Handle, arrivals: Arrivals, failures: Counter
+    ) -> None:
+        """Start `handle` in the nursery for each connection at its turn, until cancelled."""
         acceptor = Listeners(failures, UNTAKEN_S)
+
+        def add(stream: TcpStream) -> None:
+            arrivals.add(stream, partial(connections.start_soon, handle, stream), stream.close)
+
+        async def take_all(listener: socket.socket, first: TcpStream) -> None:
+            """Empty the queue of the system, which does not tell how long connections wait."""
+            add(first)
+            for _ in range(ACCEPTED_AT_ONCE):
+                stream = acceptor.accept_now(listener) if arrivals.has_room else None
+                if stream is None:
+                    break
+                add(stream)
+            await arrivals.wait_for_room()
+
         async with trio.open_nursery() as accepting:
             for each in self._listeners:
                 # trio closes the sockets that it is given.
                 own = trio.SocketListener(trio.socket.from_stdlib_socket(each.dup()))
-                accepting.start_soon(acceptor.run, own, connections, handle)
+                each.setblocking(False)
+                accepting.start_soon(acceptor.pass_on, own, partial(take_all, each))
 
     def poller(self) -> Poller:
         """Return a new poller for the connections of this port."""

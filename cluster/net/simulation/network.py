@@ -209,14 +209,16 @@ class _Listener:
         self._waiting.clear()
         return waiting
 
-    async def next(self) -> MemoryConnection:
+    async def next(self, at_once: int) -> list[MemoryConnection]:
+        """Accept connections: as a real port, a limited number in each pass."""
         while not self._waiting:
             self._arrived = trio.Event()
             await self._arrived.wait()
-        if self._processor.share is not None:  # as a real port, it accepts one in each pass
+        if self._processor.share is not None:
             await self._processor.wait_for_turn()
-            self._processor.charge(ACCEPT_S)
-        return self._waiting.popleft()
+        accepted = [self._waiting.popleft() for _ in range(min(at_once, len(self._waiting)))]
+        self._processor.charge(ACCEPT_S * len(accepted))
+        return accepted
 
 
 class MemoryTransport:
@@ -250,9 +252,10 @@ class MemoryTransport:
         address: str,
         handler: Handler,
         *,
+        at_once: int = 1,
         task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Accepts connections until cancelled; see `Transport.serve`."""
+        """Accepts connections, `at_once` in each pass, until cancelled; see `Transport.serve`."""
         host, port = parse_address(address)
         port = port or self._free_port()
         if port in self._listeners or not self.alive:
@@ -263,8 +266,8 @@ class MemoryTransport:
             async with trio.open_nursery() as nursery:
                 task_status.started(format_address(host, port))
                 while True:
-                    end = await listener.next()
-                    nursery.start_soon(self._handle, end, handler)
+                    for end in await listener.next(at_once):
+                        nursery.start_soon(self._handle, end, handler)
         finally:
             self._listeners.pop(port, None)
             for end in listener.drain():

@@ -54,8 +54,9 @@ them with real nodes."""
 
 READ_S: Final = 100 * MICROSECOND_S
 """The time to wake a task and read from its socket, however many frames have arrived."""
-ACCEPT_S: Final = 500 * MICROSECOND_S
-"""The time to accept a connection."""
+ACCEPT_S: Final = 100 * MICROSECOND_S
+OPENING_S: Final = 400 * MICROSECOND_S
+"""The time to accept a connection, and to open that of a Redis client."""
 
 SLICE_S: Final = 1000 * MICROSECOND_S
 """A host works at full speed until it is this far ahead of its share, and then stands still."""

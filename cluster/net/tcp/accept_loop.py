@@ -8,6 +8,7 @@ pause, is counted, and is logged once a minute.
 import contextlib
 import errno
 import os
+import socket
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, NoReturn
 
@@ -85,6 +86,16 @@ class Listeners:
 
         `handle` owns the stream and raises no `Exception`. The listener is closed at the end.
         """
+
+        async def start(stream: TcpStream) -> None:
+            nursery.start_soon(handle, stream)
+
+        await self.pass_on(listener, start)
+
+    async def pass_on(
+        self, listener: trio.SocketListener, take: Callable[[TcpStream], Awaitable[None]]
+    ) -> NoReturn:
+        """Pass each connection to `take`, until cancelled. The listener is closed at the end."""
         port = _Port(listener, self._untaken_s)
         async with listener:
             while True:
@@ -94,7 +105,22 @@ class Listeners:
                     self._note(error)
                     await trio.sleep(PAUSE_S)
                 else:
-                    nursery.start_soon(handle, stream)
+                    await take(stream)
+
+    def accept_now(self, listener: socket.socket) -> TcpStream | None:
+        """Accept a connection that waits at a non-blocking socket, if there is one.
+
+        An error is left to `pass_on`, which meets it next.
+        """
+        try:
+            accepted, _ = listener.accept()
+        except OSError:
+            return None
+        with contextlib.suppress(OSError):  # some systems refuse if the other side has closed
+            accepted.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        stream = TcpStream(accepted, self._untaken_s)
+        notify_after_fork(stream)
+        return stream
 
     def _note(self, error: OSError) -> None:
         self._failures.value += 1

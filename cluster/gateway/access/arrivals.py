@@ -1,0 +1,147 @@
+"""New connections wait here for their turn, so that they cannot crowd out open ones.
+
+A Redis client closes its connection when a command times out, and opens another. That costs the
+node as much as ten commands. If it opened all such connections in the order of their arrival, a
+busy node would work only for clients that have left meanwhile, and never recover. So opening takes
+turns like one client (`turns`). Once connections have to wait, the newest mostly go first, and
+those whose clients have left are dropped unopened.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final, NoReturn, Protocol
+
+import attrs
+import trio
+
+from cluster.core.identity.fair_line import TURN_WORK, FairAccount, Place
+from cluster.core.telemetry.metrics import Counter
+from cluster.gateway.access.turns import Turns
+
+OPENING_WORK: Final = 2 * TURN_WORK
+"""The work of one connection, from its handshake to its end."""
+WAITING_MAX: Final = 2_000
+"""Most connections that wait; further ones stay in the queue of the system."""
+IN_ORDER_S: Final = 0.25
+"""Connections are opened in the order of their arrival while none has waited longer than this."""
+OLDEST_EVERY: Final = 4
+"""After that, one in this many is the oldest, so that none waits for ever."""
+LEFT_AFTER_S: Final = 1.0
+"""A client that has closed its side of a connection this old has given up. A younger one may still
+read the answers."""
+DROPPED_AT_ONCE: Final = 64
+FIRST_BYTES: Final = 16 * 1024
+"""Most bytes that are read to find the end of a connection."""
+
+
+class NewStream(Protocol):
+    """A connection of which nothing was read yet; see `TcpStream`."""
+
+    def receive_now(self, bytes_max: int, /) -> bytes | None: ...  # noqa: D102
+
+    def put_back(self, data: bytes, /) -> None: ...  # noqa: D102
+
+
+@attrs.define(eq=False)
+class _Arrival:
+    stream: NewStream
+    serve: Callable[[], None]
+    drop: Callable[[], None]
+    since: float
+
+
+class Arrivals:
+    """The new connections of one port; see the module.
+
+    Args:
+        turns: of the node.
+        free_places: returns how many more connections the port may have open.
+        given_up: counts the connections that are dropped.
+    """
+
+    def __init__(self, turns: Turns, free_places: Callable[[], int], given_up: Counter) -> None:
+        self._turns: Final = turns
+        self._free_places: Final = free_places
+        self._given_up: Final = given_up
+        self._account: Final = FairAccount()
+        self._place: Final = Place(OPENING_WORK)
+        self._waiting: Final = deque[_Arrival]()
+        self._has_waiting = trio.Event()
+        self._listeners: Final = trio.lowlevel.ParkingLot()
+        """The tasks that wait for room."""
+        self._opened = 0
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the port may accept another connection. A full one does, to tell it so."""
+        return len(self._waiting) < max(1, min(self._free_places(), WAITING_MAX))
+
+    async def wait_for_room(self) -> None:
+        """Wait until the port may accept another connection."""
+        while not self.has_room:
+            await self._listeners.park()
+
+    def add(self, stream: NewStream, serve: Callable[[], None], drop: Callable[[], None]) -> None:
+        """Take a new connection. Exactly one of the two functions is called, now or later."""
+        if not self._waiting and self._turns.line.room > 0:
+            self._turns.use(self._place, OPENING_WORK)
+            serve()
+            return
+        self._waiting.append(_Arrival(stream, serve, drop, trio.current_time()))
+        self._has_waiting.set()
+
+    async def run(self) -> NoReturn:
+        """Give the connections that wait their turns, until cancelled. Then drop them."""
+        try:
+            while True:
+                await self._has_waiting.wait()
+                is_again = False
+                while self._waiting:
+                    if self._turns.line.room <= 0:
+                        await self._turns.wait(self._account, self._place, is_again=is_again)
+                        is_again = True
+                    self._take_turn(trio.current_time())
+                    self._listeners.unpark_all()
+                self._has_waiting = trio.Event()
+        finally:
+            while self._waiting:
+                self._waiting.popleft().drop()
+
+    def _take_turn(self, now: float) -> None:
+        """Drop the oldest connections as far as their clients have left, and open one."""
+        self._turns.use(self._place, OPENING_WORK)
+        waiting = self._waiting
+        for _ in range(DROPPED_AT_ONCE):
+            if not waiting or not _has_left(waiting[0], now):
+                break
+            self._given_up.value += 1
+            waiting.popleft().drop()
+        if not waiting:
+            return
+        self._opened += 1
+        is_in_order = now - waiting[0].since <= IN_ORDER_S or not self._opened % OLDEST_EVERY
+        arrival = waiting.popleft() if is_in_order else waiting.pop()
+        if _has_left(arrival, now):
+            self._given_up.value += 1
+            arrival.drop()
+        else:
+            arrival.serve()
+
+
+def _has_left(arrival: _Arrival, now: float) -> bool:
+    """Whether the client has given up. If not, its bytes are left in the stream."""
+    if now - arrival.since < LEFT_AFTER_S:
+        return False
+    received = b""
+    try:
+        while len(received) < FIRST_BYTES:
+            data = arrival.stream.receive_now(FIRST_BYTES)
+            if data is None:
+                break
+            if not data:
+                return True
+            received += data
+    except trio.BrokenResourceError:
+        return True
+    arrival.stream.put_back(received)
+    return False

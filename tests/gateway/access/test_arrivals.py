@@ -1,0 +1,93 @@
+"""New connections take turns; those whose clients have given up are never opened."""
+
+from functools import partial
+from types import SimpleNamespace
+
+import trio
+
+from actors.testing import virtual
+from cluster.core.identity.fair_line import CYCLE_WORK
+from cluster.core.telemetry.metrics import Counter
+from cluster.gateway.access.arrivals import LEFT_AFTER_S, OPENING_WORK, Arrivals
+from tests.gateway.access.test_turns import turns_of
+
+AT_ONCE = CYCLE_WORK // OPENING_WORK
+
+
+class Stream:
+    def __init__(self, *pieces):
+        self.pieces = [*pieces]
+
+    def receive_now(self, _):
+        return self.pieces.pop(0) if self.pieces else None
+
+    def put_back(self, data):
+        self.pieces.insert(0, data)
+
+
+def port_of(free_places=1000):
+    """A port of a node whose cycles begin when the test says so."""
+    may_go_on = trio.lowlevel.ParkingLot()
+
+    async def wait_until_idle():
+        with trio.CancelScope(shield=True):
+            await may_go_on.park()
+
+    turns, _, _ = turns_of(wait_until_idle)
+    port = SimpleNamespace(served=[], dropped=[], given_up=Counter(), next_cycle=may_go_on.unpark)
+    port.arrivals = Arrivals(turns, lambda: free_places, port.given_up)
+    port.add = lambda name, stream: port.arrivals.add(
+        stream, partial(port.served.append, name), partial(port.dropped.append, name)
+    )
+    return port
+
+
+async def cycles(port, count):
+    for _ in range(count):
+        port.next_cycle()
+        await trio.sleep(0.0001)
+
+
+@virtual()
+async def test_a_burst_is_opened_in_order_and_at_once_while_the_cycle_has_room():
+    port = port_of()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(port.arrivals.run)
+        for name in range(12):
+            port.add(name, Stream(b"PING", b""))
+        assert port.served == [*range(AT_ONCE)]
+        await cycles(port, 5)
+        nursery.cancel_scope.cancel()
+    assert port.served == [*range(12)], "a client that has only closed its side gets its answer"
+
+
+@virtual()
+async def test_after_a_long_wait_the_newest_go_first_and_those_that_have_left_are_dropped():
+    port, patient = port_of(), Stream(b"SELECT", b" 1")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(port.arrivals.run)
+        for name in range(AT_ONCE):
+            port.add(name, Stream())
+        port.add("left", Stream(b"SET k v", b""))
+        port.add("patient", patient)
+        await trio.sleep(LEFT_AFTER_S)
+        for name in "abcdefg":
+            port.add(name, Stream())
+        await cycles(port, 5)
+        nursery.cancel_scope.cancel()
+    assert port.served[AT_ONCE:] == ["g", "f", "e", "patient", "a", "b", "c", "d"]
+    assert (port.dropped, port.given_up.value) == (["left"], 1)
+    assert b"".join(patient.pieces) == b"SELECT 1"
+
+
+@virtual()
+async def test_no_more_wait_than_the_port_has_places_and_they_are_dropped_at_a_stop():
+    port = port_of(free_places=2)
+    async with trio.open_nursery() as nursery:
+        for name in range(AT_ONCE + 2):
+            assert port.arrivals.has_room
+            port.add(name, Stream())
+        assert not port.arrivals.has_room
+        nursery.start_soon(port.arrivals.run)
+        nursery.cancel_scope.cancel()
+    assert port.dropped == [AT_ONCE, AT_ONCE + 1]
