@@ -26,7 +26,7 @@ ALLOWED = {
     ),
     "clock and network are the machine's": (
         "*",
-        "NodeClock AgreedTime SimulatedEnvironment MemoryTransport MemoryConnection",
+        "NodeClock AgreedTime SimulatedEnvironment MemoryTransport MemoryConnection Processor",
     ),
     "access rules and limits hold for all ports at once": (
         "*",

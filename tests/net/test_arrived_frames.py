@@ -59,3 +59,32 @@ def test_the_accepting_end_takes_a_burst_in_few_turns(kind, compression):
 
 def test_an_end_with_faults_takes_a_burst_in_few_turns():
     run_in("faulty", exchange, expect_burst, send_burst, "")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_accepting_end_reads_ahead_without_waiting_and_then_sees_the_end(kind):
+    frames, has_first = [], trio.Event()
+
+    async def handle(connection):
+        frames.append(await connection.receive())
+        assert not connection.read_ahead()
+        has_first.set()
+        while len(frames) <= len(FRAMES):
+            await trio.sleep(0.01)
+            connection.read_ahead()
+            frames.extend(iter(connection.take_arrived, None))
+        connection.read_ahead()
+        with pytest.raises(ConnectionLost, match="all is sent"):
+            await connection.receive()
+
+    async def main(world):
+        async with connected(world, handle) as connection:
+            await connection.send(b"begin")
+            await has_first.wait()
+            await send_burst(connection)
+            while len(frames) <= len(FRAMES):  # noqa: ASYNC110 - the handler has no event for it
+                await trio.sleep(0.01)
+        assert world.errors == []
+
+    run_in(kind, main)
+    assert frames == [b"begin", *FRAMES]

@@ -19,15 +19,24 @@ import attrs
 
 REQUEST_WORK: Final = 16
 """The work of a request, without that of its keys and bytes."""
-REFUSAL_WORK: Final = 4
-FRAME_WORK: Final = 16
-"""The work of receiving a frame, without that of its bytes."""
+REFUSAL_WORK: Final = 2
+DECODING_WORK: Final = 2
+"""The work of decoding a frame, and again of each message in it."""
+READ_WORK: Final = 16
+"""The work of reading from a connection, without that of its bytes."""
 BYTES_PER_WORK: Final = 512
 
 TURN_WORK: Final = 400
 """A turn ends with the request that reaches this. A quiet client waits for one such turn."""
 CYCLE_WORK: Final = 4000
-"""A cycle ends with the turn that reaches this. Peers and begun work wait for one such cycle."""
+"""A cycle ends with the turn that reaches this, at the latest."""
+FINISHING_S: Final = 0.2
+"""How long the node should take to finish the work of a cycle. A request takes a few
+times as long, so a slow node, or one with dear requests, makes its cycles smaller."""
+
+LONG_WAIT_S: Final = 0.1
+"""Once connections wait this long for a turn, the node has to get more done rather than react
+quickly. So they share cycles, and their turns grow with the wait: large batches cost less."""
 
 
 @attrs.define(eq=False)
@@ -50,7 +59,7 @@ class Place:
         next_start: where its next turn starts, on the clock of the line.
     """
 
-    last_work: int = FRAME_WORK + REQUEST_WORK
+    last_work: int = READ_WORK + REQUEST_WORK
     next_start: int = 0
 
 
@@ -69,7 +78,9 @@ class FairLine(Generic[T]):
 
     def __init__(self) -> None:
         self.room = CYCLE_WORK
-        self._waiting: Final[list[tuple[int, int, int, int, FairAccount, T]]] = []
+        self._cycle_work = CYCLE_WORK
+        """The room with which the present cycle began."""
+        self._waiting: Final[list[tuple[int, int, int, int, float, FairAccount, T]]] = []
         self._entered = 0
         self._clock = 0
         """The start of the last turn that was given."""
@@ -107,26 +118,38 @@ class FairLine(Generic[T]):
         was_due = place.next_start
         start = max(self._clock, was_due)
         place.next_start = start + place.last_work * account.in_line
-        entry = start, was_due, self._entered, place.last_work, account, waiter
+        entry = start, was_due, self._entered, place.last_work, now, account, waiter
         heapq.heappush(self._waiting, entry)
 
-    def next_cycle(self) -> list[T]:
+    def next_cycle(self, finished_in_s: float, now: float) -> list[T]:
         """Begin a cycle; returns the waiters that have their turn in it, and removes them.
 
         Small turns share a cycle, so that their requests share frames. A full turn is the last of
         its cycle: a quiet client then waits for one flooding client, not for all of them.
+
+        Args:
+            finished_in_s: how long the node was busy after the last cycle had ended.
+            now: a monotonic clock, in seconds.
         """
-        self.room = CYCLE_WORK
+        if finished_in_s > FINISHING_S:
+            self._cycle_work = max(self._cycle_work // 2, TURN_WORK)
+        else:
+            self._cycle_work = min(self._cycle_work + TURN_WORK // 4, CYCLE_WORK)
+        self.room = self._cycle_work
         called: list[T] = []
         expected_work = 0
-        while self._waiting and expected_work < CYCLE_WORK:
-            self._clock, _, _, work, account, waiter = heapq.heappop(self._waiting)
+        while self._waiting and expected_work < self.room:
+            self._clock, _, _, work, entered_at, account, waiter = heapq.heappop(self._waiting)
             account.in_line -= 1
             called.append(waiter)
             expected_work += work
-            if work >= TURN_WORK:
+            if work >= TURN_WORK and now - entered_at < LONG_WAIT_S:
                 break
         return called
+
+    def turn_work(self, waited_s: float) -> int:
+        """Return the work that ends the turn of a connection that has waited so long for it."""
+        return max(TURN_WORK, min(int(TURN_WORK * waited_s / LONG_WAIT_S), self.room))
 
     def is_overdue(self, arrived_at: float, deadline: float, now: float) -> bool:
         """Whether a request has waited for half of its time, at a node that does not catch up.

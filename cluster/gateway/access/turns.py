@@ -123,8 +123,9 @@ class Turns:
                 self._has_timekeeper = True
                 waiter.state = _State.KEEPING_TIME
             while waiter.state is _State.KEEPING_TIME:
+                ended_at = self._environment.now()
                 await self._wait_until_idle()
-                self._begin_cycle()
+                self._begin_cycle(self._environment.now() - ended_at)
         finally:
             was_timekeeper = waiter.state is _State.KEEPING_TIME
             waiter.state = _State.LEFT
@@ -138,8 +139,8 @@ class Turns:
                 await self._environment.wait_until_idle()
                 return
 
-    def _begin_cycle(self) -> None:
-        called = self.line.next_cycle()
+    def _begin_cycle(self, finished_in_s: float) -> None:
+        called = self.line.next_cycle(finished_in_s, self._environment.now())
         has_timekeeper = all(each.state is not _State.KEEPING_TIME for each in called)
         for each in called:
             each.wake(_State.CALLED)
@@ -169,8 +170,8 @@ class Turns:
             self._busiest.add(client.shown_as, self._unsampled, now)
             self._unsampled = 0
 
-    def refuse(self, port: str, client: Client, requests: int, arrived_at: float) -> Overloaded:
-        """Count requests that have waited too long; returns their error."""
+    def note_refused(self, port: str, client: Client, requests: int, arrived_at: float) -> None:
+        """Count requests that are refused since they have waited too long, and log their client."""
         now = self._environment.now()
         name = client.shown_as
         self._shed[port].value += requests
@@ -182,6 +183,9 @@ class Turns:
             "hypercache top shows the busiest clients",
             peer=name,
         )
+
+    def refusal(self) -> Overloaded:
+        """Return the error of a request that has waited too long."""
         text = (
             f"{self._node_id} is overloaded, and the request has waited for half of its time: "
             "nothing was done; send fewer requests, or try again later"

@@ -50,6 +50,7 @@ from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.access.host_check import is_embedded, is_opened
 from cluster.gateway.access.permissions import permission_of_page
+from cluster.gateway.access.turns import Turns
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import EVENT_NUMBER_MAX, error_body, stamp_text
 from cluster.gateway.control.api import ControlAccess
@@ -71,7 +72,7 @@ from cluster.gateway.http.data_endpoints import (
 from cluster.gateway.http.endpoints import ENDPOINTS, Endpoint
 from cluster.gateway.http.event_stream import CONTENT_TYPE as EVENT_STREAM
 from cluster.gateway.http.event_stream import STREAMS_MAX, EventStreams
-from cluster.gateway.http.in_flight import HttpInFlight, Page
+from cluster.gateway.http.in_flight import PORT, HttpInFlight, Page
 from cluster.gateway.http.openapi import openapi
 from cluster.gateway.http.principal import is_known, keys_of, permission_for, principal_of_request
 from cluster.gateway.http.request import arguments_of, query_of, standing_clock
@@ -179,8 +180,8 @@ def make_app(
     kept = control.access_control.kept
     gate = _Gate(REQUESTS_MAX, kept)
     probe_gate = _Gate(REQUESTS_MAX, kept)
-    data_gate = _Gate(DATA_REQUESTS_MAX, kept)
     access = control.access_control
+    data_gate = _Gate(DATA_REQUESTS_MAX, kept, access.turns)
     flights = HttpInFlight(
         access.usages, access.turns, control.registry, WAIT_S, data.value_bytes_max
     )
@@ -333,7 +334,9 @@ class _Gate:
     sends.
     """
 
-    def __init__(self, requests_max: int, kept: KeptBytes) -> None:
+    def __init__(self, requests_max: int, kept: KeptBytes, turns: Turns | None = None) -> None:
+        """Create the gate; `turns` counts its refusals, if the requests are for data."""
+        self._turns = turns
         self._requests_max = requests_max
         self._places = trio.Semaphore(requests_max)
         self._share = max(1, requests_max * 3 // 4)
@@ -379,6 +382,7 @@ class _Gate:
                 own.release()
                 raise
             return
+        arrived_at = trio.current_time()
         if self._waiting < WAITING_MAX:
             self._waiting += 1
             try:
@@ -392,6 +396,8 @@ class _Gate:
                     return
             finally:
                 self._waiting -= 1
+        if self._turns is not None:
+            self._turns.note_refused(PORT, request.state.principal, 1, arrived_at)
         raise Overloaded(f"{self._requests_max} requests are being worked on", RETRY_AFTER_S)
 
     def _kept_until_taken(self, response: Response, party: str) -> ASGIApp:

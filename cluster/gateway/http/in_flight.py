@@ -102,7 +102,8 @@ class HttpInFlight:
             with standing_clock(request), trio.move_on_after(self._wait_s) as waiting:
                 await self._turns.wait(own.flight.usage.account, own.place)
             if waiting.cancelled_caught:
-                raise self._turns.refuse(PORT, principal, 1, arrived_at)
+                self._turns.note_refused(PORT, principal, 1, arrived_at)
+                raise self._turns.refusal()
         self._turns.use(own.place, work)
         self._turns.note_begun(PORT, principal, 1, arrived_at)
 

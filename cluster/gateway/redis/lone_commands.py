@@ -27,7 +27,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from cluster.core.identity.fair_line import FRAME_WORK, REFUSAL_WORK, TURN_WORK, FairAccount, Place
+from cluster.core.identity.fair_line import READ_WORK, REFUSAL_WORK, TURN_WORK, FairAccount, Place
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import Atomic, Read
 from cluster.core.ordered.transactions import Words
@@ -261,7 +261,7 @@ class LoneCommands:
         if not data:
             if data is not None:
                 self._give_back(served, Leftover(is_end=True))
-            return FRAME_WORK
+            return READ_WORK
         served.parsed = parsed = served.parser.feed(data)
         commands = parsed.commands
         is_whole = not (parsed.problem or parsed.has_more or served.parser.unfinished_bytes)
@@ -270,12 +270,12 @@ class LoneCommands:
         if is_whole and commands and not self.has_stood_still(now):
             if has_waited and self._is_overdue(commands, len(data), now):
                 self._refuse(served, commands)
-                return FRAME_WORK + REFUSAL_WORK
+                return READ_WORK + REFUSAL_WORK
             if not served.call.context:
                 call = self._begin(served, commands)
         if call is None:
             self._give_back(served, Leftover(parsed))
-            return FRAME_WORK
+            return READ_WORK
         self._turns.note_begun(PORT, served.principal, len(commands), self._found_at)
         if isinstance(call, OrderedCall):
             call.on_done = partial(self._on_done, served, call)
@@ -296,7 +296,8 @@ class LoneCommands:
         return self._turns.line.is_overdue(self._found_at, deadline, now)
 
     def _refuse(self, served: _Served, commands: Sequence[Words]) -> None:
-        problem = problem_of(self._turns.refuse(PORT, served.principal, 1, self._found_at))
+        self._turns.note_refused(PORT, served.principal, 1, self._found_at)
+        problem = problem_of(self._turns.refusal())
         data = encoded(problem if served.ordered is None else as_loading(problem))
         self._services.reports.commands += 1
         self._log.add(served.call, commands)

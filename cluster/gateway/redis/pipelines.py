@@ -20,7 +20,7 @@ import trio
 
 from cluster.core.identity.fair_line import (
     BYTES_PER_WORK,
-    FRAME_WORK,
+    READ_WORK,
     TURN_WORK,
     FairAccount,
     Place,
@@ -278,7 +278,7 @@ class PipelineStream:
 
 def work_of(commands: Sequence[Words], size_bytes: int) -> int:
     """Return the work of one read from a connection, which has brought these commands."""
-    return FRAME_WORK + sum(map(len, commands)) + size_bytes // BYTES_PER_WORK
+    return READ_WORK + sum(map(len, commands)) + size_bytes // BYTES_PER_WORK
 
 
 class PipelineTurns:

@@ -9,15 +9,13 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
-from cluster.gateway.access.buffer_limit import Kept, KeptBytes
+from cluster.gateway.access.buffer_limit import Held, KeptBytes
 from cluster.net.interface import Connection
 
 USUAL_BYTES: Final = 64 * 1024
 """Bytes of frames that each connection may hold: as much as one read brings."""
 AHEAD_BYTES: Final = 4 << 20
-"""The same while the node has room; they then count in `KeptBytes`."""
-SPARE_BYTES: Final = 32 << 20
-"""The room that has to be free for that, since answers need it more."""
+"""The same while half of the node's budget for clients is free; they then count in `KeptBytes`."""
 READS_AT_ONCE: Final = 4
 """Most reads before one turn."""
 
@@ -43,11 +41,12 @@ class ArrivedFrames:
         self._take_arrived: Final = connection.take_arrived
         self._read_ahead: Final = read_ahead
         self._kept: Final = kept
-        self._party: Final = party
-        self._counted: Kept | None = None
+        self._holding: Final = kept.holding(Held.PIPELINE, lambda: party, lambda: None)
+        self._holding.is_pinned = True  # the frames soon begin or are refused
 
-    def add(self, data: bytes | None, arrived_at: float, bytes_max: int = USUAL_BYTES) -> None:
-        """Add a frame, if any, and those that were read with it, until they reach a size."""
+    def add(self, first: bytes, arrived_at: float, bytes_max: int = USUAL_BYTES) -> None:
+        """Add a frame, and those that were read with it, until all reach a size."""
+        data: bytes | None = first
         while data is not None:
             self.frames.append((arrived_at, data))
             self._size_bytes += len(data)
@@ -63,22 +62,21 @@ class ArrivedFrames:
 
     def read_ahead(self, arrived_at: float) -> None:
         """Add the frames that have arrived since the last look, as far as the node has room."""
-        self.release()
-        has_room = self._kept.has_room(self._party, SPARE_BYTES)
+        has_room = self._kept.size <= self._kept.free_bytes
         bytes_max = AHEAD_BYTES if has_room else USUAL_BYTES
-        for _ in range(READS_AT_ONCE):
-            if self._size_bytes >= bytes_max:
+        reads = 0
+        while self._size_bytes < bytes_max:
+            data = self._take_arrived()
+            if data is not None:
+                self.add(data, arrived_at, bytes_max)
+            elif reads < READS_AT_ONCE and self._read_ahead():
+                reads += 1
+            else:
                 break
-            self.add(self._take_arrived(), arrived_at, bytes_max)
-            if self._size_bytes >= bytes_max or not self._read_ahead():
-                break
-            self.add(self._take_arrived(), arrived_at, bytes_max)
-        if self._size_bytes > USUAL_BYTES and self._kept.has_room(self._party, self._size_bytes):
-            # Nothing has to end if others need the room: the frames soon begin or are refused.
-            self._counted = self._kept.enter(self._party, self._size_bytes, lambda: None)
+        self._holding.clear()
+        if self._size_bytes > USUAL_BYTES:
+            self._holding.add(self._size_bytes)
 
     def release(self) -> None:
         """Stop counting the frames in `KeptBytes`."""
-        if self._counted is not None:
-            self._kept.leave(self._counted)
-            self._counted = None
+        self._holding.clear()

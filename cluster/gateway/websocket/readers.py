@@ -17,7 +17,8 @@ import trio
 from actors import Ref
 from cluster.core.identity.fair_line import (
     BYTES_PER_WORK,
-    FRAME_WORK,
+    DECODING_WORK,
+    READ_WORK,
     REFUSAL_WORK,
     REQUEST_WORK,
     TURN_WORK,
@@ -186,6 +187,7 @@ class _Turn:
     """One turn of a client.
 
     Attributes:
+        work_max: the work that ends it.
         waited_until: when it has begun, if the connection has waited in the line for it.
         work: done so far.
         arrived_at: when its oldest request arrived.
@@ -193,6 +195,7 @@ class _Turn:
         overdue: the requests that are refused.
     """
 
+    work_max: int
     waited_until: float | None = None
     work: int = 0
     arrived_at: float = math.inf
@@ -222,7 +225,7 @@ class ClientReader:
         self._codec: Final = codec
         self._traffic: Final = traffic
         self._turns: Final = context.access_control.turns
-        self._turn_work: Final = 1 if _has_tiny_turns(context) else TURN_WORK
+        self._has_tiny_turns: Final = _has_tiny_turns(context)
         self._place: Final = Place()
         self._arrived: Final = ArrivedFrames(
             connection, read_ahead, context.access_control.kept, principal.party
@@ -263,7 +266,7 @@ class ClientReader:
             while True:
                 arrived.add(await self._connection.receive(), now())
                 if line.room > 0:
-                    self._take_turn(_Turn())
+                    self._take_turn(_Turn(1 if self._has_tiny_turns else TURN_WORK))
                 if arrived.frames or self._open is not None:
                     await self._catch_up()
                 if self._room is not None:
@@ -286,13 +289,15 @@ class ClientReader:
             await self._turns.wait(self._flight.usage.account, self._place, is_again=is_again)
             is_again = True
             self._arrived.read_ahead(entered_at)
-            self._take_turn(_Turn(waited_until=now()))
+            began_at = now()
+            work_max = self._turns.line.turn_work(began_at - entered_at)
+            self._take_turn(_Turn(1 if self._has_tiny_turns else work_max, waited_until=began_at))
         self._arrived.release()
 
     def _take_turn(self, turn: _Turn) -> None:
         """Begin the oldest requests as one batch, and refuse those that are overdue."""
         try:
-            while turn.work < self._turn_work:
+            while turn.work < turn.work_max:
                 if self._open is not None:
                     self._take_requests(turn, self._open)
                 elif self._arrived.frames:
@@ -300,14 +305,14 @@ class ClientReader:
                 else:
                     break
         finally:  # the frames before a bad one count
-            self._turns.use(self._place, turn.work)
+            self._turns.use(self._place, READ_WORK + turn.work)
             self._submit_batch(turn)
             if turn.overdue:
                 self._shed(turn.overdue, turn.arrived_at)
 
     def _shed(self, overdue: list[Any], arrived_at: float) -> None:
-        error = self._turns.refuse(PORT, self._principal, len(overdue), arrived_at)
-        self._refuse(overdue, FailureCode.OVERLOADED, str(error), RETRY_AFTER_MS)
+        self._turns.note_refused(PORT, self._principal, len(overdue), arrived_at)
+        self._refuse(overdue, FailureCode.OVERLOADED, str(self._turns.refusal()), RETRY_AFTER_MS)
 
     def _open_frame(self, turn: _Turn) -> None:
         """Decode the oldest frame, and dispatch its messages that are no requests."""
@@ -317,7 +322,7 @@ class ClientReader:
         frame = self._codec.decode(data, arrived_at)
         self._take_ticket(frame.ticket)
         requests = self._sort(frame)
-        turn.work += FRAME_WORK + len(frame.messages)
+        turn.work += DECODING_WORK * (1 + len(frame.messages))
         if requests:
             each_bytes = len(data) // len(requests)
             self._open = _OpenFrame(arrived_at, frame.header, deque(requests), each_bytes)
@@ -329,7 +334,7 @@ class ClientReader:
         requests = frame.requests
         now = turn.waited_until
         begun = []
-        while requests and turn.work < self._turn_work:
+        while requests and turn.work < turn.work_max:
             request = requests.popleft()
             turn.work += frame.request_bytes // BYTES_PER_WORK
             if now is not None and self._is_overdue(request, frame.arrived_at, now):

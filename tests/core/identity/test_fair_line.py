@@ -6,7 +6,15 @@ from collections import Counter
 import attrs
 import pytest
 
-from cluster.core.identity.fair_line import CYCLE_WORK, TURN_WORK, FairAccount, FairLine, Place
+from cluster.core.identity.fair_line import (
+    CYCLE_WORK,
+    FINISHING_S,
+    LONG_WAIT_S,
+    TURN_WORK,
+    FairAccount,
+    FairLine,
+    Place,
+)
 
 SMALL_WORK = 33
 
@@ -28,7 +36,7 @@ def played(connections, cycles):
     for each in connections:
         each.enter(line)
     for _ in range(cycles):
-        called = line.next_cycle()
+        called = line.next_cycle(0.0, 0.0)
         yield line, called
         for each in called:
             each.enter(line)
@@ -75,7 +83,7 @@ def test_a_quiet_connection_passes_those_that_flood(floods):
     *_, (line, _) = played(flooding, 3 * floods + 1)
     quiet = Connection(SMALL_WORK)
     quiet.enter(line)
-    assert line.next_cycle()[0] is quiet
+    assert line.next_cycle(0.0, 0.0)[0] is quiet
 
 
 def test_a_waiter_that_is_dropped_leaves_its_account():
@@ -86,7 +94,7 @@ def test_a_waiter_that_is_dropped_leaves_its_account():
     assert line.first is first
     line.drop_first()
     assert (first.account.in_line, second.account.in_line) == (0, 1)
-    assert line.next_cycle() == [second]
+    assert line.next_cycle(0.0, 0.0) == [second]
 
 
 def test_a_burst_that_fits_its_time_is_never_overdue():
@@ -100,7 +108,7 @@ def test_at_a_node_that_stays_behind_a_request_is_overdue_after_half_of_its_time
     line = FairLine()
     connection = Connection(TURN_WORK)
     connection.enter(line, now=100.0, is_again=False)
-    line.next_cycle()
+    line.next_cycle(0.0, 0.0)
     connection.enter(line, now=104.0, is_again=True)
     Connection(SMALL_WORK).enter(line, now=104.0, is_again=False)
     assert not line.is_overdue(arrived_at=104.0, deadline=106.0, now=104.9)
@@ -112,6 +120,28 @@ def test_a_node_that_has_caught_up_takes_the_next_burst_whole():
     line = FairLine()
     connection = Connection(TURN_WORK)
     connection.enter(line, now=100.0, is_again=False)
-    line.next_cycle()
+    line.next_cycle(0.0, 0.0)
     connection.enter(line, now=200.0, is_again=False)
     assert not line.is_overdue(arrived_at=200.0, deadline=202.0, now=201.5)
+
+
+def test_cycles_shrink_while_the_node_is_slow_to_finish_them_and_grow_back():
+    line, rooms = FairLine(), []
+    for finished_in_s in [2 * FINISHING_S] * 5 + [0.0] * 40:
+        line.next_cycle(finished_in_s, 0.0)
+        rooms.append(line.room)
+    assert rooms[:5] == [2000, 1000, 500, TURN_WORK, TURN_WORK]
+    assert rooms[5:] == sorted(rooms[5:])
+    assert rooms[-1] == CYCLE_WORK
+
+
+def test_after_a_long_wait_full_turns_share_a_cycle_and_grow():
+    line = FairLine()
+    for _ in range(30):
+        Connection(TURN_WORK).enter(line)
+    assert len(line.next_cycle(0.0, now=LONG_WAIT_S / 2)) == 1
+    assert len(line.next_cycle(0.0, now=LONG_WAIT_S)) == CYCLE_WORK // TURN_WORK
+    sizes = [line.turn_work(times * LONG_WAIT_S) for times in (0, 1, 2, 1000)]
+    assert sizes == [TURN_WORK, TURN_WORK, 2 * TURN_WORK, CYCLE_WORK]
+    line.room = -5
+    assert line.turn_work(1000.0) == TURN_WORK, "a connection that was called has its turn"

@@ -94,8 +94,8 @@ async def test_waits_clients_and_refusals_are_counted():
     await trio.sleep(1.5)
     for _ in range(2 * SAMPLED_EVERY):
         turns.note_begun("redis", CLIENT, 1, arrived_at=1.25)
-    error = turns.refuse("websocket", CLIENT, 6, arrived_at=0.0)
-    assert "n1 is overloaded" in str(error)
+    turns.note_refused("websocket", CLIENT, 6, arrived_at=0.0)
+    assert "n1 is overloaded" in str(turns.refusal())
     assert series[module.SHED_TOTAL]["websocket",].value == 6
     assert series[module.WAIT_SECONDS]["redis",].sum == 2 * 0.25
     assert series[module.WAIT_SECONDS]["websocket",].sum == 1.5

@@ -1,0 +1,66 @@
+"""Redis clients take turns: a single command that has waited too long is refused, and not done."""
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from chaos.clients.redis import stream as streams
+from cluster.core.identity.fair_line import FairLine
+from cluster.gateway.access.turns import SHED_TOTAL, Turns
+from tests.gateway.redis.ports import ports, say
+
+
+@pytest.fixture(autouse=True)
+def whole_commands(monkeypatch):
+    monkeypatch.setattr(streams, "CUT_RATE", 0.0)
+
+
+def keep_waiting(monkeypatch, cluster, wait_s):
+    """Let the next commands at n1 wait in the line of a node that has long been behind."""
+    line = cluster["n1"].node._wiring.access_control.turns.line
+    enter = FairLine.enter
+
+    async def wait_until_idle(_):
+        await trio.sleep(wait_s)
+
+    monkeypatch.setattr(Turns, "_wait_until_idle", wait_until_idle)
+    monkeypatch.setattr(FairLine, "enter", lambda *given, **_: enter(*given, is_again=True))
+    line.room = 0
+
+
+@pytest.mark.parametrize(("database", "code"), [(0, "TRYAGAIN"), (16, "LOADING")])
+@virtual()
+async def test_a_single_command_is_refused_after_half_of_its_time(monkeypatch, database, code):
+    async with ports(1) as (cluster, connect):
+        link = await connect("n1")
+        await say(link, f"SELECT {database}")
+        await trio.sleep(3)
+        keep_waiting(monkeypatch, cluster, 1.1)
+        answer = await say(link, "INCR n")
+        assert answer.text.startswith(f"{code} n1 is overloaded")
+        assert cluster["n1"].counter(SHED_TOTAL, port="redis") == 1
+        keep_waiting(monkeypatch, cluster, 0.9)
+        assert await say(link, "INCR n") == 1
+
+
+@virtual()
+async def test_no_part_of_a_pipeline_is_refused(monkeypatch):
+    async with ports(1) as (cluster, connect):
+        link = await connect("n1")
+        await say(link, "PING")
+        await trio.sleep(3)
+        keep_waiting(monkeypatch, cluster, 1.1)
+        assert await say(link, *["INCR n"] * 1000) == 1000
+
+
+@virtual()
+async def test_commands_are_dropped_if_their_client_leaves_while_they_wait_long(monkeypatch):
+    async with ports(1) as (cluster, connect):
+        link, other = await connect("n1"), await connect("n1")
+        await trio.sleep(3)
+        keep_waiting(monkeypatch, cluster, 1.1)
+        await link.send(["INCR", "n"])
+        await trio.sleep(0.5)
+        await link.close()
+        await trio.sleep(1)
+        assert await say(other, "GET n") is None
