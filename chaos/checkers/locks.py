@@ -79,6 +79,8 @@ def check(
 def check_turns(name: str, holds: Sequence[Hold]) -> list[Violation]:
     """Return a violation if later callers have overtaken a waiter too often.
 
+    The clocks of nodes order the callers. So "later" means by more than they may differ.
+
     Args:
         name: of the lock.
         holds: of a time without faults. Their blocks are longer than the pauses of a waiter.
@@ -87,7 +89,7 @@ def check_turns(name: str, holds: Sequence[Hold]) -> list[Violation]:
         overtaking = [
             each
             for each in holds
-            if each.asked_s > waiter.asked_s and each.entered_s < waiter.entered_s
+            if each.asked_s > waiter.asked_s + CLOCKS_APART_S and each.entered_s < waiter.entered_s
         ]
         if len(overtaking) > OVERTAKEN_MAX:
             text = (

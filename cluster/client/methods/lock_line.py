@@ -21,11 +21,10 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 import xxhash
 
-from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.lease import Decide, Lease, is_reservation
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.record import body_of, is_lease, lease_body
+from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, is_lease, lease_body
 from cluster.errors import ClusterError, Overloaded
 
 if TYPE_CHECKING:
@@ -47,10 +46,10 @@ ANSWER_S: Final = 1.0
 VACATE_S: Final = 0.25
 """Seconds for which a caller that gives up tries to free its place."""
 
-_TIE_BITS: Final = 20
-"""Random bits of a number, below its time in milliseconds."""
-
-_MS_PER_S: Final = 1_000
+_DROPPED_BITS: Final = 6
+_TIE_BITS: Final = 12
+"""A number is a reading of the nodes' hybrid clock without its lowest bits, followed by random
+ones. It rises with the writes of the lock even while a wall clock stands still."""
 
 ReadValue: TypeAlias = Callable[[bytes, float], Awaitable[bytes | None]]
 
@@ -156,9 +155,9 @@ class LockLine:
 
     def _draw_number(self) -> None:
         if not self._number:
-            since_ms = round(cluster_time_s(self._driver) * _MS_PER_S)
+            since = self._driver.core.session.clock >> _DROPPED_BITS
             tie = self._driver.rng.getrandbits(_TIE_BITS)
-            self._number = lease_body(since_ms << _TIE_BITS | tie)
+            self._number = lease_body((since << _TIE_BITS | tie) % (1 << LEASE_OWNER_BITS))
             self._joins_at = self._driver.now() + PATIENCE_S
 
     async def _advance(self, waiting: Waiting) -> None:

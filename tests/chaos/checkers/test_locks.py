@@ -29,6 +29,7 @@ def test_later_callers_may_overtake_a_waiter_once():
         return kinds(check_turns("job", holds))
 
     assert turns((0, 1), (0.1, 2), (0.2, 3), (0.3, 4)) == []
+    assert turns((0, 3), (0.1, 2), (0.2, 1)) == []
     assert turns((0, 2), (1, 1), (2, 3)) == []
     assert turns((0, 3), (1, 1), (2, 2)) == [LIVENESS]
 
