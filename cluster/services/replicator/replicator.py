@@ -128,11 +128,12 @@ class Replicator(Behaviour[Any]):
         limit, evicts = settings.memory_max, settings.evicts
         self._clock: Final = HybridClock(options.clock_offset_max_ms)
         self._table: Final = make_table(options.partitions, limit, evicts=evicts)
-        self._table.uncounted_bytes_max = options.tombstone_max_bytes if limit else 0
         self._journal: Final = options.journal
         if self._journal is not None:
             self._journal.attach(self._table, self._clock, node.environment.now())
-        memory_limit = make_memory_limit(self._table, limit, evicts=evicts)
+        memory_limit = make_memory_limit(
+            self._table, limit, evicts=evicts, uncounted_bytes_max=options.tombstone_max_bytes
+        )
         self._coordinator: Final = Coordinator(
             settings, self._clock, self._table, node.new_id, memory_limit
         )

@@ -221,6 +221,14 @@ def slots_for(partitions: int, bytes_max: int) -> int:
     return min(max(_counters_for(bytes_max) // COUNTERS_PER_SLOT // partitions, 1), SLOTS_MAX)
 
 
-def make_memory_limit(table: RecordTable, bytes_max: int, *, evicts: bool) -> MemoryLimit | None:
-    """Create the limit for a table, see `make_table`; None if `bytes_max` is 0."""
-    return MemoryLimit(table, bytes_max, evicts=evicts) if bytes_max else None
+def make_memory_limit(
+    table: RecordTable, bytes_max: int, *, evicts: bool, uncounted_bytes_max: int = 0
+) -> MemoryLimit | None:
+    """Create the limit for a table, see `make_table`; None if `bytes_max` is 0.
+
+    Markers do not count for it up to `uncounted_bytes_max`.
+    """
+    if not bytes_max:
+        return None
+    table.uncounted_bytes_max = uncounted_bytes_max
+    return MemoryLimit(table, bytes_max, evicts=evicts)
