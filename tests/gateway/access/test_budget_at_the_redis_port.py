@@ -76,6 +76,6 @@ async def test_subscriptions_count_until_their_client_leaves():
 @virtual()
 async def test_the_budget_is_what_the_records_leave():
     async with redis_cluster(1, memory_max_bytes=64 << 20) as cluster:
-        assert metric(cluster, "limit_bytes") == 168 << 20
+        assert metric(cluster, "limit_bytes") == 152 << 20
         await (await talker(cluster))("SET key", bytes(800_000))
-        assert 1_100_000 < (168 << 20) - metric(cluster, "limit_bytes") < 1_101_000
+        assert 1_100_000 < (152 << 20) - metric(cluster, "limit_bytes") < 1_101_000

@@ -15,7 +15,7 @@ MIB: Final = 1 << 20
 BESIDE_RECORDS_BYTES: Final = 200 * MIB
 """The part of the planned memory that does not depend on `--memory-max`."""
 
-OWN_BYTES: Final = 128 * MIB
+OWN_BYTES: Final = 144 * MIB
 """Of this, what the node needs itself: its code, hints, markers, and work under way."""
 
 RECORD_EIGHTHS: Final = 11

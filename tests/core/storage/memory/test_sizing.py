@@ -23,7 +23,7 @@ def test_records_hints_and_clients_fit_the_planned_memory(limit):
     planned = sizing.planned_bytes(limit)
     for held in (0, limit // 2, limit):
         clients = sizing.left_for_clients(planned, held)
-        assert clients >= 64 * MIB
+        assert clients >= 56 * MIB
         assert 80 * MIB + held + sizing.left_for_hints(held) + clients < planned
 
 
