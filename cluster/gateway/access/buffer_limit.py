@@ -11,7 +11,7 @@ holds the most makes room: it loses its largest holding, or one that has stalled
 
 import enum
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from itertools import islice
@@ -30,6 +30,9 @@ largest size."""
 
 BUDGET_BYTES_MAX: Final = 2 << 30
 """The budget of a node that has plenty of memory."""
+
+REFERENCE_BYTES: Final = 160
+"""Memory that each holding of shared bytes takes beside them."""
 
 STALLED_FACTOR: Final = 16
 """A holding that has stalled makes room before one that is up to this many times as large."""
@@ -152,20 +155,25 @@ class Holding:
         assert shared not in self._shared, "a holding refers to them once"
         self._shared[shared] = None
         shared.holders += 1
-        self._count(len(shared.data), len(shared.data) if shared.holders == 1 else 0)
+        size_bytes = len(shared.data) + REFERENCE_BYTES
+        self._count(size_bytes, size_bytes if shared.holders == 1 else REFERENCE_BYTES)
 
-    def unshare(self, shared: SharedBytes) -> None:
-        """Hold these bytes no longer, if it still does."""
-        if shared in self._shared:
-            del self._shared[shared]
-            shared.holders -= 1
-            self._count(-len(shared.data), 0 if shared.holders else -len(shared.data))
+    def unshare(self, some: Iterable[SharedBytes]) -> None:
+        """Hold these shared bytes no longer, as far as it still does."""
+        size_bytes = freed_bytes = 0
+        for shared in some:
+            if shared in self._shared:
+                del self._shared[shared]
+                shared.holders -= 1
+                size_bytes += len(shared.data) + REFERENCE_BYTES
+                freed_bytes += REFERENCE_BYTES + (0 if shared.holders else len(shared.data))
+        self._count(-size_bytes, -freed_bytes)
+        self.note_progress()
 
     def clear(self) -> None:
         """Hold nothing any more."""
         if self.size_bytes:
-            for shared in list(self._shared):
-                self.unshare(shared)
+            self.unshare(list(self._shared))
             self.shrink(self._own_bytes)
 
     def note_progress(self) -> None:

@@ -36,8 +36,6 @@ from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import ChannelsHeard
 from cluster.wire.client_messages import FrameHeader
 
-WAITING_BYTES: Final = 160
-"""Memory that a waiting message takes for each listener, beside its shared bytes."""
 TAKEN_BYTES_MAX: Final = 32 * 1024
 """Most bytes of messages that are copied to be sent together."""
 PUBLISH_S: Final = 1.0
@@ -80,6 +78,7 @@ class ChannelListener:
         self.told = 0
         self.taken = 0
         self.room: Final = trio.CancelScope()
+        self._kept: Final = kept
         self._holding: Final = kept.holding(Held.MESSAGES, party, self.lose_room)
         self._waiting: Final = deque[SharedBytes]()
         self._heard = trio.Event()
@@ -98,11 +97,12 @@ class ChannelListener:
         if self.why_cut_off:
             return
         protocol, written = self._protocol(), {} if written is None else written
-        if protocol not in written:
-            written[protocol] = SharedBytes(encoded(Push(parts), protocol))
-        self._waiting.append(written[protocol])
-        self._holding.share(written[protocol])
-        if not self._holding.grow(WAITING_BYTES):
+        message = written.get(protocol)
+        if message is None:
+            message = written[protocol] = SharedBytes(encoded(Push(parts), protocol))
+        self._waiting.append(message)
+        self._holding.share(message)
+        if message.holders == 1 and not self._kept.make_room(self._holding):  # once for all
             self.lose_room()
         self._heard.set()
 
@@ -144,9 +144,7 @@ class ChannelListener:
         try:
             yield b"".join([each.data for each in some])
         finally:
-            for each in some:
-                self._holding.unshare(each)
-            self._holding.shrink(WAITING_BYTES * len(some))
+            self._holding.unshare(some)
 
 
 class Channels:

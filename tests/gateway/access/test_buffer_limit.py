@@ -13,6 +13,7 @@ from actors.testing import virtual
 from cluster.gateway.access.buffer_limit import (
     KEPT_BYTES_MAX,
     LEAST_S,
+    REFERENCE_BYTES,
     USUAL_S,
     Held,
     KeptBytes,
@@ -147,7 +148,7 @@ async def test_the_budget_is_kept_and_counts_shared_bytes_once(seed):
         each, size_bytes, some = rng.choice(holdings), rng.randrange(1, 200), rng.choice(shared)
         if rng.random() < 0.3:
             each.shrink(size_bytes)
-            each.unshare(some)
+            each.unshare([some])
             own[each] = max(own[each] - size_bytes, 0)
             shares[each].discard(some)
         else:
@@ -160,6 +161,8 @@ async def test_the_budget_is_kept_and_counts_shared_bytes_once(seed):
                 each.clear()
                 each.end()
         in_use = set().union(*shares.values())
-        assert kept.size == sum(own.values()) + sum(len(one.data) for one in in_use) <= 1000
+        shared_bytes = sum(len(one.data) + REFERENCE_BYTES * one.holders for one in in_use)
+        assert sum(one.holders for one in shared) == sum(map(len, shares.values()))
+        assert kept.size == sum(own.values()) + shared_bytes <= 1000
         await trio.sleep(rng.random())
     assert kept.losses.total() > 20

@@ -15,6 +15,8 @@ from pathlib import Path
 import redis
 import trio
 
+from cluster.client.blocking import connect
+from cluster.errors import StoreFull, Timeout
 from cluster.launch import launch_cluster
 from cluster.net.addresses import parse_address
 
@@ -148,8 +150,41 @@ async def hints():
         report("250,000 writes with keys of 500 bytes while a node is away", cluster.nodes[0])
 
 
-LOADS = (stalled_clients, pipelines, subscriptions, groups, growing_values)
-CASES = {each.__name__: in_thread(each) for each in LOADS} | {"journal": journal, "hints": hints}
+def fill_until_refused(cluster):
+    """Write through the Python client, and again after some deletes."""
+    with connect(*cluster.addresses, timeout=20) as cache:
+        for attempt in ("first", "after 100 deletes"):
+            count = 0
+            try:
+                for count in range(5000):
+                    cache.set(f"{attempt}:{count}", bytes(300_000))
+            except (StoreFull, Timeout) as error:
+                report(f"{attempt}: {count} values of 300 kB, then {error!r}", cluster.nodes[0])
+            cache.delete_many([f"first:{number}" for number in range(100)])
+
+
+async def no_limit():
+    for kind, limit_mib in (("RLIMIT_DATA", 296), ("RLIMIT_AS", 1200)):
+        limited = (
+            f"import resource, runpy; resource.setrlimit(resource.{kind}, [{limit_mib * MIB}] * 2);"
+            "runpy.run_module('cluster.node', run_name='__main__')"
+        )
+        async with launch_cluster(3, command=(sys.executable, "-c", limited)) as cluster:
+            await trio.to_thread.run_sync(fill_until_refused, cluster)
+            running = sum(node.running for node in cluster.nodes)
+            sys.stdout.write(f"{running} of 3 nodes run under {kind} of {limit_mib} MiB\n")
+
+
+def large_transaction(node):
+    pipeline = client_of(node).pipeline(transaction=True)
+    for number in range(1000):
+        pipeline.set(f"key{number}", bytes(100_000))
+    report(f"a transaction of 100 MB: {sum(pipeline.execute())} of 1000 writes", node)
+
+
+LOADS = (stalled_clients, pipelines, subscriptions, groups, growing_values, large_transaction)
+CASES = {each.__name__: in_thread(each) for each in LOADS}
+CASES |= {each.__name__: each for each in (journal, hints, no_limit)}
 
 if __name__ == "__main__":
     for name in sys.argv[1:] or CASES:

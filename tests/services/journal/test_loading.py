@@ -298,6 +298,7 @@ def states(pairs):
     return [Portion([], [key], [record]) for key, record in pairs]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_a_journal_beyond_the_limit_loses_its_oldest_values_and_no_older_one_is_back(seed):
     rng = random.Random(seed)
