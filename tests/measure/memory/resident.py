@@ -177,9 +177,9 @@ async def no_limit():
 
 def large_transaction(node):
     pipeline = client_of(node).pipeline(transaction=True)
-    for number in range(1000):
+    for number in range(4 * LIMIT_MIB):
         pipeline.set(f"key{number}", bytes(100_000))
-    report(f"a transaction of 100 MB: {sum(pipeline.execute())} of 1000 writes", node)
+    report(f"a transaction of {sum(pipeline.execute())} writes of 100 kB", node)
 
 
 LOADS = (stalled_clients, pipelines, subscriptions, groups, growing_values, large_transaction)

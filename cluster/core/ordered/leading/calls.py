@@ -16,8 +16,8 @@ from cluster.core.redis.shebang import flags_of
 from cluster.core.redis.table import RedisCommand
 
 FULL: Final = Problem(
-    "OOM command not allowed when used memory > 'maxmemory': a node is at --memory-max, and "
-    "ordered databases are never evicted"
+    "OOM command not allowed when used memory > 'maxmemory': a node is at --memory-max or at "
+    "its container's limit, and ordered databases are never evicted"
 )
 SCRIPTS: Final = frozenset(("eval", "eval_ro"))
 
