@@ -95,12 +95,13 @@ async def _open_trial(setup: PartSetup, trouble: Trouble) -> AsyncIterator[_Tria
         for node in nodes.cluster.nodes:
             nodes.slow(node, plan.slowdown)
         await callers.in_turn(count, ADAPT_PART * plan.seconds)  # clients learn the new latency
+        began_s = trio.current_time()
         before_s = cpu_seconds(nodes.cluster.pids)
         rate = capacity_of(await callers.in_turn(count, plan.seconds), plan.seconds)
         worked_s = cpu_seconds(nodes.cluster.pids) - before_s
         if not rate:
             raise LoadError("the slowed nodes serve no calls: lower --slowdown, or raise --seconds")
-        busy = worked_s * plan.slowdown / NODES / plan.seconds
+        busy = worked_s * plan.slowdown / NODES / (trio.current_time() - began_s)
         capacity = Figure(
             name=f"capacity before the event '{trouble.value}'",
             value=rate,
