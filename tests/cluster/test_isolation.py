@@ -30,7 +30,7 @@ ALLOWED = {
     ),
     "access rules and limits hold for all ports at once": (
         "*",
-        "AccessControl IdentityResolver Principal Usages InFlight KeptBytes Turns FairLine",
+        "AccessControl IdentityResolver Principal Usages InFlight KeptBytes ClientTurns FairLine",
         "UnreadReplies",
     ),
     "`READONLY` reads need no message": ("replicator resp", "CopyReader"),

@@ -536,6 +536,7 @@ class ClientCore:
             self._router,
             self._operations,
             self._slow_nodes,
+            self._judge,
             always=always,
         )
         self.submit = direct.submit

@@ -8,8 +8,8 @@ finishes begun work and serves its peers. So it never begins more than it can en
 * If the cycle is full, or the turn was too short, the connection waits in the fair line.
 * A request that has waited for half of its time is refused (`FairLine.is_overdue`).
 
-Work is counted in keys of a large batch, each of which takes a microsecond or two. It is not timed,
-so that the rule is the same on every machine and in simulation. This module reads no clock.
+The unit of work is what one more key in a batch costs: a microsecond or two. Work is counted and
+not timed, so that the rule is the same in simulation. This module reads no clock.
 """
 
 import heapq
@@ -31,8 +31,8 @@ TURN_WORK: Final = 400
 CYCLE_WORK: Final = 4000
 """A cycle ends with the turn that reaches this, at the latest."""
 FINISHING_S: Final = 0.2
-"""How long the node should take to finish the work of a cycle. A request takes a few
-times as long, so a slow node, or one with dear requests, makes its cycles smaller."""
+"""How long the node should take to finish the work of a cycle. If it takes longer, it makes its
+cycles smaller, since a request needs the time of several cycles for its messages."""
 
 LONG_WAIT_S: Final = 0.1
 """Once connections wait this long for a turn, the node has to get more done rather than react
@@ -51,7 +51,7 @@ class FairAccount:
 
 
 @attrs.define(eq=False)
-class Place:
+class LinePlace:
     """The place of one connection in the line.
 
     Attributes:
@@ -100,7 +100,7 @@ class FairLine(Generic[T]):
         heapq.heappop(self._waiting)[-2].in_line -= 1
 
     def enter(
-        self, account: FairAccount, place: Place, waiter: T, now: float, *, is_again: bool
+        self, account: FairAccount, place: LinePlace, waiter: T, now: float, *, is_again: bool
     ) -> None:
         """Let a connection wait for a turn.
 

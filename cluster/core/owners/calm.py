@@ -5,6 +5,7 @@ can be expected to answer. A wrong expectation costs time, never a wrong result.
 """
 
 from collections.abc import Iterable
+from math import inf
 from typing import Final
 
 from cluster.core.values import NodeId
@@ -30,3 +31,7 @@ class Calm:
             return True
         self.refused_at = {n: at for n, at in self.refused_at.items() if now < at + CALM_AFTER_S}
         return self.refused_at.keys().isdisjoint(owners)
+
+    def count_among(self, owners: Iterable[NodeId], now: float) -> int:
+        """Return how many of these owners have refused lately."""
+        return sum(now < self.refused_at.get(each, -inf) + CALM_AFTER_S for each in owners)

@@ -45,7 +45,7 @@ from cluster.gateway.access.token_verifier import (
     Questions,
     whose_token,
 )
-from cluster.gateway.access.turns import Turns
+from cluster.gateway.access.turns import ClientTurns
 from cluster.gateway.arguments import Arguments
 from cluster.net.handshake import Ask, Seal
 from cluster.services.node_clock import NodeClock
@@ -206,7 +206,7 @@ class AccessControl:
         self.usages: Final = Usages()
         self.kept: Final = kept or KeptBytes(0)
         self.busiest_clients: Final = BusiestClients()
-        self.turns: Final = Turns(node_id, environment, registry, self.busiest_clients)
+        self.turns: Final = ClientTurns(node_id, environment, registry, self.busiest_clients)
         self._identities: Final = identities
         self._environment: Final = environment
         self._limiter: Final = trio.CapacityLimiter(VERIFIED_AT_ONCE_MAX) if threads else None

@@ -5,6 +5,10 @@ node as much as ten commands. If it opened all such connections in the order of 
 busy node would work only for clients that have left meanwhile, and never recover. So opening takes
 turns like one client (`turns`). Once connections have to wait, the newest mostly go first, and
 those whose clients have left are dropped unopened.
+
+A node cannot tell whether a client has closed its connection, or only its sending side. And some
+clients send commands and leave at once. So a connection with commands is kept much longer, and is
+told that they are refused.
 """
 
 from collections import deque
@@ -14,21 +18,20 @@ from typing import Final, NoReturn, Protocol
 import attrs
 import trio
 
-from cluster.core.identity.fair_line import TURN_WORK, FairAccount, Place
+from cluster.core.identity.fair_line import TURN_WORK, FairAccount, LinePlace
 from cluster.core.telemetry.metrics import Counter
-from cluster.gateway.access.turns import Turns
+from cluster.gateway.access.turns import ClientTurns
 
 OPENING_WORK: Final = 2 * TURN_WORK
 """The work of one connection, from its handshake to its end."""
-WAITING_MAX: Final = 2_000
-"""Most connections that wait; further ones stay in the queue of the system."""
 IN_ORDER_S: Final = 0.25
 """Connections are opened in the order of their arrival while none has waited longer than this."""
 OLDEST_EVERY: Final = 4
 """After that, one in this many is the oldest, so that none waits for ever."""
 LEFT_AFTER_S: Final = 1.0
-"""A client that has closed its side of a connection this old has given up. A younger one may still
-read the answers."""
+REFUSED_AFTER_S: Final = 10.0
+"""A connection that its client has closed is dropped after the first of these waits if it has no
+commands, and else after the second."""
 DROPPED_AT_ONCE: Final = 64
 FIRST_BYTES: Final = 16 * 1024
 """Most bytes that are read to find the end of a connection."""
@@ -38,6 +41,8 @@ class NewStream(Protocol):
     """A connection of which nothing was read yet; see `TcpStream`."""
 
     def receive_now(self, bytes_max: int, /) -> bytes | None: ...  # noqa: D102
+
+    def send_now(self, data: bytes, /) -> bool: ...  # noqa: D102
 
     def put_back(self, data: bytes, /) -> None: ...  # noqa: D102
 
@@ -57,14 +62,25 @@ class Arrivals:
         turns: of the node.
         free_places: returns how many more connections the port may have open.
         given_up: counts the connections that are dropped.
+        has_commands: returns whether the bytes of a connection are more than a greeting.
+        refusal: the answer to commands that are dropped.
     """
 
-    def __init__(self, turns: Turns, free_places: Callable[[], int], given_up: Counter) -> None:
+    def __init__(
+        self,
+        turns: ClientTurns,
+        free_places: Callable[[], int],
+        given_up: Counter,
+        has_commands: Callable[[bytes], bool],
+        refusal: bytes,
+    ) -> None:
+        self._has_commands: Final = has_commands
+        self._refusal: Final = refusal
         self._turns: Final = turns
         self._free_places: Final = free_places
         self._given_up: Final = given_up
         self._account: Final = FairAccount()
-        self._place: Final = Place(OPENING_WORK)
+        self._place: Final = LinePlace(OPENING_WORK)
         self._waiting: Final = deque[_Arrival]()
         self._has_waiting = trio.Event()
         self._listeners: Final = trio.lowlevel.ParkingLot()
@@ -74,7 +90,7 @@ class Arrivals:
     @property
     def has_room(self) -> bool:
         """Whether the port may accept another connection. A full one does, to tell it so."""
-        return len(self._waiting) < max(1, min(self._free_places(), WAITING_MAX))
+        return len(self._waiting) < max(1, self._free_places())
 
     async def wait_for_room(self) -> None:
         """Wait until the port may accept another connection."""
@@ -112,7 +128,7 @@ class Arrivals:
         self._turns.use(self._place, OPENING_WORK)
         waiting = self._waiting
         for _ in range(DROPPED_AT_ONCE):
-            if not waiting or not _has_left(waiting[0], now):
+            if not waiting or not self._has_left(waiting[0], now):
                 break
             self._given_up.value += 1
             waiting.popleft().drop()
@@ -121,27 +137,36 @@ class Arrivals:
         self._opened += 1
         is_in_order = now - waiting[0].since <= IN_ORDER_S or not self._opened % OLDEST_EVERY
         arrival = waiting.popleft() if is_in_order else waiting.pop()
-        if _has_left(arrival, now):
+        if self._has_left(arrival, now):
             self._given_up.value += 1
             arrival.drop()
         else:
             arrival.serve()
 
-
-def _has_left(arrival: _Arrival, now: float) -> bool:
-    """Whether the client has given up. If not, its bytes are left in the stream."""
-    if now - arrival.since < LEFT_AFTER_S:
-        return False
-    received = b""
-    try:
-        while len(received) < FIRST_BYTES:
-            data = arrival.stream.receive_now(FIRST_BYTES)
-            if data is None:
-                break
-            if not data:
+    def _has_left(self, arrival: _Arrival, now: float) -> bool:
+        """Whether the client has given up. If not, its bytes are left in the stream."""
+        waited_s = now - arrival.since
+        if waited_s < LEFT_AFTER_S:
+            return False
+        try:
+            received, is_closed = _first_bytes(arrival.stream)
+            if is_closed and not self._has_commands(received):
                 return True
-            received += data
-    except trio.BrokenResourceError:
-        return True
-    arrival.stream.put_back(received)
-    return False
+            if is_closed and waited_s >= REFUSED_AFTER_S:
+                arrival.stream.send_now(self._refusal)
+                return True
+        except (trio.BrokenResourceError, trio.ClosedResourceError):
+            return True
+        arrival.stream.put_back(received)
+        return False
+
+
+def _first_bytes(stream: NewStream) -> tuple[bytes, bool]:
+    """Read what has arrived; returns it, and whether the client has closed the stream after it."""
+    received = b""
+    while len(received) < FIRST_BYTES:
+        data = stream.receive_now(FIRST_BYTES)
+        if not data:
+            return received, data is not None
+        received += data
+    return received, False

@@ -11,7 +11,7 @@ from typing import Final, Protocol
 import attrs
 import trio
 
-from cluster.core.identity.fair_line import FairAccount, FairLine, Place
+from cluster.core.identity.fair_line import FairAccount, FairLine, LinePlace
 from cluster.core.replication.admission import RETRY_AFTER_MS
 from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.metrics import Registry
@@ -38,7 +38,7 @@ CLIENTS_FULL: Final = (
 )
 
 
-class Client(Protocol):
+class CountedClient(Protocol):
     """The client whose requests a turn has."""
 
     @property
@@ -68,7 +68,7 @@ class _Waiter:
         self.woken.set()
 
 
-class Turns:
+class ClientTurns:
     """The turns of one node.
 
     Args:
@@ -100,8 +100,7 @@ class Turns:
         )
         shed = registry.counter(
             SHED_TOTAL,
-            "Requests that were refused as overloaded, since they had waited for half of their "
-            "time.",
+            "Requests that were refused as overloaded, since they had waited too long.",
             ("port",),
         )
         self._waits: Final = {port: waits.labels(port) for port in PORTS}
@@ -111,10 +110,11 @@ class Turns:
             "Time for which connections of clients waited for their turn, added up.",
         ).labels()
 
-    async def wait(self, account: FairAccount, place: Place, *, is_again: bool = False) -> None:
+    async def wait(self, account: FairAccount, place: LinePlace, *, is_again: bool = False) -> None:
         """Wait in the line for a turn; see `FairLine.enter`. This is always a checkpoint."""
         began = self._environment.now()
         waiter = _Waiter()
+        next_start = place.next_start
         self.line.enter(account, place, waiter, began, is_again=is_again)
         try:
             if self._has_timekeeper:
@@ -126,6 +126,9 @@ class Turns:
                 ended_at = self._environment.now()
                 await self._wait_until_idle()
                 self._begin_cycle(self._environment.now() - ended_at)
+        except BaseException:
+            place.next_start = next_start  # it has had no turn
+            raise
         finally:
             was_timekeeper = waiter.state is _State.KEEPING_TIME
             waiter.state = _State.LEFT
@@ -156,12 +159,14 @@ class Turns:
         if line:
             line.first.wake(_State.KEEPING_TIME)
 
-    def use(self, place: Place, work: int) -> None:
+    def use(self, place: LinePlace, work: int) -> None:
         """Count the work of a turn."""
         place.last_work = work
         self.line.room -= work
 
-    def note_begun(self, port: str, client: Client, requests: int, arrived_at: float) -> None:
+    def note_begun(
+        self, port: str, client: CountedClient, requests: int, arrived_at: float
+    ) -> None:
         """Count requests that begin now, and have waited since they arrived."""
         self._unsampled += requests
         if self._unsampled >= SAMPLED_EVERY:
@@ -170,7 +175,9 @@ class Turns:
             self._busiest.add(client.shown_as, self._unsampled, now)
             self._unsampled = 0
 
-    def note_refused(self, port: str, client: Client, requests: int, arrived_at: float) -> None:
+    def note_refused(
+        self, port: str, client: CountedClient, requests: int, arrived_at: float
+    ) -> None:
         """Count requests that are refused since they have waited too long, and log their client."""
         now = self._environment.now()
         name = client.shown_as
@@ -187,7 +194,7 @@ class Turns:
     def refusal(self) -> Overloaded:
         """Return the error of a request that has waited too long."""
         text = (
-            f"{self._node_id} is overloaded, and the request has waited for half of its time: "
+            f"{self._node_id} is overloaded, and the request has waited too long: "
             "nothing was done; send fewer requests, or try again later"
         )
         return Overloaded(text, RETRY_AFTER_MS / 1000)

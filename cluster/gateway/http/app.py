@@ -50,7 +50,7 @@ from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.access.host_check import is_embedded, is_opened
 from cluster.gateway.access.permissions import permission_of_page
-from cluster.gateway.access.turns import Turns
+from cluster.gateway.access.turns import ClientTurns
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import EVENT_NUMBER_MAX, error_body, stamp_text
 from cluster.gateway.control.api import ControlAccess
@@ -334,7 +334,9 @@ class _Gate:
     sends.
     """
 
-    def __init__(self, requests_max: int, kept: KeptBytes, turns: Turns | None = None) -> None:
+    def __init__(
+        self, requests_max: int, kept: KeptBytes, turns: ClientTurns | None = None
+    ) -> None:
         """Create the gate; `turns` counts its refusals, if the requests are for data."""
         self._turns = turns
         self._requests_max = requests_max

@@ -12,12 +12,12 @@ import trio
 from starlette.requests import Request
 from starlette.types import ASGIApp
 
-from cluster.core.identity.fair_line import BYTES_PER_WORK, Place
+from cluster.core.identity.fair_line import BYTES_PER_WORK, TURN_WORK, LinePlace
 from cluster.core.identity.usage import InFlight, Usage, Usages
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import Overloaded
 from cluster.gateway.access.access_control import Principal
-from cluster.gateway.access.turns import CLIENTS_FULL, Turns
+from cluster.gateway.access.turns import CLIENTS_FULL, ClientTurns
 from cluster.gateway.http.request import size_of, standing_clock
 
 PORT: Final = "http"
@@ -34,7 +34,11 @@ class _Requests:
     def __init__(self, usage: Usage) -> None:
         self.waiting: Final = trio.lowlevel.ParkingLot()
         self.flight: Final = InFlight(usage, on_room=self.waiting.unpark)
-        self.place: Final = Place(HTTP_WORK)
+        self.place: Final = LinePlace(TURN_WORK)
+        self.first_in_line: Final = trio.Lock()
+        """Held by the request that waits for the next turn: all take turns as one connection."""
+        self.turn_left = 0
+        """The work that is left of the present turn."""
         self.count = 0
 
 
@@ -50,7 +54,12 @@ class HttpInFlight:
     """
 
     def __init__(
-        self, usages: Usages, turns: Turns, registry: Registry, wait_s: float, body_bytes_max: int
+        self,
+        usages: Usages,
+        turns: ClientTurns,
+        registry: Registry,
+        wait_s: float,
+        body_bytes_max: int,
     ) -> None:
         self._usages: Final = usages
         self._turns: Final = turns
@@ -95,17 +104,26 @@ class HttpInFlight:
                 self._usages.end_http(name)
 
     async def _take_turn(self, request: Request, own: _Requests, work: int) -> None:
-        """Wait in the line if the cycle is full; raises `Overloaded` if that takes too long."""
+        """Wait until a request has its turn; raises `Overloaded` if that takes too long."""
         principal: Principal = request.state.principal
         arrived_at = trio.current_time()
-        if self._turns.line.room <= 0:
-            with standing_clock(request), trio.move_on_after(self._wait_s) as waiting:
-                await self._turns.wait(own.flight.usage.account, own.place)
-            if waiting.cancelled_caught:
-                self._turns.note_refused(PORT, principal, 1, arrived_at)
-                raise self._turns.refusal()
-        self._turns.use(own.place, work)
+        with standing_clock(request), trio.move_on_after(self._wait_s) as waiting:
+            async with own.first_in_line:
+                if own.turn_left <= 0:
+                    await self._next_turn(own, work)
+                own.turn_left -= work
+        if waiting.cancelled_caught:
+            self._turns.note_refused(PORT, principal, 1, arrived_at)
+            raise self._turns.refusal()
         self._turns.note_begun(PORT, principal, 1, arrived_at)
+
+    async def _next_turn(self, own: _Requests, first_work: int) -> None:
+        entered_at = trio.current_time()
+        if self._turns.line.room <= 0:
+            await self._turns.wait(own.flight.usage.account, own.place)
+        turn_work = self._turns.line.turn_work(trio.current_time() - entered_at)
+        own.turn_left = max(first_work, turn_work)
+        self._turns.use(own.place, own.turn_left)
 
     async def _wait(self, request: Request, waiting: trio.lowlevel.ParkingLot, name: str) -> None:
         with standing_clock(request), trio.move_on_after(self._wait_s):

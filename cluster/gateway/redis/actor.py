@@ -28,7 +28,7 @@ from cluster.gateway.redis.command_log import RUNNING
 from cluster.gateway.redis.connection import RespConnection
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.lone_commands import LONG_COMMANDS, LoneCommands
-from cluster.gateway.redis.parsing import Parsed
+from cluster.gateway.redis.parsing import Parsed, RequestParser
 from cluster.gateway.redis.pipelines import (
     PORT,
     RECEIVE_BYTES,
@@ -71,7 +71,9 @@ OVERRUN_S: Final = 3.0
 ENDED_TOTAL: Final = "hypercache_dist_resp_connections_total"
 MAX_CLIENTS: Final = b"-ERR max number of clients reached\r\n"
 SPEAKS_TLS: Final = b"-ERR this port speaks TLS: connect by rediss://, or with --tls\r\n"
+WAITED_TOO_LONG: Final = b"-TRYAGAIN this node is overloaded: no command was executed\r\n"
 
+_GREETINGS: Final = frozenset((b"auth", b"client", b"hello", b"readonly", b"select"))
 _TLS_BEGINS: Final = b"\x16\x03"
 
 
@@ -236,11 +238,22 @@ class RedisActor(Behaviour[Any]):
             self._services.access_control.turns,
             lambda: self._connections_max - len(self._open),
             self._ended.labels("given_up"),
+            self._has_commands,
+            WAITED_TOO_LONG,
         )
         failures = self._ended.labels("not_accepted")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(arrivals.run)
             await self._port.accept(connections, self._accept, arrivals, failures)
+
+    def _has_commands(self, data: bytes) -> bool:
+        """Whether the first bytes of a connection are more than what libraries send to open it."""
+        if data.startswith(_TLS_BEGINS):
+            return False
+        parser = RequestParser(self._services.value_max, self._services.request_max)
+        parser.is_known = True
+        parsed = parser.feed(data)
+        return parsed.has_more or any(each[0].lower() not in _GREETINGS for each in parsed.commands)
 
     async def _accept(self, tcp: RespStream) -> None:
         """Serve one connection from its first byte to its last. Raises no `Exception`."""
@@ -407,29 +420,26 @@ class RedisActor(Behaviour[Any]):
                 left = await self._leave_to_lone(connection, pipeline)
                 if left is None:
                     break
+                data = b""
                 parsed = left
-            if parsed.commands and not await self._begin(client, pipeline, turns, parsed):
-                self._note_end(client, "given_up", "it has left while its commands waited")
+            is_late = self._lone.has_stood_still(self._services.reports.log.now())
+            if is_late and parsed.commands and not pipeline.is_open():
+                self._note_end(client, "given_up", "it has left while this node stood still")
                 break
-            problem = await self._execute(connection, pipeline, turns, parsed)
+            if parsed.commands:
+                await self._begin(client, turns, len(parsed.commands))
+            problem = await self._execute(connection, pipeline, turns, parsed, len(data))
             if parser.unfinished_bytes >= KEPT_BYTES_MIN and not problem:
                 problem = await self._finish(connection, pipeline, turns)
         return problem
 
-    async def _begin(
-        self, client: RespClient, pipeline: PipelineStream, turns: PipelineTurns, parsed: Parsed
-    ) -> bool:
-        """Wait for the first turn of a pipeline; returns False if its client has given it up."""
-        now = self._services.reports.log.now
-        found_at = now()
+    async def _begin(self, client: RespClient, turns: PipelineTurns, commands: int) -> None:
+        """Wait for the first turn of a pipeline."""
+        found_at = self._services.reports.log.now()
         await turns.begin(self._places.account_of(client.number))
-        has_waited_long = now() - found_at > self._services.store.timeout_s / 2
-        if (has_waited_long or self._lone.has_stood_still(now())) and not pipeline.is_open():
-            return False
         if client.principal is not None:
             node_turns = self._services.access_control.turns
-            node_turns.note_begun(PORT, client.principal, len(parsed.commands), found_at)
-        return True
+            node_turns.note_begun(PORT, client.principal, commands, found_at)
 
     async def _leave_to_lone(
         self, connection: RespConnection, pipeline: PipelineStream
@@ -460,6 +470,7 @@ class RedisActor(Behaviour[Any]):
         pipeline: PipelineStream,
         turns: PipelineTurns,
         parsed: Parsed,
+        size_bytes: int,
     ) -> str:
         """Execute what has arrived; returns why the connection has to end, or nothing.
 
@@ -467,9 +478,8 @@ class RedisActor(Behaviour[Any]):
         """
         client = connection.call.client
         parser = connection.parser
-        data = b""
+        turns.count(parsed, size_bytes)
         while True:
-            turns.count(parsed, len(data))
             if parsed.commands:
                 await connection.take(parsed.commands)
             if parsed.problem or client.is_leaving:
@@ -484,6 +494,7 @@ class RedisActor(Behaviour[Any]):
                     break
             await turns.go_on(self._places.account_of(client.number))
             parsed = connection.feed(data)
+            turns.count(parsed, len(data))
         await connection.answer()
         return parsed.problem
 
@@ -529,9 +540,9 @@ class RedisActor(Behaviour[Any]):
                         return "ERR Protocol error: the rest of a command did not come"
                     is_executing = True
                     parsed = connection.feed(data)
-                    problem = await self._execute(connection, pipeline, turns, parsed)
+                    problem = await self._execute(connection, pipeline, turns, parsed, len(data))
                     is_executing = False
-                    await trio.lowlevel.checkpoint()
+                    await turns.go_on(self._places.account_of(connection.call.client.number))
             if is_executing:  # no error is true of it, and an answer may be sent in part
                 raise trio.BrokenResourceError("others needed the room of a large command")
             if keeping.cancelled_caught:

@@ -27,7 +27,13 @@ from typing import Any, Final
 import attrs
 import trio
 
-from cluster.core.identity.fair_line import READ_WORK, REFUSAL_WORK, TURN_WORK, FairAccount, Place
+from cluster.core.identity.fair_line import (
+    READ_WORK,
+    REFUSAL_WORK,
+    TURN_WORK,
+    FairAccount,
+    LinePlace,
+)
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import Atomic, Read
 from cluster.core.ordered.transactions import Words
@@ -151,7 +157,7 @@ class LoneCommands:
         self._served: Final[dict[RespStream, _Served]] = {}
         self._turns: Final = services.access_control.turns
         self._account: Final = FairAccount()
-        self._place: Final = Place()
+        self._place: Final = LinePlace()
         self._found_at = 0.0
         """When the poller has reported the connections that are read now."""
         self._is_stopping = False

@@ -23,11 +23,11 @@ from cluster.core.identity.fair_line import (
     READ_WORK,
     TURN_WORK,
     FairAccount,
-    Place,
+    LinePlace,
 )
 from cluster.core.ordered.transactions import Words
 from cluster.gateway.access.buffer_limit import Held, Holding, KeptBytes
-from cluster.gateway.access.turns import Turns
+from cluster.gateway.access.turns import ClientTurns
 from cluster.gateway.redis.parsing import Parsed
 from cluster.gateway.redis.port import RespStream
 
@@ -284,9 +284,9 @@ def work_of(commands: Sequence[Words], size_bytes: int) -> int:
 class PipelineTurns:
     """The turns of one connection, while its own task executes its commands."""
 
-    def __init__(self, turns: Turns) -> None:
+    def __init__(self, turns: ClientTurns) -> None:
         self._turns: Final = turns
-        self._place: Final = Place()
+        self._place: Final = LinePlace()
         self._work = 0
         """The work of its present turn."""
         self._has_waited = False

@@ -42,7 +42,7 @@ class ArrivedFrames:
         self._read_ahead: Final = read_ahead
         self._kept: Final = kept
         self._holding: Final = kept.holding(Held.PIPELINE, lambda: party, lambda: None)
-        self._holding.is_pinned = True  # the frames soon begin or are refused
+        self._holding.is_pinned = True  # without them, requests would have no answer
 
     def add(self, first: bytes, arrived_at: float, bytes_max: int = USUAL_BYTES) -> None:
         """Add a frame, and those that were read with it, until all reach a size."""
@@ -73,9 +73,12 @@ class ArrivedFrames:
                 reads += 1
             else:
                 break
+
+    def count_as_kept(self, decoded_bytes: int) -> None:
+        """Count the frames in `KeptBytes` while they wait, and the rest of a decoded one."""
         self._holding.clear()
-        if self._size_bytes > USUAL_BYTES:
-            self._holding.add(self._size_bytes)
+        if self._size_bytes + decoded_bytes > USUAL_BYTES:
+            self._holding.add(self._size_bytes + decoded_bytes)
 
     def release(self) -> None:
         """Stop counting the frames in `KeptBytes`."""

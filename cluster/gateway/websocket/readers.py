@@ -22,7 +22,7 @@ from cluster.core.identity.fair_line import (
     REFUSAL_WORK,
     REQUEST_WORK,
     TURN_WORK,
-    Place,
+    LinePlace,
 )
 from cluster.core.identity.identity import ALL_SCOPES
 from cluster.core.identity.usage import InFlight
@@ -181,6 +181,11 @@ class _OpenFrame:
     requests: deque[Any]
     request_bytes: int
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of the requests that are left."""
+        return len(self.requests) * self.request_bytes
+
 
 @attrs.define
 class _Turn:
@@ -226,7 +231,7 @@ class ClientReader:
         self._traffic: Final = traffic
         self._turns: Final = context.access_control.turns
         self._has_tiny_turns: Final = _has_tiny_turns(context)
-        self._place: Final = Place()
+        self._place: Final = LinePlace()
         self._arrived: Final = ArrivedFrames(
             connection, read_ahead, context.access_control.kept, principal.party
         )
@@ -284,6 +289,7 @@ class ClientReader:
         now = self._context.node.environment.now
         is_again = False
         while self._arrived.frames or self._open is not None:
+            self._arrived.count_as_kept(0 if self._open is None else self._open.size_bytes)
             await self._wait_room()
             entered_at = now()
             await self._turns.wait(self._flight.usage.account, self._place, is_again=is_again)
@@ -382,6 +388,7 @@ class ClientReader:
             if not flight.requests:
                 none_left.set()
 
+        self._room = None  # or `_go_on` would remove the callback
         flight.on_room = look
         look()
         with trio.move_on_after(timeout_s):

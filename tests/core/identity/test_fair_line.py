@@ -13,7 +13,7 @@ from cluster.core.identity.fair_line import (
     TURN_WORK,
     FairAccount,
     FairLine,
-    Place,
+    LinePlace,
 )
 
 SMALL_WORK = 33
@@ -23,7 +23,7 @@ SMALL_WORK = 33
 class Connection:
     work: int
     account: FairAccount = attrs.field(factory=FairAccount)
-    place: Place = attrs.field(factory=Place)
+    place: LinePlace = attrs.field(factory=LinePlace)
 
     def enter(self, line, now=0.0, is_again=True):
         self.place.last_work = self.work

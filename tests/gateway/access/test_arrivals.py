@@ -3,12 +3,13 @@
 from functools import partial
 from types import SimpleNamespace
 
+import pytest
 import trio
 
 from actors.testing import virtual
 from cluster.core.identity.fair_line import CYCLE_WORK
 from cluster.core.telemetry.metrics import Counter
-from cluster.gateway.access.arrivals import LEFT_AFTER_S, OPENING_WORK, Arrivals
+from cluster.gateway.access.arrivals import LEFT_AFTER_S, OPENING_WORK, REFUSED_AFTER_S, Arrivals
 from tests.gateway.access.test_turns import turns_of
 
 AT_ONCE = CYCLE_WORK // OPENING_WORK
@@ -16,9 +17,12 @@ AT_ONCE = CYCLE_WORK // OPENING_WORK
 
 class Stream:
     def __init__(self, *pieces):
-        self.pieces = [*pieces]
+        self.pieces, self.sent = [*pieces], []
+        self.send_now = self.sent.append
 
     def receive_now(self, _):
+        if self.pieces == [b""]:
+            return b""
         return self.pieces.pop(0) if self.pieces else None
 
     def put_back(self, data):
@@ -35,7 +39,9 @@ def port_of(free_places=1000):
 
     turns, _, _ = turns_of(wait_until_idle)
     port = SimpleNamespace(served=[], dropped=[], given_up=Counter(), next_cycle=may_go_on.unpark)
-    port.arrivals = Arrivals(turns, lambda: free_places, port.given_up)
+    port.arrivals = Arrivals(
+        turns, lambda: free_places, port.given_up, lambda data: b"SET" in data, b"no"
+    )
     port.add = lambda name, stream: port.arrivals.add(
         stream, partial(port.served.append, name), partial(port.dropped.append, name)
     )
@@ -68,7 +74,7 @@ async def test_after_a_long_wait_the_newest_go_first_and_those_that_have_left_ar
         nursery.start_soon(port.arrivals.run)
         for name in range(AT_ONCE):
             port.add(name, Stream())
-        port.add("left", Stream(b"SET k v", b""))
+        port.add("left", Stream(b"SELECT 1", b""))
         port.add("patient", patient)
         await trio.sleep(LEFT_AFTER_S)
         for name in "abcdefg":
@@ -91,3 +97,22 @@ async def test_no_more_wait_than_the_port_has_places_and_they_are_dropped_at_a_s
         nursery.start_soon(port.arrivals.run)
         nursery.cancel_scope.cancel()
     assert port.dropped == [AT_ONCE, AT_ONCE + 1]
+
+
+@pytest.mark.parametrize(
+    ("waited_s", "is_served"), [(REFUSED_AFTER_S - 1, True), (REFUSED_AFTER_S + 1, False)]
+)
+@virtual()
+async def test_commands_before_the_end_of_a_stream_are_executed_or_refused(waited_s, is_served):
+    port, stream = port_of(), Stream(b"SET k v", b"")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(port.arrivals.run)
+        for name in range(AT_ONCE):
+            port.add(name, Stream())
+        port.add("last", stream)
+        await trio.sleep(waited_s)
+        await cycles(port, 1)
+        nursery.cancel_scope.cancel()
+    assert ("last" in port.served) == is_served
+    expected = ([b"SET k v", b""], []) if is_served else ([b""], [b"no"])
+    assert (stream.pieces, stream.sent) == expected

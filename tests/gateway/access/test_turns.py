@@ -7,12 +7,12 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.identity.fair_line import TURN_WORK, FairAccount, Place
+from cluster.core.identity.fair_line import TURN_WORK, FairAccount, LinePlace
 from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.metrics import Registry
 from cluster.environment import RealEnvironment
 from cluster.gateway.access import turns as module
-from cluster.gateway.access.turns import IDLE_WAIT_S, IDLE_WAITS, SAMPLED_EVERY, Turns
+from cluster.gateway.access.turns import IDLE_WAIT_S, IDLE_WAITS, SAMPLED_EVERY, ClientTurns
 
 CLIENT = SimpleNamespace(shown_as="billing")
 
@@ -20,12 +20,12 @@ CLIENT = SimpleNamespace(shown_as="billing")
 def turns_of(wait_until_idle=trio.lowlevel.checkpoint):
     environment = SimpleNamespace(now=trio.current_time, wait_until_idle=wait_until_idle)
     registry, busiest = Registry(), BusiestClients()
-    turns = Turns("n1", environment, registry, busiest)
+    turns = ClientTurns("n1", environment, registry, busiest)
     return turns, {each.name: each.series for each in registry.families()}, busiest
 
 
 async def flood(turns, done, name, account=None, times=30, work=TURN_WORK):
-    account, place = account or FairAccount(), Place(work)
+    account, place = account or FairAccount(), LinePlace(work)
     for _ in range(times):
         await turns.wait(account, place)
         turns.use(place, work)

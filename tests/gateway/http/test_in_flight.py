@@ -1,11 +1,20 @@
 """HTTP requests count towards the limits of their identity, and delay no other."""
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
+from types import SimpleNamespace
 
 import pytest
+import trio
 
+from actors.testing import virtual
+from cluster.core.identity import fair_line
+from cluster.core.identity.fair_line import TURN_WORK
+from cluster.core.identity.usage import DEFAULT_QUOTA, Usages
+from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.http import app
+from cluster.gateway.http import in_flight as module
 from tests.client.kit.fake_cluster import town_of, until
+from tests.gateway.access.test_turns import flood, turns_of
 from tests.gateway.http.test_actor import VALUE_MAX, served
 from tests.gateway.kit.h2_client import h2_client
 from tests.gateway.kit.identities import known
@@ -75,3 +84,31 @@ async def test_uploads_that_never_end_leave_places_for_others(monkeypatch):
             client.h2.send_data(upload, b"v", end_stream=True)
             await client.flush()
         assert {(await client.answer(each))[0] for each in uploads} == {204}
+
+
+@virtual()
+async def test_many_requests_of_an_identity_get_its_share_of_the_turns(monkeypatch):
+    async def wait_until_idle():
+        await trio.sleep(0.001)
+
+    async def page(_):
+        served.append(trio.current_time())
+
+    async def ask():
+        while True:
+            await guarded(request)
+
+    monkeypatch.setattr(module, "standing_clock", lambda _: nullcontext())
+    (turns, _, _), served, others = turns_of(wait_until_idle), [], []
+    turns.line.room = 0
+    monkeypatch.setattr(fair_line, "CYCLE_WORK", TURN_WORK)
+    guarded = module.HttpInFlight(Usages(), turns, Registry(), app.WAIT_S, VALUE_MAX).guard(page)
+    identity = SimpleNamespace(quota=DEFAULT_QUOTA)
+    principal = SimpleNamespace(counts_as="web", shown_as="web", identity=identity)
+    request = SimpleNamespace(state=SimpleNamespace(principal=principal), headers={}, method="GET")
+    async with trio.open_nursery() as nursery:
+        for _ in range(50):
+            nursery.start_soon(ask)
+        await flood(turns, others, "other", times=200)
+        nursery.cancel_scope.cancel()
+    assert len(served) * module.HTTP_WORK == pytest.approx(len(others) * TURN_WORK, rel=0.1)

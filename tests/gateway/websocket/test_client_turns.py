@@ -1,17 +1,22 @@
 """A client hands over what has arrived in turns, and is refused what has waited too long."""
 
+from functools import partial
+
 import pytest
 import trio
 
 from actors.testing import virtual
 from cluster.core.identity.fair_line import REQUEST_WORK, TURN_WORK
-from cluster.core.messages.operations import FailureCode, Read, Settled
+from cluster.core.messages.operations import FailureCode, Read, Refused, Settled
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import ConnectionLost
 from cluster.gateway.access import turns
+from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
+from cluster.gateway.websocket.graceful_close import GracefulClose
+from cluster.services.messages.front_door import Replies
 from cluster.services.messages.replicator import ClientBatch
 from cluster.wire.client_messages import FrameHeader
-from tests.gateway.kit.door_world import client, front_door, write
+from tests.gateway.kit.door_world import NOBODY, client, front_door, write
 
 CYCLE_S = 0.1
 
@@ -125,3 +130,27 @@ async def test_frames_before_a_bad_one_count_and_those_after_it_do_not():
         with pytest.raises(ConnectionLost, match="1002"):
             await caller.receive()
         assert ids_by_batch(world) == [[1]]
+
+
+@virtual()
+async def test_a_client_whose_token_ends_learns_that_its_waiting_requests_were_not_read(
+    monkeypatch,
+):
+    reading, ends = GracefulClose.reading, []
+
+    def noting(closer, number, reader):
+        ends.append(partial(closer.end, number, "the token has expired"))
+        return reading(closer, number, reader)
+
+    monkeypatch.setattr(GracefulClose, "reading", noting)
+    monkeypatch.setattr(ConnectedPrincipals, "may_get_older_answers", lambda *_: False)
+    async with front_door() as world, client(world) as caller:
+        await caller.send(*map(read, range(1, 101)))
+        await trio.sleep(0.01)
+        ends[0]()
+        await take_batches(world, 0.02)
+        [batch] = world.told(world.replicator, ClientBatch)
+        answers = [Refused(each.request_id, FailureCode.TIMEOUT, "") for each in batch.requests]
+        batch.reply_to.tell(Replies(NOBODY, answers))
+        assert await caller.receive() == answers
+        assert await caller.receive() == [Refused(0, FailureCode.DRAINING, "the token has expired")]

@@ -13,19 +13,20 @@ since an owner may have stored it. The coordinator continues with the latest of 
 
 If owners are late or overloaded, a hand-over makes busy nodes do the same work twice. So it counts
 as a retry (`in_flight.budget`). Without budget, a late round waits until half of its time has
-passed, and one that was refused fails.
+passed, and one that was refused fails, unless enough other owners have refused nothing lately.
 
 An owner that does not acknowledge a completed write may have missed it. The client tells another
 owner that has the write, which then keeps a hint. If the client exits before that, the effect is
 the same as when a coordinator exits.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from cluster.client.machine.direct.cluster_clock import ClusterClock
 from cluster.client.machine.in_flight.operations import OperationsInFlight
+from cluster.client.machine.in_flight.refusals import RefusedKey, refusal_of
 from cluster.client.machine.in_flight.slow_nodes import SlowNodes
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
@@ -109,6 +110,7 @@ class DirectQuorums:
         router: knows the owners.
         operations: sends to coordinators what the client cannot do itself.
         slow_nodes: knows how long answers usually take.
+        on_refusal: lets an overloaded node be asked last, so that it gets no hand-overs.
     """
 
     def __init__(
@@ -118,6 +120,7 @@ class DirectQuorums:
         router: Router,
         operations: OperationsInFlight,
         slow_nodes: SlowNodes,
+        on_refusal: Callable[[ClientLink, list[RefusedKey], float], None],
         *,
         always: bool,
     ) -> None:
@@ -135,6 +138,7 @@ class DirectQuorums:
         self._operations: Final = operations
         self._requests: Final = operations.requests
         self._slow_nodes: Final = slow_nodes
+        self._on_refusal: Final = on_refusal
         self._open: dict[int, DirectRound] = {}
         """Rounds that were sent, by request id and in the order of sending."""
         self._gathering: dict[_Slot, DirectRound] = {}
@@ -397,8 +401,11 @@ class DirectQuorums:
             return False
         self._has_answered(round_, link.node_id, answer_name(reply), now)
         self._note_refusal(round_, link.node_id, reply.code, now)
-        if reply.code is FailureCode.OVERLOADED and reply.retry_after_ms:  # else it is too large
-            round_.overload = reply
+        is_busy = reply.code is FailureCode.OVERLOADED and reply.retry_after_ms  # not: too large
+        if is_busy:
+            self._on_refusal(link, [refusal_of(0, reply)], now)
+            if self._calm.count_among(round_.owners, now) > round_.spare_owners:
+                round_.overload = reply
         self._go_on(round_, now)
         return True
 
@@ -558,6 +565,7 @@ class DirectQuorums:
             elif round_.is_done:
                 late.update(dict.fromkeys(self._request_hints(round_)))
             elif now >= round_.patient_until or self._operations.budget.take(now):
+                round_.overload = None  # it is no further retry
                 self._give_up(round_, now)
             else:
                 self._look(round_, round_.patient_until)

@@ -91,7 +91,7 @@ class DirectRound(ABC):
     """When half of its time has passed. Until then, a late round is handed over to a coordinator
     only if the retry budget allows it."""
     overload: Refused | None = None
-    """The refusal of an owner that has too much to do."""
+    """The refusal of an owner that has too much to do, if too few others can take its place."""
     look_at: float = inf
     """When the round counts as too slow."""
     alone_at: float = inf
@@ -114,6 +114,11 @@ class DirectRound(ABC):
         if len(pieces) == 1:
             return pieces[0][0].deadline
         return max(operation.deadline for operation, _ in pieces)
+
+    @property
+    def spare_owners(self) -> int:
+        """How many owners of a key it can do without."""
+        return len(self.owners) - self.need
 
     @property
     def is_leaving(self) -> bool:

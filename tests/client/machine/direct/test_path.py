@@ -293,3 +293,12 @@ def test_a_write_that_one_owner_has_taken_is_never_reported_as_refused():
     for name in ("n2", "n3"):
         caller.world.nodes[name].refusal = FailureCode.OVERLOADED
     assert type(caller.set(KEY).outcomes[0]) is Timeout
+
+
+@pytest.mark.parametrize("name", ["n1", "n2", "n3"])
+def test_one_overloaded_owner_fails_no_call_even_without_budget(name):
+    caller = Caller()
+    use_up_budget(caller)
+    caller.world.nodes[name].refusal = FailureCode.OVERLOADED
+    while not caller.direct.handed_over:  # reads ask two of the three
+        assert caller.get(KEY).outcomes == [None]

@@ -1,12 +1,15 @@
 """Redis clients take turns: a single command that has waited too long is refused, and not done."""
 
+from types import SimpleNamespace
+
 import pytest
 import trio
 
 from actors.testing import virtual
 from chaos.clients.redis import stream as streams
 from cluster.core.identity.fair_line import FairLine
-from cluster.gateway.access.turns import SHED_TOTAL, Turns
+from cluster.gateway.access.turns import SHED_TOTAL, ClientTurns
+from cluster.gateway.redis.actor import RedisActor
 from tests.gateway.redis.ports import ports, say
 
 
@@ -23,7 +26,7 @@ def keep_waiting(monkeypatch, cluster, wait_s):
     async def wait_until_idle(_):
         await trio.sleep(wait_s)
 
-    monkeypatch.setattr(Turns, "_wait_until_idle", wait_until_idle)
+    monkeypatch.setattr(ClientTurns, "_wait_until_idle", wait_until_idle)
     monkeypatch.setattr(FairLine, "enter", lambda *given, **_: enter(*given, is_again=True))
     line.room = 0
 
@@ -53,14 +56,16 @@ async def test_no_part_of_a_pipeline_is_refused(monkeypatch):
         assert await say(link, *["INCR n"] * 1000) == 1000
 
 
-@virtual()
-async def test_commands_are_dropped_if_their_client_leaves_while_they_wait_long(monkeypatch):
-    async with ports(1) as (cluster, connect):
-        link, other = await connect("n1"), await connect("n1")
-        await trio.sleep(3)
-        keep_waiting(monkeypatch, cluster, 1.1)
-        await link.send(["INCR", "n"])
-        await trio.sleep(0.5)
-        await link.close()
-        await trio.sleep(1)
-        assert await say(other, "GET n") is None
+@pytest.mark.parametrize(
+    ("data", "has_commands"),
+    [
+        (b"", False),
+        (b"\x16\x03\x01 hello", False),
+        (b"*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\nclient setname a\r\n", False),
+        (b"SELECT 1\r\nINCR n\r\n", True),
+        (b"PING\r\n", True),
+    ],
+)
+def test_a_greeting_is_told_from_commands(data, has_commands):
+    port = SimpleNamespace(_services=SimpleNamespace(value_max=1000, request_max=10_000))
+    assert RedisActor._has_commands(port, data) == has_commands
