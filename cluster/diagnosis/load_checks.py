@@ -17,6 +17,8 @@ MEASURED_S_MIN: Final = 30.0
 """The load of a younger node does not count, since starting is work, too."""
 RESIDENT_SHARE_MAX: Final = 0.8
 """Share of its container's memory that a process may take."""
+UNLIMITED_SHARE_MAX: Final = 0.7
+"""The same without `--memory-max`. Such a node goes on growing, and soon refuses writes."""
 
 
 def check_load(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
@@ -92,20 +94,24 @@ def _percent(share: float) -> str:
     return f"{100 * share:.0f} %"
 
 
+def _share_max(node: NodeAnswers) -> float:
+    return RESIDENT_SHARE_MAX if node.status.get("memory_max") else UNLIMITED_SHARE_MAX
+
+
 def _containers(nodes: Sequence[NodeAnswers]) -> Finding:
     """Check whether processes come near the memory limit at which they are killed."""
     seen = {
         each.id: f"{each.id} takes {size_text(resident)} of {size_text(limit)}"
         for each in nodes
         if (limit := int(each.metric("container_memory_bytes")))
-        and (resident := int(each.metric("resident_memory_bytes"))) > RESIDENT_SHARE_MAX * limit
+        and (resident := int(each.metric("resident_memory_bytes"))) > _share_max(each) * limit
     }
     return judged(
         "nodes fit into their containers",
         named(seen.values()),
         "give these containers or machines more memory, or set a lower --memory-max "
         "(docs/operating/memory.md)",
-        f"each takes at most {_percent(RESIDENT_SHARE_MAX)} of the memory",
+        "none is near its limit",
         headline=nodes_that(
             seen,
             "is near the memory limit of its container",

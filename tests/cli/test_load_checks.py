@@ -92,12 +92,14 @@ def test_refusals_are_wrong_for_a_minute_and_then_worth_a_look():
     assert finding(with_samples(calm, calm, old), REFUSALS).word == "ok"
 
 
-def in_container(resident_mib):
+def in_container(resident_mib, **fields):
     sizes = {"resident_memory_bytes": resident_mib * MIB, "container_memory_bytes": 500 * MIB}
-    return seen_by("n1", metrics=sizes.items())
+    return seen_by("n1", metrics=sizes.items(), **fields)
 
 
 def test_a_process_near_the_limit_of_its_container():
     assert finding(in_container(390), CONTAINERS).word == "ok"
+    assert finding(in_container(340, memory_max=0), CONTAINERS).word == "ok"
+    assert finding(in_container(360, memory_max=0), CONTAINERS).word == "LOOK"
     found = finding(in_container(410), CONTAINERS)
     assert (found.word, found.seen) == ("LOOK", "n1 takes 410.0 MiB of 500.0 MiB")

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from cluster.core.telemetry.load import BUSY_MAX, LOSS_COST, busy_after_loss
-from cluster.diagnosis.load_checks import RESIDENT_SHARE_MAX
+from cluster.diagnosis.load_checks import RESIDENT_SHARE_MAX, UNLIMITED_SHARE_MAX
 from cluster.gateway.http.actor import HEALTH_CHECKS
 from cluster.gateway.http.endpoints import ENDPOINTS
 from tests.prometheus.faults import FAULTS
@@ -101,6 +101,7 @@ def test_alerts_and_manual_have_the_limits_of_the_doctor():
     assert f"+ {LOSS_COST} * quantile" in expressions["HyperCacheNoHeadroom"]
     assert expressions["HyperCacheNoHeadroom"].endswith(f"> {BUSY_MAX}")
     assert expressions["HyperCacheContainerFull"].endswith(f"> {RESIDENT_SHARE_MAX}")
+    assert f"> {UNLIMITED_SHARE_MAX}\n" in expressions["HyperCacheContainerFull"]
     page = (DEPLOY.parent / "operating" / "load.md").read_text()
     sizes, shares = re.findall(r"^\| (?:nodes with an even|each may be) .*", page, re.MULTILINE)
     most = [BUSY_MAX / busy_after_loss([1.0], int(size)) for size in re.findall(r"\d+", sizes)]

@@ -150,7 +150,11 @@ groups:
           runbook: docs/alerts/HyperCacheNoHeadroom.md
 
       - alert: HyperCacheContainerFull
-        expr: hypercache_dist_resident_memory_bytes / hypercache_dist_container_memory_bytes > 0.8
+        # A node without --memory-max goes on growing, and has its alert earlier.
+        expr: |
+          hypercache_dist_resident_memory_bytes / hypercache_dist_container_memory_bytes > 0.7
+            and hypercache_dist_memory_max_bytes == 0
+          or hypercache_dist_resident_memory_bytes / hypercache_dist_container_memory_bytes > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
