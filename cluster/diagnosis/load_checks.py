@@ -58,7 +58,7 @@ def _shed_by_node(nodes: Sequence[NodeAnswers], samples: int) -> dict[str, int]:
 def _headroom(nodes: Sequence[NodeAnswers]) -> Finding:
     """Check whether the other nodes would have the CPU time for the work of a failed one."""
     check = "the others can take the load of a node"
-    headline = "The cluster could not bear the loss of a node"
+    headline = "The cluster may not bear the loss of a node"
     loads = {each.id: load_of(each.samples[-RECENT:]) for each in nodes}
     busy = {
         node_id: load.busy
@@ -76,7 +76,7 @@ def _headroom(nodes: Sequence[NodeAnswers]) -> Finding:
             check, "", "", seen, headline=headline, passed="No other node shares the load"
         )
     after = busy_after_loss(busy.values(), owners)
-    seen += f"; after the loss of a node, one may be {_percent(after)} busy"
+    seen += f"; after the loss of a node, one may be {_percent(min(1.0, after))} busy"
     if unknown := [node_id for node_id in loads if node_id not in busy]:
         seen += f"; not measured: {named(unknown, ', ')}"
     return judged(

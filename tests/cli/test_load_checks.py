@@ -36,7 +36,8 @@ def finding(asked, check):
 
 
 LOADS = [
-    ("ok", [0.4] * 3),
+    ("ok", [0.38] * 3),
+    ("LOOK", [0.42] * 3),
     ("LOOK", [0.7] * 3),
     ("ok", [0.7] * 12),
     ("LOOK", [0.88] * 12),
@@ -59,7 +60,7 @@ def test_the_headroom_of_clusters_of_any_size_and_load(word, busy):
 
 def test_the_finding_names_the_busiest_node_and_those_that_do_not_tell():
     found = finding(loaded(0.7, 0.8, None), HEADROOM)
-    assert found.headline == "The cluster could not bear the loss of a node"
+    assert found.headline == "The cluster may not bear the loss of a node"
     assert found.seen.startswith("n2 was 80 % busy in the last minute; after the loss of a node")
     assert found.seen.endswith("; not measured: n3")
     assert finding(loaded(None, None), HEADROOM).headline == "The load is not known"

@@ -17,8 +17,9 @@ RECENT: Final = 12
 """Samples that make up the present load of a node: the last minute."""
 BUSY_MAX: Final = 0.9
 """How busy a node may be after the loss of another one."""
-LOSS_COST: Final = 1.5
-"""The work that the loss of a node adds to all others together, in units of its own work."""
+LOSS_COST: Final = 2.5
+"""The work that the loss of a node adds to all others together, in units of its own work.
+It is above 1, since calls for its keys leave the direct path, and writes leave hints."""
 
 
 @attrs.frozen(kw_only=True)

@@ -140,7 +140,7 @@ groups:
             + clamp_min(
               min by (job) (topk by (job) (2, rate(hypercache_dist_busy_seconds_total[5m])))
                 - quantile by (job) (0.5, rate(hypercache_dist_busy_seconds_total[5m])), 0)
-            + 1.5 * quantile by (job) (0.5, rate(hypercache_dist_busy_seconds_total[5m]))
+            + 2.5 * quantile by (job) (0.5, rate(hypercache_dist_busy_seconds_total[5m]))
               / (count by (job) (hypercache_dist_records > 0) - 1 > 0)
             > 0.9
         for: 15m
@@ -153,7 +153,7 @@ groups:
         # A node without --memory-max goes on growing, and has its alert earlier.
         expr: |
           hypercache_dist_resident_memory_bytes / hypercache_dist_container_memory_bytes > 0.7
-            and hypercache_dist_memory_max_bytes == 0
+            and hypercache_dist_memory_limit_bytes == 0
           or hypercache_dist_resident_memory_bytes / hypercache_dist_container_memory_bytes > 0.8
         for: 5m
         labels: {severity: warning}

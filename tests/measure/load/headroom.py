@@ -35,9 +35,8 @@ LOADS = {
 async def start(stack, nodes):
     """Return a new cluster that has all keys, and its clients."""
     cluster = await stack.enter_async_context(launch_cluster(nodes))
-    caches = []
-    for _ in range(CLIENTS):
-        caches.append(await stack.enter_async_context(connect(*cluster.addresses, timeout=30)))
+    clients = (connect(*cluster.addresses, timeout=30) for _ in range(CLIENTS))
+    caches = [await stack.enter_async_context(each) for each in clients]
     await caches[0].set_many(dict.fromkeys(KEYS, VALUE))
     for cache in caches:
         await cache.get_many(KEYS[:100])  # from now on it uses the direct path
