@@ -1,6 +1,6 @@
 """The processor of a simulated host: it does one thing at a time, and its work takes virtual time.
 
-Code takes no virtual time, so connections charge for it: for each read, and for each frame that is
+Code takes no virtual time, so connections charge for it: for each turn, read and frame that is
 received or sent. The tasks of the host see the time at which the work charged so far ends (see
 `VirtualClock.follow`). So their frames leave, and their timers begin, no earlier than that.
 
@@ -47,13 +47,15 @@ class Prices:
         return (self.frame_us + items_us + contents.size_bytes * self.byte_us) * MICROSECOND_S
 
 
-RECEIVING: Final = Prices(frame_us=60.0, message_us=15.0, key_us=4.0, byte_us=0.002)
-SENDING: Final = Prices(frame_us=100.0, message_us=15.0, key_us=2.0, byte_us=0.002)
+RECEIVING: Final = Prices(frame_us=15.0, message_us=10.0, key_us=4.0, byte_us=0.002)
+SENDING: Final = Prices(frame_us=110.0, message_us=20.0, key_us=2.0, byte_us=0.002)
 """They include the work that a frame causes. `tests/net/simulation/compare_prices.py` compares
 them with real nodes."""
 
-READ_S: Final = 100 * MICROSECOND_S
-"""The time to wake a task and read from its socket, however many frames have arrived."""
+TURN_S: Final = 100 * MICROSECOND_S
+"""The time to wake a task, and to pass what it reads through the actors as one batch."""
+READ_S: Final = 50 * MICROSECOND_S
+"""The time to read from a socket, however many frames have arrived."""
 ACCEPT_S: Final = 100 * MICROSECOND_S
 OPENING_S: Final = 400 * MICROSECOND_S
 """The time to accept a connection, and to open that of a Redis client."""
@@ -123,6 +125,7 @@ class Processor:
             self._next_pass = trio.Event()
         self._book_pass()
         await self._next_pass.wait()
+        self.charge(TURN_S)
 
     async def wait_until_idle(self) -> None:
         """Wait for a pass in which no other task wants a turn; without a limit, for nothing."""

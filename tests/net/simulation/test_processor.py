@@ -73,7 +73,8 @@ async def test_an_answer_leaves_when_its_work_has_ended():
         began = trio.current_time()
         await end.send(b"a")
         await end.receive()
-        work_s = prices.READ_S + prices.RECEIVING.seconds(TINY) + prices.SENDING.seconds(TINY)
+        frames_s = prices.RECEIVING.seconds(TINY) + prices.SENDING.seconds(TINY)
+        work_s = prices.TURN_S + prices.READ_S + frames_s
         assert trio.current_time() - began == pytest.approx(2 * LATENCY_S + work_s)
 
 
