@@ -1,0 +1,19 @@
+"""Calls of `get` and `set` arrive at 2 and then at 5 times the capacity of three slow nodes.
+
+Most of the capacity has to succeed meanwhile, and calls are normal again 5 s later. Probes wait
+behind data, but no node may be taken for dead. A call that was refused has had no effect.
+"""
+
+from chaos.world import World
+
+NODES = 3
+
+
+async def scenario(world: World) -> None:
+    """Measure the capacity, overload the nodes, and let them recover."""
+    async with world.recorded_calls("values", keys=100) as call, world.open_load(call) as load:
+        limit = world.limit_cpu("n*", 0.05)
+        await world.demand_recovery(load, await load.measure_capacity(callers=6))
+    await world.demand_none_dead()
+    limit.stop()
+    await world.settle(timeout=30, idle_s=0)

@@ -1,0 +1,19 @@
+"""Increments arrive at 2 and then at 5 times the capacity of three slow nodes.
+
+Each one takes rounds between the nodes, which wait behind new calls unless begun work comes first.
+The demands are those of `overload`, and an increment counts at most once, and never if refused.
+"""
+
+from chaos.world import World
+
+NODES = 3
+
+
+async def scenario(world: World) -> None:
+    """Measure the capacity, overload the nodes, and let them recover."""
+    async with world.recorded_calls("counters") as call, world.open_load(call) as load:
+        limit = world.limit_cpu("n*", 0.05)
+        await world.demand_recovery(load, await load.measure_capacity(callers=16))
+    await world.demand_none_dead()
+    limit.stop()
+    await world.settle(timeout=30, idle_s=0)
