@@ -44,6 +44,7 @@ from chaos.swarm.loads.ordered import (
     WITH_ORDERED,
     ordered_loads,
 )
+from chaos.swarm.loads.saturation import SATURATION, saturation_steps
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, SMALL_NODES_MAX, Load, Outcast, Plan, PlanStep
 from cluster.core.values import Level
 from cluster.environment import random_stream
@@ -99,6 +100,7 @@ LIKELY: Final = {
     "lost_writes": 0.0,
     BURST: 1.0,
     UNEVEN: 0.8,
+    SATURATION: 0.4,
     EXPIRY: 0.6,
     ORDERED: 0.25,
     FULL_MEMORY: 0.08,
@@ -247,6 +249,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         outcast=outcast,
     )
     plan = _with_contention(plan, moments, may_have_redis="redis" in kinds)
+    plan = _with_saturation(plan, moments)
     return _with_expiry(plan) if ALONE.isdisjoint(on) else _with_deletes(plan)
 
 
@@ -292,6 +295,15 @@ def _with_contention(plan: Plan, moments: Sequence[float], *, may_have_redis: bo
         loads = _slower([dict(load.options) for load in plan.loads], BESIDE_BURSTS_SHARE)
         plan = attrs.evolve(plan, loads=_numbered(loads), steady_burst=steady_burst(rng, plan))
     return attrs.evolve(plan, steps=_numbered_steps(sorted(steps, key=lambda step: step.at_s)))
+
+
+def _with_saturation(plan: Plan, moments: Sequence[float]) -> Plan:
+    """Add slow processors and floods of calls to a plan that has this kind."""
+    if SATURATION not in plan.kinds:
+        return plan
+    added = saturation_steps(random_stream(plan.seed, "plan/saturation"), plan, moments)
+    steps = sorted([*plan.steps, *added], key=lambda step: step.at_s)
+    return attrs.evolve(plan, steps=_numbered_steps(steps))
 
 
 def _sites(seed: int, likely: dict[str, float], *, is_ordered: bool) -> tuple[str, ...]:

@@ -18,6 +18,7 @@ from chaos.swarm.loads.bursts import BURST, UNEVEN
 from chaos.swarm.loads.deletes import DELETES
 from chaos.swarm.loads.expiry import EXPIRY
 from chaos.swarm.loads.ordered import FULL_MEMORY, ONLY_ORDERED, ORDERED
+from chaos.swarm.loads.saturation import SATURATION
 from chaos.swarm.outage import EMPTY, LATE, NEVER, OLD
 from chaos.swarm.plan import ENDS_A_NODE, PlanStep
 
@@ -442,6 +443,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     "lost_writes": _lost_writes,
     BURST: lambda _: [],
     UNEVEN: lambda _: [],
+    SATURATION: lambda _: [],
     ORDERED: _ordered,
     FULL_MEMORY: lambda _: [],
     EXPIRY: lambda _: [],

@@ -47,7 +47,7 @@ class PlanStep:
         at_s: when, in seconds after the first phase began.
         for_s: after how many seconds it is undone; None: never, or it ends by itself.
         method: a method of `chaos.world.World`; `outage` takes the options of `outage.Outage`,
-            and `loads.renewals` plays `late_renewals`.
+            `loads.renewals` plays `late_renewals`, and `loads.saturation` plays `flood`.
         subjects: positional arguments: names of nodes or clients, or collections of them.
         options: keyword arguments.
         undo: the method that undoes it, called with the first subject; empty: the handle's `stop`.

@@ -35,6 +35,7 @@ from chaos.swarm.loads.expiry import LATE_RENEWALS
 from chaos.swarm.loads.locks import LockLoad
 from chaos.swarm.loads.ordered import ALONE, FULL_MEMORY, WITH_ORDERED, catches_up
 from chaos.swarm.loads.renewals import play_late_renewals
+from chaos.swarm.loads.saturation import FLOOD, play_flood
 from chaos.swarm.outage import BACK_S, NEVER, Outage, play_outage, play_partial_cut
 from chaos.swarm.plan import (
     DEMAND_S,
@@ -314,6 +315,8 @@ class _Steps:
             self._world.spawn(self._change, step)
         elif step.method == BURST:
             self._start_beside(partial(self._world.burst, **step.options))
+        elif step.method == FLOOD:
+            self._start_beside(partial(play_flood, self._world, **step.options))
         elif step.method == LATE_RENEWALS:
             rng = random_stream(self._plan.seed, LATE_RENEWALS)
             self._start_beside(play_late_renewals, self._world, step.subjects[0], rng)

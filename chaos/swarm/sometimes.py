@@ -42,6 +42,7 @@ RARE_PATHS: Final[Mapping[str, str]] = {
     "register_accepts_late": "an owner gets what the others have accepted before",
     "register_prepares": "a proposer asks for promises",
     "register_duels": "proposers stand in each other's way",
+    "hypercache_dist_requests_shed_total": "a request is refused after a wait of half its time",
     "hypercache_dist_repair_keys_total": "comparing copies finds an owner behind, and repairs it",
     "hypercache_dist_repair_cut_off_total": "a comparison of copies is cut off",
     "hypercache_dist_repair_marked_total": "a missing write brings a comparison forward",

@@ -16,6 +16,7 @@ from chaos.history.violation import (
     CONVERGENCE,
     CONVERGENCE_AFTER_READS,
     DURABILITY,
+    FAILED_NEVER_HAPPENS,
     FENCING,
     LINEARIZABLE,
     NO_RESURRECTION,
@@ -29,6 +30,7 @@ from chaos.swarm.kinds import DEFAULT_KINDS
 from chaos.swarm.loads.ordered import WITH_ORDERED
 from tests.chaos.kit.search import RUNS_MAX
 from tests.chaos.planted import bugs
+from tests.chaos.planted.saturation import saturation_bugs
 
 pytestmark = pytest.mark.nightly
 
@@ -92,6 +94,7 @@ def seeds_until_found(bug, kinds, wanted, first):
         (bugs.a_restarted_node_votes, ("memory_loss",), LOSS),
         (bugs.accepts_without_a_look_at_promises, FAULTS, ORDER),
         (bugs.reads_without_agreement, FAULTS, ORDER),
+        (saturation_bugs.shed_requests_are_executed, FAULTS, frozenset((FAILED_NEVER_HAPPENS,))),
     ],
     ids=lambda value: getattr(value, "__name__", None),
 )

@@ -9,6 +9,7 @@ from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
 from chaos.swarm.loads.expiry import EXPIRY, LATE_RENEWALS
 from chaos.swarm.loads.large import large_size
 from chaos.swarm.loads.ordered import WITH_ORDERED
+from chaos.swarm.loads.saturation import FLOOD, SATURATION
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
 from chaos.world import World
 from chaos.world.faults import Faults
@@ -94,7 +95,7 @@ def test_methods_and_arguments_are_those_of_the_world():
     for seed in SEEDS:
         for step in draw(seed, ALL_KINDS).steps:
             is_method = hasattr(Faults, step.method) or hasattr(World, step.method)
-            assert is_method or step.method == LATE_RENEWALS, step
+            assert is_method or step.method in (LATE_RENEWALS, FLOOD), step
 
 
 def test_the_sites_are_those_that_the_product_asks_for():
@@ -133,6 +134,14 @@ def test_in_half_of_the_plans_locks_counters_and_sessions_expire():
 
 
 @pytest.mark.slow
+def test_two_plans_in_five_saturate_nodes_by_all_kinds_of_calls():
+    plans = [plan for seed in range(100) if SATURATION in (plan := draw(seed)).kinds]
+    assert 30 <= len(plans) <= 50
+    assert all(any(step.method == "limit_cpu" for step in plan.steps) for plan in plans)
+    kinds = {step.options["kind"] for plan in plans for step in plan.steps if step.method == FLOOD}
+    assert kinds == {"values", "counters", "locks", "redis", "ordered"}
+
+
 def test_in_most_plans_clients_duel_for_registers_and_counters():
     duels = [
         load.options
