@@ -15,6 +15,7 @@ import io
 import os
 import re
 import shlex
+import sys
 import textwrap
 
 BLOCK = re.compile(r"^( *)```(python|console)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
@@ -77,6 +78,7 @@ def check_walk_through(page, folder):
             body = re.sub(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", play, body, flags=re.MULTILINE)
         elif name := re.match(r"# (\w+\.py)\n", body):
             (folder / name[1]).write_text(body)
+            sys.modules.pop(name[1].removesuffix(".py"), None)  # as in a new process
         return textwrap.indent(f"```{language}\n{body}```", indent)
 
     with contextlib.chdir(folder):
