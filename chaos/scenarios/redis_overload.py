@@ -1,0 +1,21 @@
+"""Commands of Redis clients arrive at 2 and then at 5 times the capacity of slow nodes.
+
+They come from a pool of Redis connections, which are closed after a timeout and opened again. The
+demands are those of `overload`, also for the connections that wait to be accepted.
+"""
+
+from chaos.world import World
+
+NODES = 3
+OPTIONS = {"resp": "0.0.0.0:6379"}
+
+
+async def scenario(world: World) -> None:
+    """Measure the capacity, overload the nodes, and let them recover."""
+    calls = world.recorded_calls("redis", clients=300, keys=100)
+    async with calls as call, world.open_load(call) as load:
+        limit = world.limit_cpu("n*", 0.05)
+        await world.demand_recovery(load, await load.measure_capacity(callers=16))
+    await world.demand_none_dead()
+    limit.stop()
+    await world.settle(timeout=30, idle_s=0)
