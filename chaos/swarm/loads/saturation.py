@@ -17,29 +17,39 @@ SATURATION: Final = "saturation"
 FLOOD: Final = "flood"
 
 FLOODS: Final = 2
-"""Floods in a plan, each of another kind of calls if the plan allows that."""
-CALLS: Final = (100, 150, 250)
+"""Floods in a plan, one after the other, each of another kind of calls if the plan allows that."""
+CALLS: Final = (400, 500)
 """The calls of one flood."""
-SHARES: Final = (0.005, 0.01, 0.02, 0.04)
+SHARES: Final = (0.01, 0.02, 0.02, 0.04)
 """Shares of a core. With 0.02, three nodes serve about 50 calls a second."""
+KEYS: Final = {VALUES: 150, COUNTERS: 30, LOCKS: 30, REDIS: 60, ORDERED: 4}
+"""Most values are written once, so that a refused write that took effect stays visible."""
 ALL_NODES_SHARE: Final = 0.7
 """Part of the plans in which all nodes are slow; in the others, one is."""
 EARLIEST_S: Final = 0.5
+SLOW_S_MIN: Final = 3.0
 SLOW_S_MAX: Final = 4.0
+CONNECT_S: Final = 0.3
+"""How long before the processors slow down the clients of floods connect."""
+TIMEOUTS_S: Final = (0.4, 0.5)
+"""With shorter ones, refusals of such slow nodes come too late for a caller to see them."""
+FLOOD_TIMEOUTS: Final = 2.5
+"""A flood lasts for so many of its timeouts: nodes refuse nothing during the first one."""
 
 
 def saturation_steps(rng: random.Random, plan: Plan, moments: Sequence[float]) -> list[PlanStep]:
     """Draw a time of slow processors around one of the moments, and the floods in it."""
-    for_s = round(rng.uniform(SLOW_S_MAX / 2, SLOW_S_MAX), 2)
+    for_s = round(rng.uniform(SLOW_S_MIN, SLOW_S_MAX), 2)
     at_s = rng.choice(moments) - rng.uniform(0.0, for_s)
     at_s = round(min(max(at_s, EARLIEST_S), SAFETY_S - for_s), 2)
     nodes = "n*" if rng.random() < ALL_NODES_SHARE else rng.choice(plan.names)
     share = {"share": rng.choice(SHARES)}
     steps = [PlanStep(method="limit_cpu", subjects=(nodes,), options=share, at_s=at_s, for_s=for_s)]
     kinds = _kinds_of_calls(plan)
-    for kind in rng.sample(kinds, min(FLOODS, len(kinds))):
-        begin_s = round(at_s + rng.uniform(-0.3, for_s / 3), 2)
-        steps.append(PlanStep(method=FLOOD, subjects=(), options=_flood(rng, kind), at_s=begin_s))
+    for number, kind in enumerate(rng.sample(kinds, min(FLOODS, len(kinds)))):
+        options = _flood(rng, kind) | {"after_s": round(CONNECT_S + number * for_s / FLOODS, 2)}
+        connect_s = round(at_s - CONNECT_S, 2)
+        steps.append(PlanStep(method=FLOOD, subjects=(), options=options, at_s=connect_s))
     return steps
 
 
@@ -52,18 +62,22 @@ def _kinds_of_calls(plan: Plan) -> list[str]:
 
 
 def _flood(rng: random.Random, kind: str) -> dict[str, Any]:
-    seconds = rng.choice((0.2, 0.5, 1.0))
+    timeout_s = rng.choice(TIMEOUTS_S)
+    seconds = FLOOD_TIMEOUTS * timeout_s
     return {
         "kind": kind,
         "rate": round(rng.choice(CALLS) / seconds),
         "seconds": seconds,
-        "clients": rng.choice((20, 50) if kind in (REDIS, ORDERED) else (1, 2, 4)),
-        "keys": 4 if kind == ORDERED else 30,
-        "timeout_s": rng.choice((0.2, 0.5, 1.0)),
+        "clients": rng.choice((20, 50) if kind in (REDIS, ORDERED) else (1, 2, 2, 4)),
+        "keys": KEYS[kind],
+        "timeout_s": timeout_s,
     }
 
 
-async def play_flood(world: World, *, rate: float, seconds: float, **calls: Any) -> None:
-    """Let calls arrive at a rate, and wait until they have ended; see `World.recorded_calls`."""
+async def play_flood(
+    world: World, *, after_s: float, rate: float, seconds: float, **calls: Any
+) -> None:
+    """Connect clients, and later let their calls arrive; `calls` are for `World.recorded_calls`."""
     async with world.recorded_calls(**calls) as call, world.open_load(call) as load:
+        await world.sleep(after_s)
         await load.run(rate, seconds)
