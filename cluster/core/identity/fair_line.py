@@ -34,7 +34,7 @@ FINISHING_S: Final = 0.2
 """How long the node should take to finish the work of a cycle. If it takes longer, it makes its
 cycles smaller, since a request needs the time of several cycles for its messages."""
 
-LONG_WAIT_S: Final = 0.1
+LONG_WAIT_S: Final = 0.25
 """Once connections wait this long for a turn, the node has to get more done rather than react
 quickly. So they share cycles, and their turns grow with the wait: large batches cost less."""
 

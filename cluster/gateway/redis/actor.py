@@ -415,7 +415,8 @@ class RedisActor(Behaviour[Any]):
                     break
                 if len(data) == RECEIVE_BYTES:  # else the next read waits, and lets others run
                     await trio.lowlevel.checkpoint()
-                is_first, parsed = False, connection.feed(data)
+                is_first = False
+                parsed = connection.feed(data, is_short=turns.is_crowded)
             else:
                 left = await self._leave_to_lone(connection, pipeline)
                 if left is None:
@@ -492,8 +493,10 @@ class RedisActor(Behaviour[Any]):
                     data = pipeline.receive_now()
                 if not data:
                     break
+            if turns.is_used_up and turns.is_crowded:
+                await connection.execute_taken()
             await turns.go_on(self._places.account_of(client.number))
-            parsed = connection.feed(data)
+            parsed = connection.feed(data, is_short=turns.is_crowded)
             turns.count(parsed, len(data))
         await connection.answer()
         return parsed.problem

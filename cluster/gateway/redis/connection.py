@@ -188,10 +188,10 @@ class RespConnection:
             client.connected_at if client.reads_own and not self._transaction.is_watching else None
         )
 
-    def feed(self, data: bytes) -> Parsed:
+    def feed(self, data: bytes, *, is_short: bool = False) -> Parsed:
         """Pass received bytes to `parser`."""
         self.parser.is_known = self._client.principal is not None
-        return self.parser.feed(data)
+        return self.parser.feed(data, is_short=is_short)
 
     async def answer(self, requests: Sequence[Sequence[bytes]] = ()) -> None:
         """Execute the commands that `take` has left, and then these, and send the answers."""
@@ -206,6 +206,10 @@ class RespConnection:
         self._log.end(self.call)
         if has_failed and await self._services.reports.is_master_no_longer():
             self._client.is_leaving = True  # so that it asks its sentinels again
+
+    async def execute_taken(self) -> None:
+        """Execute the commands that `take` has left, without waiting for further ones."""
+        await self._flush(answers_follow=False)
 
     async def finish(
         self, commands: Sequence[Sequence[bytes]], write: Callable[[], Awaitable[list[bytes]]]

@@ -37,6 +37,8 @@ AT_ONCE_BYTES_MAX: Final = 8 * 1024
 """Most bytes that hiredis may read before they are checked."""
 
 NO_ROOM: Final = Problem(f"OOM this node has no room for so large a command: {REMEDY}")
+SHORT_SHARE: Final = 4
+"""Short pieces have this part of those words and bytes."""
 
 _END: Final = b"\r\n"
 _LENGTH: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
@@ -140,22 +142,24 @@ class RequestParser:
         self._left = 0
         """Words that may still be read before others run."""
 
-    def feed(self, data: bytes) -> Parsed:
+    def feed(self, data: bytes, *, is_short: bool = False) -> Parsed:
         """Add received bytes; returns the commands that are complete now.
 
         If the result `has_more`, let other tasks run, and call this again without data. While a
         client has not authenticated, this returns one command at a time: any of them may
-        authenticate the client, and so change its limits.
+        authenticate the client, and so change its limits. With `is_short`, it returns fewer.
         """
+        share = SHORT_SHARE if is_short else 1
+        at_once_bytes = self._at_once_max // share
         buffer, parsed = self._buffer, Parsed([])
         if self.is_known and not buffer and self._words is None:
-            parsed.commands, size_bytes = self._read_at_once(data[: self._at_once_max])
+            parsed.commands, size_bytes = self._read_at_once(data[:at_once_bytes])
             if size_bytes == len(data):
                 return parsed
             buffer += data[size_bytes:]
         else:
             buffer += data
-        self._left = WORDS_AT_ONCE
+        self._left = WORDS_AT_ONCE // share
         is_quick = self.is_known
         try:
             while buffer:
@@ -163,7 +167,7 @@ class RequestParser:
                     parsed.has_more = True
                     break
                 if is_quick and self._words is None:
-                    commands, size_bytes = self._read_at_once(bytes(buffer[: self._at_once_max]))
+                    commands, size_bytes = self._read_at_once(bytes(buffer[:at_once_bytes]))
                     del buffer[:size_bytes]
                     parsed.commands += commands
                     self._left -= sum(map(len, commands))

@@ -34,6 +34,9 @@ from cluster.gateway.redis.port import RespStream
 PORT: Final = "redis"
 """The name of this port in metrics of turns."""
 
+WORD_WORK: Final = 2
+"""The work of one word of a command."""
+
 RECEIVE_BYTES: Final = 64 * 1024
 LONG_BYTES: Final = RECEIVE_BYTES // 2
 """After this many bytes in one read, more are expected."""
@@ -278,7 +281,7 @@ class PipelineStream:
 
 def work_of(commands: Sequence[Words], size_bytes: int) -> int:
     """Return the work of one read from a connection, which has brought these commands."""
-    return READ_WORK + sum(map(len, commands)) + size_bytes // BYTES_PER_WORK
+    return READ_WORK + WORD_WORK * sum(map(len, commands)) + size_bytes // BYTES_PER_WORK
 
 
 class PipelineTurns:
@@ -289,12 +292,24 @@ class PipelineTurns:
         self._place: Final = LinePlace()
         self._work = 0
         """The work of its present turn."""
+        self._work_max = TURN_WORK
         self._has_waited = False
         """Whether the present pipeline has been in the line."""
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether others wait in the line. Turns are then short, and share no batch."""
+        return bool(self._turns.line)
+
+    @property
+    def is_used_up(self) -> bool:
+        """Whether the present turn has had its work."""
+        return self._work >= self._work_max
 
     async def begin(self, account: FairAccount) -> None:
         """Take the first turn of a pipeline: at once, unless the cycle is full."""
         self._work = 0
+        self._work_max = TURN_WORK
         self._has_waited = self._turns.line.room <= 0
         if self._has_waited:
             await self._turns.wait(account, self._place)
@@ -309,7 +324,9 @@ class PipelineTurns:
 
     async def go_on(self, account: FairAccount) -> None:
         """Wait for the next turn if the present one is used up."""
-        if self._work >= TURN_WORK:
+        if self.is_used_up:
+            entered_at = trio.current_time()
             await self._turns.wait(account, self._place, is_again=self._has_waited)
+            self._work_max = self._turns.line.turn_work(trio.current_time() - entered_at)
             self._work = 0
             self._has_waited = True
