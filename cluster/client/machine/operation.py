@@ -100,6 +100,8 @@ class BatchOperation:
     """
     alone: bool = attrs.field(init=False, default=False)
     """Whether its requests are no longer bundled with others."""
+    is_retry: bool = attrs.field(init=False, default=False)
+    """Whether it repeats a failed operation in the background, and so needs retry budget."""
     trace: bytes = attrs.field(init=False, default=b"")
     """The span of the caller, sent with its requests; empty: it is not traced."""
     origin: tuple[str, float, Any, Any] | None = attrs.field(init=False, default=None)

@@ -153,6 +153,7 @@ class Calls:
         condition: bytes = b"",
         ttl: Duration | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as in the methods of a cache
+        is_retry: bool = False,
     ) -> tuple[bytes, bytes | None]:
         """Run one atomic operation on one key; returns its outcome, see `AtomicOperation`."""
         level, deadline = Consistency.LINEARIZABLE, self._how(None, timeout)[1]
@@ -162,6 +163,7 @@ class Calls:
         operation = AtomicOperation(
             level, deadline, [self._key(key)], kind, bodies, conditions, ttl_ms
         )
+        operation.is_retry = is_retry
         await self._run(operation, _VERBS[kind])
         outcome: tuple[bytes, bytes | None] = single(operation.outcomes)
         return outcome

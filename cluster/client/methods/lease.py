@@ -85,6 +85,11 @@ def is_reservation(record: bytes | None) -> bool:
     return record is not None and body_of(record) == _RESERVED
 
 
+async def _wait(event: "OneShotEvent | None", limit_s: float) -> None:
+    if event is not None:
+        await event.wait(limit_s)
+
+
 class Lease:
     """One attempt of one client to hold a lease.
 
@@ -128,6 +133,10 @@ class Lease:
         self._has_waiter: HasWaiter | None = None
         """None if the release is to leave no reservation."""
         self._release_answer_s = RELEASE_ANSWER_S
+        self._has_failed = False
+        """Whether the last operation has failed. A task of the client then needs retry budget."""
+        self._latency_s = 0.0
+        """How long the last answer took; after a failure, how long it was awaited."""
         self._may_be_renewed = False
         """Whether the last attempts to renew the lease may have succeeded without an answer."""
         self._in_doubt = False
@@ -348,18 +357,32 @@ class Lease:
             self.lost = _OVER
             return  # it has expired
         limit_s = min(self._ttl_s * RELEASE_SHARE, self._call_timeout_s)
+        if self._latency_s >= limit_s / 2:  # with so short a deadline, nodes would refuse it
+            ended = self._release_later()
+            await self._driver.finish(partial(_wait, ended, limit_s), limit_s)
+            return
         try:
             await self._driver.finish(partial(self._try_delete, limit_s), limit_s)
         finally:
+            self._may_be_released |= not self._is_released  # the attempt may have been cancelled
             self._release_later()
 
-    def _release_later(self) -> None:
-        """Leave the release to a task of the client, unless it is done."""
-        if not self._is_released and not self._driver.is_closed:
-            self._may_be_released = True
-            with suppress(RuntimeError):  # no thread can be started, or the client is closing
-                self._driver.start_soon(self._delete_later)
+    def _release_later(self) -> "OneShotEvent | None":
+        """Leave the release to a task of the client, unless it is done; returns the task's end."""
         self._is_left = True
+        if self._is_released or self._driver.is_closed:
+            return None
+        ended = self._driver.new_event()
+
+        async def release() -> None:
+            await self._delete_later()
+            ended.set()
+
+        try:
+            self._driver.start_soon(release)
+        except RuntimeError:  # no thread can be started, or the client is closing: it expires
+            return None
+        return ended
 
     async def _try_delete(self, limit_s: float) -> None:
         with suppress(*PASSING):
@@ -389,7 +412,7 @@ class Lease:
         """
         waiting = Waiting(self._driver, limit_s)
         while True:
-            answer_s = self._release_answer_s
+            answer_s = max(self._release_answer_s, RELEASE_LATENCIES * self._latency_s)
             # Also for the client's task, if this attempt is cancelled.
             self._release_answer_s = min(2 * answer_s, self._call_timeout_s)
             try:
@@ -445,8 +468,20 @@ class Lease:
         timeout_s = max(CALL_S_MIN, timeout_s)
         ttl_s = {self._body: self._ttl_s, _RESERVED: RESERVATION_S}.get(body)
         asked_at = self._now()
-        outcome = await self._decide(
-            self.key, kind, body=body, condition=condition, ttl=ttl_s, timeout=timeout_s
-        )
-        self._release_answer_s = max(RELEASE_ANSWER_S, RELEASE_LATENCIES * (self._now() - asked_at))
+        try:
+            outcome = await self._decide(
+                self.key,
+                kind,
+                body=body,
+                condition=condition,
+                ttl=ttl_s,
+                timeout=timeout_s,
+                is_retry=self._is_left and self._has_failed,
+            )
+        except ClusterError:
+            self._has_failed = True
+            self._latency_s = self._now() - asked_at
+            raise
+        self._has_failed = False
+        self._latency_s = self._now() - asked_at
         return outcome

@@ -8,6 +8,7 @@ from unittest.mock import patch
 import pytest
 import trio
 
+from cluster.client.machine.in_flight.budget import RETRY_FLOOR_PER_S
 from cluster.client.methods import lease, lock_line
 from cluster.client.methods.lock_line import PLACE_S, place_key
 from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused
@@ -279,6 +280,36 @@ async def test_slow_nodes_get_a_release_once(town):
             pass
         await trio.sleep(5)
     assert kinds(town) == {"ADD": 1, "DELETE": 1}
+
+
+@in_time
+async def test_slow_nodes_get_the_release_of_a_short_lock_once_and_with_enough_time(town):
+    async with town.client("a") as cache:
+        town.network.faults.delay(["n1", "n2", "n3"], "a", 0.6, 0.6)
+        async with cache.lock("job", ttl=5):
+            pass
+        await trio.sleep(5)
+    assert kinds(town) == {"ADD": 1, "DELETE": 1}
+
+
+@in_time
+async def test_releases_that_are_refused_are_repeated_within_the_retry_budget(town):
+    async def hold(name):
+        async with cache.lock(name, ttl=10):
+            pass
+
+    def refuse_releases(node, message):
+        return refusal(message) if message.kind == AtomicKind.DELETE else node.answer(message)
+
+    async with town.client("a") as cache:
+        on_atomic(town, refuse_releases)
+        async with trio.open_nursery() as nursery:
+            for number in range(50):
+                nursery.start_soon(hold, f"job{number}")
+        await trio.sleep(0.1)
+        in_blocks = kinds(town)["DELETE"]
+        await trio.sleep(8)
+    assert kinds(town)["DELETE"] - in_blocks <= 8 * RETRY_FLOOR_PER_S + 2
 
 
 @in_time

@@ -134,6 +134,11 @@ def too_many(in_flight: int) -> Overloaded:
     )
 
 
+def no_budget() -> Overloaded:
+    """The error of a retry for which this client has no budget."""
+    return Overloaded("this client has made many retries lately: nothing was sent")
+
+
 def _shown(operation: BatchOperation, indices: Sequence[int]) -> str:
     name = type(operation).__name__.removesuffix("Operation").lower()
     verb = _VERBS.get(name, name)

@@ -32,6 +32,7 @@ from cluster.client.machine.in_flight.explain import (
     known_absent,
     lost_with_boot,
     no_answer,
+    no_budget,
     not_known,
     nowhere_to_ask,
     refused_repeat,
@@ -146,7 +147,7 @@ class OperationsInFlight:
         )
         self._waiting: list[_Piece] = []
         self._doubted: list[BatchOperation] = []
-        """Operations that were started while nodes were silent; `tick` decides about them."""
+        """Retries, and operations that were started while nodes were silent; `tick` decides."""
 
     # ---------------------------------------------------------------- callers
 
@@ -177,7 +178,7 @@ class OperationsInFlight:
         if operation.meets_others:
             self._router.coordinators.share(keys)
         is_doubtful = self.silent_since < inf or (self.has_late and self._failed_at > -inf)
-        if is_doubtful and not self._links.all_away:
+        if (is_doubtful or operation.is_retry) and not self._links.all_away:
             self._doubted.append(operation)
             self.wake_by(0.0)  # `tick` knows the time
             return
@@ -361,15 +362,7 @@ class OperationsInFlight:
         """Send due retries, and fail late operations; returns when to call this next."""
         doubted, self._doubted = self._doubted, []
         for operation in doubted:
-            indices = range(len(operation.keys))
-            if self._vain(operation, indices, now):
-                if now >= self._signs_at:
-                    self.awaits_signs = True
-                    self._signs_at = now + SIGNS_EVERY_S
-                    self._signs_by = now + self._slow_nodes.late_after_s
-                self._delayed.put(max(now + SIGN_S, self._signs_by), (operation, indices))
-            else:
-                self._place(operation, indices)
+            self._decide(operation, now)
         if now >= self._delayed.at:
             for due in self._delayed.due(now):
                 if isinstance(due, tuple):
@@ -385,6 +378,21 @@ class OperationsInFlight:
         return min(self._deadlines.at, self._delayed.at)
 
     # ---------------------------------------------------------------- inside
+
+    def _decide(self, operation: BatchOperation, now: float) -> None:
+        """Send a retry or an operation that meets silent nodes, put it off, or fail it."""
+        indices = range(len(operation.keys))
+        if operation.is_retry and not operation.done and not self.budget.take(now):
+            operation.set_same_outcome(indices, no_budget())
+            self.concluded(operation)
+        elif self._vain(operation, indices, now):
+            if now >= self._signs_at:
+                self.awaits_signs = True
+                self._signs_at = now + SIGNS_EVERY_S
+                self._signs_by = now + self._slow_nodes.late_after_s
+            self._delayed.put(max(now + SIGN_S, self._signs_by), (operation, indices))
+        else:
+            self._place(operation, indices)
 
     def _dispatch(
         self, operation: BatchOperation, indices: Sequence[int], tried: tuple[int, ...]
