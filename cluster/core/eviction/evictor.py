@@ -103,6 +103,11 @@ def deciding_owner(
     return next((each for each in owners if each == node or is_reachable(each)), None)
 
 
+def _is_young(marker_ms: int, wall_ms: int, kept_ms: int) -> bool:
+    """Whether a marker is still kept. One far ahead is from before the clock was set back."""
+    return wall_ms - kept_ms < marker_ms <= wall_ms + MARKER_KEPT_MS
+
+
 class Evictor:
     """Evicts records of one node. Times are milliseconds of the wall clock, except deadlines."""
 
@@ -259,12 +264,13 @@ class Evictor:
         for pulled in [each for each in self._put_off if not table.watermarks.lacking >> each & 1]:
             table.ended.extendleft(self._put_off.pop(pulled).items())
         if table.ended and (
-            len(table.ended) > most or table.ended[0][1] + MARKER_KEPT_MS <= wall_ms
+            len(table.ended) > most or not _is_young(table.ended[0][1], wall_ms, MARKER_KEPT_MS)
         ):
             self._lets_go = True
         while self._lets_go and count < MARKERS_FREED_MAX:
             if not table.ended or (
-                len(table.ended) <= most and table.ended[0][1] + MARKER_KEPT_LEAST_MS > wall_ms
+                len(table.ended) <= most
+                and _is_young(table.ended[0][1], wall_ms, MARKER_KEPT_LEAST_MS)
             ):
                 self._lets_go = False
                 break

@@ -292,6 +292,19 @@ def test_eviction_markers_are_freed_in_passes_that_are_far_apart():
     assert len(node.table) < 120
 
 
+@pytest.mark.parametrize(("ahead_ms", "left"), [(400, 1), (60_000, 0)])
+def test_a_marker_from_before_the_clock_was_set_back_is_not_kept_until_then(ahead_ms, left):
+    cluster = Cluster(1)
+    (evictor,) = limited(cluster, 100 * LIMIT).values()
+    node = cluster.nodes["n1"]
+    cluster.run(0.05)
+    marker_ms = cluster.wall_ms(node) + ahead_ms
+    node.table.apply_many([b"key"], [eviction_marker(record(marker_ms << 16), marker_ms)])
+    evictor.free_markers()
+    assert len(node.table) == left
+    assert node.table.read_many([b"key"]) != [None]
+
+
 def test_tiny_values_are_not_all_ended_for_want_of_little():
     cluster = Cluster(3)
     evictors = limited(cluster, LIMIT)
