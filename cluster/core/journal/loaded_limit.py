@@ -3,11 +3,14 @@
 A record is dropped, and a watermark stands for it, as after any eviction (`memory.watermarks`).
 Markers go first: the journal has one for each key that was evicted lately. Then the oldest values
 go, since popularity is not saved. Registers and reserved keys stay: no owner may end them alone.
+
+Only the final state decides which values go, since the other owners evict them, too. If an earlier
+state takes too much memory, some partitions are left to a further pass over the journal.
 """
 
 import struct
 from array import array
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from itertools import accumulate
 from typing import Final
@@ -23,6 +26,13 @@ from cluster.core.values import hash_of, partition_shift
 KEPT_TENTHS: Final = 9
 """Eviction leaves this many tenths of the limit. It begins above `HARD_TENTHS`, which a node with
 the same limit has not exceeded."""
+
+PASS_SHARE: Final = 10
+PASS_BYTES: Final = 32 << 20
+"""A pass may hold this part of the limit, and this many bytes, beside a table that is full."""
+
+KEPT_QUARTERS: Final = 3
+"""A pass that has filled its room goes on with the partitions that take this much of it."""
 
 UNCHECKED_SHARE: Final = 5
 """The records are counted again after this part of their size was replayed, at the earliest."""
@@ -40,53 +50,105 @@ def _value_bytes(records: dict[bytes, bytes]) -> int:
     return _bytes_of({key: each for key, each in records.items() if each[FLAGS_AT] & ENCODING_MASK})
 
 
+def _is_marker(record: bytes) -> bool:
+    return not record[FLAGS_AT] & ENCODING_MASK
+
+
 def _may_go(key: bytes, record: bytes) -> bool:
     return record < LOWEST_BALLOT and not key.startswith(PREFIX)
 
 
 class LoadedLimit:
-    """The memory limit of one replay.
+    """The memory limit of all passes over one journal.
 
     Args:
         partitions: number of partitions of the ring.
         bytes_max: `--memory-max`.
 
     Attributes:
-        evicted: how many values were dropped.
-        recent: the keys of the last ones.
+        loading: the partitions that this pass loads; empty once all are loaded.
+        recent: the keys of the last values that were dropped.
     """
 
     def __init__(self, partitions: int, bytes_max: int) -> None:
+        self._partitions: Final = partitions
         self._bytes_max: Final = bytes_max
+        self._hard_max: Final = bytes_max * HARD_TENTHS // 10
         self._slots: Final = slots_for(partitions, bytes_max)
         self._shift: Final = partition_shift(partitions) - (self._slots.bit_length() - 1)
         self._readings: Final[dict[int, array[int]]] = {}
         """By partition, the watermarks for the dropped records."""
-        self._unchecked_max = bytes_max * HARD_TENTHS // 10
+        self._evicted: Final = Counter[int]()
+        self._final: Final[list[dict[bytes, bytes]]] = []
+        """The records of the first partitions, which earlier passes have loaded."""
+        self._last = b""
+        """The clock reading up to which values go, as far as their final states have shown."""
+        self._room_bytes = self._room_for_pass()
+        self._unchecked_max = self._room_bytes
         """Bytes that may still be added before the records are counted again."""
-        self.evicted = 0
+        self.loading = range(partitions)
         self.recent: Final = deque[bytes](maxlen=RECENT_MAX)
+
+    @property
+    def evicted(self) -> int:
+        """How many values were dropped."""
+        return self._evicted.total()
 
     def note_added(
         self, keys: Sequence[bytes], records: Sequence[bytes], held: Sequence[dict[bytes, bytes]]
     ) -> None:
-        """Note states that were applied to these partitions, and evict if these hold too much."""
+        """Note states that were applied to these partitions; load fewer if they hold too much."""
         added = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
         self._unchecked_max -= added
         if self._unchecked_max >= 0:
             return
-        hard_max = self._bytes_max * HARD_TENTHS // 10
-        if sum(map(_bytes_of, held)) > hard_max:
-            self._drop(held, lambda record: not record[FLAGS_AT] & ENCODING_MASK)
-            if (value_bytes := sum(map(_value_bytes, held))) > hard_max:
-                last = _last_reading(held, value_bytes - self._bytes_max * KEPT_TENTHS // 10)
-                self._drop(held, lambda record: record[:READING_BYTES] <= last)
         held_bytes = sum(map(_bytes_of, held))
-        self._unchecked_max = max(hard_max - held_bytes, held_bytes // UNCHECKED_SHARE)
+        if held_bytes > self._room_bytes:
+            self._drop(held, lambda record: _is_marker(record) or self._is_old(record))
+            held_bytes = self._postpone_excess(held)
+        self._unchecked_max = max(self._room_bytes - held_bytes, held_bytes // UNCHECKED_SHARE)
+
+    def _postpone_excess(self, held: Sequence[dict[bytes, bytes]]) -> int:
+        """Leave the last partitions to a later pass if need be; returns the bytes of the others."""
+        held_bytes = sum(map(_bytes_of, held))
+        if held_bytes <= self._room_bytes:
+            return held_bytes
+        while held_bytes > self._room_bytes * KEPT_QUARTERS // 4 and len(self.loading) > 1:
+            partition = self.loading[-1]
+            held_bytes -= _bytes_of(held[partition])
+            held[partition].clear()
+            self.forget(partition)
+            self.loading = self.loading[:-1]
+        return held_bytes
+
+    def end_pass(self, held: Sequence[dict[bytes, bytes]]) -> list[dict[bytes, bytes]]:
+        """Take the final states of `loading`, and evict; returns all partitions loaded so far."""
+        final = self._final
+        final += [held[partition] for partition in self.loading]
+        if self._last:
+            self._drop(final, self._is_old)
+        if sum(map(_bytes_of, final)) > self._hard_max:
+            self._drop(final, _is_marker)
+            if (value_bytes := sum(map(_value_bytes, final))) > self._hard_max:
+                excess_bytes = value_bytes - self._bytes_max * KEPT_TENTHS // 10
+                self._last = _last_reading(final, excess_bytes)
+                self._drop(final, self._is_old)
+        self.loading = range(len(final), self._partitions)
+        self._room_bytes = self._unchecked_max = self._room_for_pass()
+        return final
+
+    def _room_for_pass(self) -> int:
+        left_bytes = max(self._hard_max - sum(map(_bytes_of, self._final)), 0)
+        return left_bytes + self._bytes_max // PASS_SHARE + PASS_BYTES
+
+    def _is_old(self, record: bytes) -> bool:
+        return record[:READING_BYTES] <= self._last
 
     def forget(self, partition: int) -> None:
         """Note that all earlier states of a partition are void."""
-        self._readings.pop(partition, None)
+        if partition in self.loading:
+            self._readings.pop(partition, None)
+            self._evicted.pop(partition, None)
 
     def take_watermarks(self) -> dict[int, bytes]:
         """Hand over the watermarks by partition, as `Watermarks.saved` gives them."""
@@ -108,7 +170,7 @@ class LoadedLimit:
         readings, slot = self._readings[partition], (hash_of(key) >> self._shift) % self._slots
         readings[slot] = max(readings[slot], int.from_bytes(record[:READING_BYTES]))
         if record[FLAGS_AT] & ENCODING_MASK:
-            self.evicted += 1
+            self._evicted[partition] += 1
             self.recent.append(key)
 
 

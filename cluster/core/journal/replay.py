@@ -177,6 +177,13 @@ class Replay:
         """
         if first > 1 and len(self._complete) < len(self._records):
             self.is_whole = self.is_closed = False
+        if self.limit is not None:
+            self._records = self.limit.end_pass(self._records)
+
+    @property
+    def needs_another_pass(self) -> bool:
+        """After `end`: whether `limit` has left partitions to a further replay."""
+        return self.limit is not None and bool(self.limit.loading)
 
     def apply(self, moment: Moment, portion: Portion) -> None:
         """Take over the states of the next frame, once its turn is complete."""
@@ -210,11 +217,13 @@ class Replay:
             self._drop(partition)
         records, shift = self._records, self._shift
         hashes = map(hash_of, portion.keys)
+        loading = range(len(records)) if self.limit is None else self.limit.loading
         for key, record, hashed in zip(portion.keys, portion.records, hashes, strict=True):
-            if record:
-                records[hashed >> shift][key] = record
-            else:
-                records[hashed >> shift].pop(key, None)
+            partition = hashed >> shift
+            if not record:
+                records[partition].pop(key, None)
+            elif partition in loading:
+                records[partition][key] = record
         if self.retired:
             for key in portion.keys:
                 self.retired.pop(key, None)

@@ -1,7 +1,8 @@
 """Loads a journal when a node starts."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import attrs
@@ -86,30 +87,18 @@ async def load_journal(
     upkeep.set_aside_bytes = await files.set_aside_bytes()
     if not sizes:
         return LoadedJournal(ledger, upkeep, files)
-    replay = Replay(partitions, LoadedLimit(partitions, evicts_above) if evicts_above else None)
-    damaged = set[int]()
-    segment = await _read(files, sizes[0][0])
-    for place in range(len(sizes)):
-        following = await _read(files, sizes[place + 1][0]) if place + 1 < len(sizes) else None
-        if segment.head is not None:
-            _check(segment.head, cluster, node_id, partitions)
-        is_damaged, end = await replay_segment(segment, following, replay)
-        if following is None and segment.head is None and not is_damaged:
-            # It is begun again: a second one without a head would make this one count as damaged.
-            upkeep.last = segment.number - 1
-        else:
-            upkeep.last, upkeep.last_bytes = segment.number, end
-        if is_damaged:
-            damaged.update(number for number, _ in sizes[: place + 1])
-        if following is not None:
-            segment = following
+    limit = LoadedLimit(partitions, evicts_above) if evicts_above else None
+    numbers = [number for number, _ in sizes]
+    check = partial(_check, cluster=cluster, node_id=node_id, partitions=partitions)
+    while True:
+        replay = Replay(partitions, limit)
+        damaged = await _replay_all(files, numbers, replay, upkeep, check)
+        if not replay.needs_another_pass:
+            break
     # The next segment will record how much of this one was readable. So that part has to be on the
     # disk: a power cut must not undo it.
     if upkeep.last in upkeep.sizes:
         await files.sync(upkeep.last)
-    replay.end(sizes[0][0])
-    if segment.head is None and not replay.is_strict:
-        replay.is_closed = False  # the node may have served while its disk took nothing
     ledger.found = replay
     ledger.saved = upkeep.saved = ChangesSaved(ceiling=replay.ceiling)
     _check_ring(ledger.ring_found, replication_factor)
@@ -119,6 +108,36 @@ async def load_journal(
         await trio.lowlevel.checkpoint()
     ledger.known_boots.restore(replay.known_boots)
     return LoadedJournal(ledger, upkeep, files)
+
+
+async def _replay_all(
+    files: JournalFiles,
+    numbers: Sequence[int],
+    replay: Replay,
+    upkeep: Upkeep,
+    check: Callable[[SegmentHead], None],
+) -> set[int]:
+    """Apply all segments, and note where they end. Returns those that damage has made useless."""
+    damaged = set[int]()
+    segment = await _read(files, numbers[0])
+    for place in range(len(numbers)):
+        following = await _read(files, numbers[place + 1]) if place + 1 < len(numbers) else None
+        if segment.head is not None:
+            check(segment.head)
+        is_damaged, end = await replay_segment(segment, following, replay)
+        if following is None and segment.head is None and not is_damaged:
+            # It is begun again: a second one without a head would make this one count as damaged.
+            upkeep.last = segment.number - 1
+        else:
+            upkeep.last, upkeep.last_bytes = segment.number, end
+        if is_damaged:
+            damaged.update(numbers[: place + 1])
+        if following is not None:
+            segment = following
+    replay.end(numbers[0])
+    if segment.head is None and not replay.is_strict:
+        replay.is_closed = False  # the node may have served while its disk took nothing
+    return damaged
 
 
 def _note_gaps(

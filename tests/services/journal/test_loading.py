@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.core.journal import loaded_limit
 from cluster.core.journal.frames import START, framed
 from cluster.core.journal.replay import TURN_FRAMES_MAX, Moment, Replay, SegmentHead
 from cluster.core.reserved_keys import PREFIX
@@ -298,9 +299,37 @@ def states(pairs):
     return [Portion([], [key], [record]) for key, record in pairs]
 
 
+@pytest.mark.parametrize("end", [b"", DELETED])
+async def test_earlier_states_evict_nothing_and_take_limited_memory(end, monkeypatch):
+    monkeypatch.setattr(loaded_limit, "PASS_BYTES", 0)
+    sizes, note_added = [], loaded_limit.LoadedLimit.note_added
+
+    def measure(limit, keys, records, held):
+        sizes.append(sum(len(record) for each in held for record in each.values()))
+        note_added(limit, keys, records, held)
+
+    monkeypatch.setattr(loaded_limit.LoadedLimit, "note_added", measure)
+    kept = [b"kept:%d" % number for number in range(50)]
+    gone = [b"gone:%d" % number for number in range(60)]
+    large = r.make(stamp(1 << 16, BOOT), b"\x01" + bytes(5000))
+    table, ledger = await restarted(
+        Portion([], kept, [VALUE] * len(kept)),
+        *states((key, large) for key in gone),
+        Portion([], gone, [end] * len(gone)),
+    )
+    assert table.get_many(kept) == [VALUE] * len(kept)
+    assert table.get_many(gone) == [end or None] * len(gone)
+    assert (table.evictions.count, len(ledger.unsaved)) == (0, 0)
+    assert LIMIT < max(sizes) < 1.4 * LIMIT
+
+
 @pytest.mark.slow
+@pytest.mark.parametrize("pass_bytes", [0, loaded_limit.PASS_BYTES])
 @pytest.mark.parametrize("seed", range(3))
-async def test_a_journal_beyond_the_limit_loses_its_oldest_values_and_no_older_one_is_back(seed):
+async def test_a_journal_beyond_the_limit_loses_its_oldest_values_and_no_older_one_is_back(
+    seed, pass_bytes, monkeypatch
+):
+    monkeypatch.setattr(loaded_limit, "PASS_BYTES", pass_bytes)
     rng = random.Random(seed)
     writes = [
         (b"%d" % rng.randrange(300), r.make(stamp(at << 16, BOOT), b"\x01" + bytes(1000)))
