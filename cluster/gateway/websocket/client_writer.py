@@ -7,7 +7,6 @@ at a time, without blocking replies about data. The front door's reader reads th
 tells the session when it has ended.
 """
 
-import sys
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
@@ -151,23 +150,31 @@ class UnreadReplies:
         self.is_closed = False
 
     def weigh(self, message: Any) -> int:
-        """Weigh a message for the mailbox, and count it. Without room, it is too heavy for that.
+        """Weigh a message for the mailbox; large replies count here instead.
 
-        The replicator then sends the replies without their large values, and the client asks for
-        these again. Replies that it cannot ask for again are taken.
+        Without room, refusals take the place of their large values, and the client asks for these
+        again. Replies that it cannot ask for again are taken, or it is cut off if too many wait.
         """
         size_bytes = weigh(message)
         if size_bytes <= LARGE_BYTES or self.is_closed or not isinstance(message, Replies):
             return size_bytes
         holding = self.holding
-        if holding.size_bytes + size_bytes > REPLIES_BYTES:
-            return sys.maxsize
-        if not holding.grow(size_bytes):
-            is_first = not holding.size_bytes and self._kept.free_bytes >= 0
-            if not is_first and any(without_values(each) is not each for each in message.replies):
-                return sys.maxsize
-            holding.add(size_bytes)
+        if not self._is_too_much(size_bytes) and holding.grow(size_bytes):
+            return 0
+        if holding.size_bytes or self._kept.free_bytes < 0:
+            message.replies = [without_values(each) for each in message.replies]
+            size_bytes = weigh(message)
+        if size_bytes <= LARGE_BYTES:
+            return size_bytes
+        if self._is_too_much(size_bytes):
+            self._drop()
+            return size_bytes
+        holding.add(size_bytes)
         return 0
+
+    def _is_too_much(self, size_bytes: int) -> bool:
+        waiting_bytes = self.holding.size_bytes
+        return waiting_bytes > 0 and waiting_bytes + size_bytes > REPLIES_BYTES
 
     def close(self) -> None:
         """Count no replies any more."""

@@ -29,7 +29,7 @@ from cluster.errors import (
     Timeout,
     Unavailable,
 )
-from cluster.gateway.access.buffer_limit import KeptBytes
+from cluster.gateway.access.buffer_limit import LEAST_S, KeptBytes
 from cluster.gateway.websocket import client_writer as session_module
 from cluster.gateway.websocket.client_writer import (
     CONTROL_MAX,
@@ -372,12 +372,24 @@ def test_the_weight_of_replies_is_what_they_hold():
 async def test_values_that_can_be_read_again_are_refused_when_clients_have_no_room():
     kept, size_bytes = KeptBytes(0, lambda: 250_000), 100_000
     unread = UnreadReplies(kept, "web")
-    read = Replies(HEADER, [ReadReply(1, [bytes(size_bytes)], [], 3, 2)])
+    reads = [Replies(HEADER, [ReadReply(1, [bytes(size_bytes)], [], 3, 2)]) for _ in range(4)]
     small = Replies(HEADER, [ReadReply(2, [bytes(10)] * (size_bytes // 10), [], 3, 2)])
-    assert [unread.weigh(read) > REPLIES_BYTES for _ in range(3)] == [False, False, True]
+    assert all(unread.weigh(read) < 1000 for read in reads[:3]), "the mailbox stays open"
+    assert [read.size_bytes == size_bytes for read in reads[:3]] == [True, True, False]
+    assert [each.code for each in reads[2].replies] == [FailureCode.OVERLOADED]
     assert (unread.weigh(small), kept.size) == (0, 3 * size_bytes)
-    assert UnreadReplies(kept, "other").weigh(read) == 0
+    await trio.sleep(LEAST_S)
+    assert UnreadReplies(kept, "other").weigh(reads[3]) == 0
     assert (unread.is_dropped, kept.size) == (True, size_bytes)
+
+
+@virtual()
+async def test_a_client_is_cut_off_if_too_many_replies_wait_that_it_cannot_ask_for_again():
+    kept = KeptBytes(0)
+    unread = UnreadReplies(kept, "web")
+    unread.holding.add(REPLIES_BYTES)
+    assert unread.weigh(Replies(HEADER, [ReadReply(2, [bytes(10)] * 10_000, [], 3, 2)])) == 100_000
+    assert (unread.is_dropped, kept.size) == (True, 0)
 
 
 @virtual()
@@ -390,7 +402,7 @@ async def test_replies_count_until_they_are_written_and_their_loss_cuts_the_clie
         assert (len(world.messages), world.budget.size) == (2, 0)
         world.connection.taken = trio.Event()
         world.client_writer.tell(large)
-        await trio.sleep(0.1)
+        await trio.sleep(LEAST_S)
         assert UnreadReplies(world.budget, "other").holding.grow(300_000)
         world.connection.taken.set()
         await trio.sleep(0.1)
