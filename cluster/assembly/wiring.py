@@ -7,9 +7,10 @@ from typing import Any, Final
 from loguru import logger
 
 from actors import ActorSystem, Ref
+from cluster.assembly.client_budget import ClientBudget
 from cluster.config import Config
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.storage.memory.sizing import MachineMemory, left_for_clients, planned_bytes
+from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import Registry
@@ -17,7 +18,7 @@ from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import BootId
 from cluster.environment import Environment
 from cluster.gateway.access.access_control import AccessControl
-from cluster.gateway.access.buffer_limit import BUDGET_BYTES_MAX, KeptBytes
+from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.access.identity_file import Identities
 from cluster.net.addresses import format_address, parse_address
 from cluster.parsing.values import host_of, is_wildcard
@@ -71,8 +72,10 @@ class Wiring:
             self._emit, environment.random(f"spans/{config.node_id}"), config.otlp_sample
         )
         self.machine: Final = machine
-        budget = _budget_for_clients(config, machine, self.copy_reader.held_bytes)
-        kept = KeptBytes(config.value_max_bytes, budget, environment.buggify)
+        budget = ClientBudget(
+            config, machine, environment.now, self.copy_reader.held_bytes, lambda: kept.size
+        )
+        kept: KeptBytes = KeptBytes(config.value_max_bytes, budget.size_bytes, environment.buggify)
         kept.add_metrics(self.registry)
         self.access_control: Final = AccessControl(
             config.node_id, identities, self.environment, self.registry, threads=threads, kept=kept
@@ -181,21 +184,6 @@ class Wiring:
         for line, more in self._lines.held(self.environment.now()):
             level, _, text = line.partition(" ")
             self.log.log(level.upper(), "{}{}", text, more)
-
-
-def _budget_for_clients(
-    config: Config, machine: MachineMemory | None, held_bytes: Callable[[], int]
-) -> Callable[[], int]:
-    """Return a function that tells how many bytes the node may keep for its clients."""
-    if config.client_memory_max_bytes:
-        return lambda: config.client_memory_max_bytes
-    if config.memory_max_bytes:
-        planned = planned_bytes(config.memory_max_bytes)
-    elif machine is not None:
-        planned = machine.container_bytes
-    else:
-        return lambda: BUDGET_BYTES_MAX
-    return lambda: min(left_for_clients(planned, held_bytes()), BUDGET_BYTES_MAX)
 
 
 def resp_advertised(config: Config, bound: str) -> str:

@@ -6,12 +6,12 @@ once there is room for the whole of it. These take half of the budget at most, a
 
 Other bytes cannot wait, such as the messages for a subscriber or the commands of a transaction. A
 client holds them in a `Holding`. Holdings may take all that is left. Beyond that, the party that
-holds the most makes room: it loses its largest holding, or one that has stalled.
+holds the most makes room: it loses its largest holding. One that has stalled counts many times.
 """
 
 import enum
-from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections import Counter, defaultdict
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from itertools import islice
@@ -35,7 +35,10 @@ REFERENCE_BYTES: Final = 160
 """Memory that each holding of shared bytes takes beside them."""
 
 STALLED_FACTOR: Final = 16
-"""A holding that has stalled makes room before one that is up to this many times as large."""
+"""A holding that has stalled counts this many times, by itself and for its party."""
+
+STALLED_MESSAGES_BYTES: Final = 32 << 20
+"""Most bytes of messages for a subscriber that has stalled, however much room the node has."""
 
 SPARED_SHARE: Final = 8
 """Holdings may take this part of the budget even while pinned ones take all of it."""
@@ -184,9 +187,19 @@ class Holding:
         """Whether the client has made no progress for `USUAL_S`. Subscriptions need none."""
         return self.kind is not Held.SUBSCRIPTIONS and now >= self._moved_at + USUAL_S
 
+    @staticmethod
+    def bytes_of(some: Collection["Holding"]) -> int:
+        """The memory that these holdings take together; what they share counts once."""
+        shared = set[SharedBytes]().union(*(each._shared for each in some))  # noqa: SLF001
+        own_bytes = sum(each._unshared_bytes() for each in some)  # noqa: SLF001
+        return own_bytes + sum(len(each.data) for each in shared)
+
+    def _unshared_bytes(self) -> int:
+        return self._own_bytes + REFERENCE_BYTES * len(self._shared)
+
     @contextmanager
     def pinned(self) -> Iterator[None]:
-        """Let no other holding have its room during the block."""
+        """Let no other holding have its room during the block. It may still fail to grow."""
         self.is_pinned = True
         try:
             yield
@@ -274,7 +287,8 @@ class KeptBytes:
         self._capacity.size = self._capacity_bytes()
         if not self._capacity.enter(party, kept, now, size_bytes):
             return None
-        while self.free_bytes < 0 and (loser := self._who_makes_room(party)) is not None:
+        losers = self._losers(party)
+        while self.free_bytes < 0 and (loser := next(losers, None)) is not None:
             self._drop(loser)
         return kept
 
@@ -291,22 +305,28 @@ class KeptBytes:
         self._wake()
 
     @asynccontextmanager
-    async def keeping(self, party: str, size_bytes: int) -> AsyncIterator[trio.CancelScope]:
+    async def keeping(
+        self,
+        party: str,
+        size_bytes: int,
+        on_loss: Callable[[trio.CancelScope], None] = trio.CancelScope.cancel,
+    ) -> AsyncIterator[trio.CancelScope]:
         """Wait for room, and keep something during the block.
 
-        The block is cancelled if others get its room.
+        If others get its room, `on_loss` is called with the scope of the block.
         """
         with trio.CancelScope() as scope:
-            kept = self.enter(party, size_bytes, scope.cancel) if self._has_turn(party) else None
+            end = partial(on_loss, scope)
+            kept = self.enter(party, size_bytes, end) if self._has_turn(party) else None
             if kept is None:
-                kept = await self._wait(party, size_bytes, scope)
+                kept = await self._wait(party, size_bytes, end)
             self._wake()  # there may be room for more
             try:
                 yield scope
             finally:
                 self.leave(kept)
 
-    async def _wait(self, party: str, size_bytes: int, scope: trio.CancelScope) -> Kept:
+    async def _wait(self, party: str, size_bytes: int, end: Callable[[], None]) -> Kept:
         own = _Waiting(party, trio.current_time())
         self._waiting[own] = None
         try:
@@ -315,7 +335,7 @@ class KeptBytes:
                     await own.freed.wait()
                 own.freed = trio.Event()
                 if self._has_turn(party, own):
-                    kept = self.enter(party, size_bytes, scope.cancel)
+                    kept = self.enter(party, size_bytes, end)
                     if kept is not None:
                         return kept
         finally:
@@ -358,42 +378,74 @@ class KeptBytes:
     def make_room(self, grown: Holding) -> bool:
         """End other holdings until the budget is kept; False if the one that has grown is next."""
         is_short = self._buggify("clients_run_out_of_memory", BUGGIFIED_RATE)
-        while is_short or self.free_bytes < 0:
-            loser = self._who_makes_room(grown.party(), grown, spares=not is_short)
-            is_short = False
-            if loser is None:
-                break
+        if not is_short and self.free_bytes >= 0:
+            return True
+        for loser in self._losers(grown.party(), grown, spares=not is_short):
             if loser is grown:
                 self.losses[grown.kind] += 1
                 return False
             self._drop(loser)
+            if self.free_bytes >= 0:
+                break
         return True
 
-    def _who_makes_room(
-        self, party: str, grown: Holding | None = None, *, spares: bool = True
-    ) -> Holding | None:
-        """The holding that makes room for a party; None if the excess is not due to holdings.
+    async def watch_stalled(self) -> None:
+        """Look for stalled holdings until cancelled: without new bytes nothing else ends them."""
+        while True:
+            await trio.sleep(USUAL_S)
+            self._drop_stalled()
 
-        Answers that are being read stay for their own party, which would only repeat the work.
+    def _drop_stalled(self) -> None:
+        """End stalled holdings that are too large, or for which the budget has become too small."""
+        now = trio.current_time()
+        stalled = [each for each in self._holdings if not each.is_pinned and each.has_stalled(now)]
+        for each in sorted(stalled, key=lambda each: each.size_bytes, reverse=True):
+            is_large = each.kind is Held.MESSAGES and each.size_bytes > STALLED_MESSAGES_BYTES
+            if is_large or (each.size_bytes and self.free_bytes < 0):
+                self._drop(each)
+
+    def _losers(
+        self, party: str, grown: Holding | None = None, *, spares: bool = True
+    ) -> Iterator[Holding]:
+        """Yield the holdings that make room for a party, while the excess is due to holdings.
+
+        The caller drops each one before it takes the next. Answers that are being read stay for
+        their own party, which would only repeat the work.
         """
         now = trio.current_time()
-        parties = {each: each.party() for each in self._holdings if not each.is_pinned}
-        sizes = Counter[str]()
-        for each, its_party in parties.items():
-            sizes[its_party] += each.size_bytes
-        if spares and sizes.total() <= self.budget() // SPARED_SHARE:
-            return None
+        pinned = {each for each in self._holdings if each.is_pinned and each is not grown}
+        spared_bytes = Holding.bytes_of(pinned) + self.budget() // SPARED_SHARE if spares else 0
+        if self._held_bytes <= spared_bytes:
+            return
+        by_party = defaultdict[str, list[Holding]](list)
+        for each in self._holdings:
+            if each not in pinned:
+                by_party[each.party()].append(each)
 
         def may_lose(each: Holding) -> bool:
             if each is grown or each.kind is not Held.ANSWERS or each.has_stalled(now):
                 return True
-            return parties[each] != party and now >= each.began_at + LEAST_S
+            return each.party() != party and now >= each.began_at + LEAST_S
 
-        def rank(each: Holding) -> tuple[int, int]:
-            factor = STALLED_FACTOR if each.has_stalled(now) else 1
-            return sizes[parties[each]], each.size_bytes * factor
+        def factor(each: Holding) -> int:
+            return STALLED_FACTOR if each.has_stalled(now) else 1
 
-        return max(filter(may_lose, parties), key=rank, default=None)
+        def weight(each: Holding) -> int:
+            return each.size_bytes * factor(each)
+
+        weights = {name: _weight_of(some, now) for name, some in by_party.items()}
+        queues = {
+            name: sorted(filter(may_lose, reversed(some)), key=weight)
+            for name, some in by_party.items()
+        }
+        while self._held_bytes > spared_bytes and any(queues.values()):
+            heaviest = max(filter(queues.__getitem__, queues), key=weights.__getitem__)
+            loser = queues[heaviest].pop()
+            if loser.size_bytes:  # else it has ended with another holding of its client
+                times = factor(loser)
+                before_bytes = self._held_bytes
+                yield loser
+                weights[heaviest] -= (before_bytes - self._held_bytes) * times
 
     def _drop(self, holding: Holding) -> None:
         self.losses[holding.kind] += 1
@@ -413,3 +465,9 @@ class KeptBytes:
             yield holding
         finally:
             holding.clear()
+
+
+def _weight_of(some: Collection[Holding], now: float) -> int:
+    """How much the holdings of one party count when room has to be made."""
+    stalled = [each for each in some if each.has_stalled(now)]
+    return Holding.bytes_of(some) + Holding.bytes_of(stalled) * (STALLED_FACTOR - 1)

@@ -38,6 +38,8 @@ from cluster.wire.client_messages import FrameHeader
 
 TAKEN_BYTES_MAX: Final = 32 * 1024
 """Most bytes of messages that are copied to be sent together."""
+WAITING_BYTES_MAX: Final = 256 << 20
+"""Most bytes of messages that wait for one client, however much room the node has."""
 PUBLISH_S: Final = 1.0
 """How long a publisher waits for more nodes than a majority."""
 ORIGINS_MAX: Final = 1_024
@@ -45,7 +47,8 @@ ORIGINS_MAX: Final = 1_024
 as many, so that it reports none that others have forgotten."""
 
 TOO_SLOW: Final = (
-    f"it read the messages of its channels too slowly, and clients needed the room: {REMEDY}"
+    "it read the messages of its channels too slowly, and too many waited: let it read faster; "
+    f"if clients lack room, {REMEDY}"
 )
 MISSED: Final = "this node has missed messages of channels"
 OVERTAKEN: Final = "a message of channels has reached this node after a later one"
@@ -100,6 +103,10 @@ class ChannelListener:
         message = written.get(protocol)
         if message is None:
             message = written[protocol] = SharedBytes(encoded(Push(parts), protocol))
+        if self._holding.size_bytes > WAITING_BYTES_MAX:
+            self._kept.losses[Held.MESSAGES] += 1
+            self.lose_room()
+            return
         self._waiting.append(message)
         self._holding.share(message)
         if message.holders == 1 and not self._kept.make_room(self._holding):  # once for all

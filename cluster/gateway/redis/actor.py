@@ -25,7 +25,7 @@ from cluster.gateway.control.api import AnswerTopic
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import RUNNING
-from cluster.gateway.redis.connection import RespConnection
+from cluster.gateway.redis.connection import LEFT, RespConnection
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.lone_commands import LONG_COMMANDS, LoneCommands
 from cluster.gateway.redis.parsing import Parsed, RequestParser
@@ -162,6 +162,7 @@ class RedisActor(Behaviour[Any]):
         ctx.start_task(self._lone.tick, name="ticks")
         ctx.start_task(self._services.publisher.run, ctx.ref, name="channels")
         ctx.start_task(self._transactions.watches.run, name="watches")
+        ctx.start_task(self._services.access_control.kept.watch_stalled, name="stalled")
         ctx.start_task(self._serve, name="server")
 
     def receive(self, ctx: Context[Any], message: Any) -> None:
@@ -337,7 +338,7 @@ class RedisActor(Behaviour[Any]):
         async with trio.open_nursery() as nursery:
 
             def on_overrun() -> None:
-                nursery.cancel_scope.deadline = trio.current_time() + OVERRUN_S
+                nursery.start_soon(_close_after, OVERRUN_S, stream)
                 self._note_end(client, "overrun", self._why_overrun())
 
             pipeline = PipelineStream(
@@ -396,8 +397,10 @@ class RedisActor(Behaviour[Any]):
         self, client: RespClient, connection: RespConnection, stream: RespStream
     ) -> None:
         """Send messages of channels; a client that cannot get all of them is cut off."""
-        self._note_end(client, "cut_off", await connection.pass_on())
-        stream.close()
+        why = await connection.pass_on()
+        if why != LEFT:
+            self._note_end(client, "cut_off", why)
+            stream.close()
 
     async def _answer(self, connection: RespConnection, pipeline: PipelineStream) -> str:
         """Answer commands until the connection has to end; returns the error to send, if any."""
@@ -532,9 +535,19 @@ class RedisActor(Behaviour[Any]):
         """
         kept = self._services.access_control.kept
         party, parser = connection.party, connection.parser
-        problem, is_executing = "", False
+        problem = ""
+        is_executing = is_closed = False
+
+        def on_loss(keeping: trio.CancelScope) -> None:
+            nonlocal is_closed
+            if is_executing:  # a write must not be cancelled half way; it ends at the next send
+                is_closed = True
+                pipeline.stream.close()
+            else:
+                keeping.cancel()
+
         while not problem and (size_bytes := parser.unfinished_bytes) >= KEPT_BYTES_MIN:
-            async with kept.keeping(party, size_bytes) as keeping:
+            async with kept.keeping(party, size_bytes, on_loss) as keeping:
                 while not problem and 0 < parser.unfinished_bytes <= size_bytes:
                     data = b""
                     with trio.move_on_after(REST_WITHIN_S):
@@ -545,12 +558,18 @@ class RedisActor(Behaviour[Any]):
                     parsed = connection.feed(data)
                     problem = await self._execute(connection, pipeline, turns, parsed, len(data))
                     is_executing = False
+                    if is_closed:
+                        raise trio.BrokenResourceError("others needed the room of a large command")
                     await turns.go_on(self._places.account_of(connection.call.client.number))
-            if is_executing:  # no error is true of it, and an answer may be sent in part
-                raise trio.BrokenResourceError("others needed the room of a large command")
             if keeping.cancelled_caught:
                 return "TRYAGAIN a large command took long, and others needed the room"
         return problem
+
+
+async def _close_after(seconds: float, stream: RespStream) -> None:
+    """Close a connection later. Commands that have begun go on."""
+    await trio.sleep(seconds)
+    stream.close()
 
 
 async def _end(stream: RespStream, last_words: bytes = b"") -> None:

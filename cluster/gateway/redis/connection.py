@@ -81,6 +81,7 @@ POPS_FIRST_S: Final = 15.0
 SLOW: Final = "it took its answers slowly, and others needed the room"
 NO_ROOM_TO_LISTEN: Final = Problem(f"OOM this node has no room for more subscriptions: {REMEDY}")
 LISTENS_TO_MOST: Final = f"its subscriptions took the room that other clients needed: {REMEDY}"
+LEFT: Final = "it has left"
 SAID: Final = "said"
 """Stands for answers that were written already."""
 _WHILE_LISTENING: Final = SUBSCRIBING | {"ping", "quit", "reset"}
@@ -328,8 +329,8 @@ class RespConnection:
         prefix = prefix_of(self._client.database)
         if is_large(command, words):
             await self._flush()
-            async with self._making() as keep:
-                room = AnswerRoom(self._queued_bytes_max, keep)
+            async with self._making() as answers:  # those of writes do not count: see `run_large`
+                room = AnswerRoom(self._queued_bytes_max, answers.grow)
                 new_batch = partial(self._new_batch, room=room)
                 answer = await run_large(new_batch, command, words, prefix)
                 if command.is_write:
@@ -453,7 +454,7 @@ class RespConnection:
             raise trio.BrokenResourceError(SLOW)
 
     @asynccontextmanager
-    async def _making(self, size_bytes: int = 0) -> AsyncIterator[Callable[[int], bool]]:
+    async def _making(self, size_bytes: int = 0) -> AsyncIterator[Holding]:
         """Count an answer that cannot be made again until it is sent; see `KeptBytes.making`.
 
         Raises:
@@ -467,7 +468,7 @@ class RespConnection:
                 raise trio.BrokenResourceError("other answers take all the room")
             self._answers = answers
             try:
-                yield answers.grow
+                yield answers
             finally:
                 self._answers = None
         if scope.cancelled_caught:
@@ -597,7 +598,7 @@ class RespConnection:
     def close(self) -> None:
         """Free all that is held for a client that has left; cycles keep this object for a while."""
         self._reset()
-        self._listener.cut_off("it has left")
+        self._listener.cut_off(LEFT)
         self.parser.close()
         self._out = []
         self._batch = self._new_batch()
@@ -670,8 +671,10 @@ class RespConnection:
             answer = await self._transaction.execute_ordered()
             await self._tell_made(answer)
         else:
-            async with self._making() as keep:
-                answer = await self._transaction.execute(AnswerRoom(self._queued_bytes_max, keep))
+            async with self._making() as answers:
+                room = AnswerRoom(self._queued_bytes_max, answers.grow)
+                with answers.pinned():  # their loss would cancel it between its writes
+                    answer = await self._transaction.execute(room)
                 await self._tell(answer)
         if may_write:
             self._repeats.note_write(answer)

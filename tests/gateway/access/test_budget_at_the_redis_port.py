@@ -1,8 +1,17 @@
 """Transactions, watches and subscriptions of all clients share the memory of one budget."""
 
+import pytest
+import trio
+
 from actors.testing import virtual
+from cluster.assembly.client_budget import MEASURED_S, ClientBudget
+from cluster.config import Config
+from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare
+from cluster.gateway.access.buffer_limit import Held
+from cluster.gateway.control import channels
 from cluster.gateway.redis import connection, parsing
 from cluster.gateway.redis.transactions import commands
+from tests.gateway.redis.ports import ports
 from tests.gateway.redis.talk import redis_cluster, services_of, talker
 
 SMALL = {"client_memory_max_bytes": 100_000, "value_max_bytes": 20_000}
@@ -79,3 +88,94 @@ async def test_the_budget_is_what_the_records_leave():
         assert metric(cluster, "limit_bytes") == 152 << 20
         await (await talker(cluster))("SET key", bytes(800_000))
         assert 1_100_000 < (152 << 20) - metric(cluster, "limit_bytes") < 1_101_000
+
+
+@virtual()
+async def test_without_a_limit_clients_get_half_of_what_is_free_above_the_reserve():
+    others_bytes, kept_bytes = 100 * MIB, 0
+
+    def spare():
+        return Spare("a container", 1000 * MIB, 1000 * MIB - others_bytes - kept_bytes, 100 * MIB)
+
+    machine = MachineMemory(1000 * MIB, int, spare)
+    budget = ClientBudget(Config(), machine, trio.current_time, int, lambda: kept_bytes)
+    assert budget.size_bytes() == 400 * MIB
+    kept_bytes = 400 * MIB
+    for others_mib, expected_mib in ((100, 400), (500, 200), (950, 50)):
+        others_bytes = others_mib * MIB
+        await trio.sleep(MEASURED_S)
+        assert budget.size_bytes() == expected_mib * MIB
+
+
+@virtual()
+async def test_one_subscriber_cannot_take_all_of_a_large_budget(monkeypatch):
+    monkeypatch.setattr(channels, "WAITING_BYTES_MAX", 25_000)
+    async with redis_cluster(1) as cluster:
+        kept = services_of(cluster).access_control.kept
+        listener = channels.ChannelListener(lambda: 2, kept, str)
+        for _ in range(3):
+            listener.tell(VALUE)
+        assert not listener.why_cut_off
+        listener.tell(VALUE)
+        assert (listener.why_cut_off, kept.size) == (channels.TOO_SLOW, 0)
+
+
+@virtual()
+async def test_a_subscriber_that_leaves_is_not_cut_off_and_gets_its_last_error():
+    async with ports(1) as (cluster, connect):
+        leaving, failing = await connect("n1"), await connect("n1")
+        for link in (leaving, failing):
+            await link.ask([["subscribe", "news"]], 5)
+        await leaving.close()
+        await failing._stream.send_all(b"*x\r\n")
+        assert "Protocol error" in str(await failing.receive())
+        await trio.sleep(3)
+        ended = "hypercache_dist_resp_connections_total"
+        assert not cluster["n1"].counter(ended, outcome="cut_off")
+
+
+def lose_answers(kept):
+    kept.holding(Held.TRANSACTION, lambda: "other", list).grow(kept.free_bytes + 1)
+
+
+def lose_transfer(kept):
+    assert kept.enter("other", 1, list)
+    assert kept.losses["transfer"] == 1
+
+
+def lose_pipeline(kept):
+    [holding] = [each for each in kept._holdings if each.kind is Held.PIPELINE]
+    kept._drop(holding)
+
+
+WRITES = [["set", f"k{number}", "1"] for number in range(1100)]
+LOSSES = {
+    lose_answers: [["multi"], *(["get", f"large{n}"] for n in range(9)), *WRITES, ["exec"]],
+    lose_transfer: [["mset", *(each for _, key, _ in WRITES for each in (key, "x" * 100))]],
+    lose_pipeline: [["multi"], *WRITES, ["exec"], *[["echo", "x" * 90_000]] * 3],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lose", LOSSES)
+@virtual()
+async def test_writes_that_have_begun_are_finished_when_others_need_their_room(lose, monkeypatch):
+    monkeypatch.setattr("cluster.gateway.redis.actor.OVERRUN_S", 0.01)
+    options = {"client_memory_max_bytes": 2_000_000, "value_max_bytes": 100_000}
+    async with ports(2, **options) as (cluster, connect):
+        kept = services_of(cluster).access_control.kept
+        kept.waiting_max = 100_000
+        link, other = await connect("n1"), await connect("n2", "c2")
+        await link.ask([["set", f"large{number}", "x" * 90_000] for number in range(9)], 30)
+        before = cluster["n1"].total("hypercache_dist_memory_bytes")
+        slow = cluster.network.faults.delay("n1", ["n2"], 0.4, 0.4)
+        await link.send(*LOSSES[lose])
+        for _ in range(1000):
+            await trio.sleep(0.01)
+            if cluster["n1"].total("hypercache_dist_memory_bytes") > before:
+                break
+        await trio.sleep(0.3)
+        lose(kept)
+        await trio.sleep(5)
+        slow.stop()
+        assert await other.ask([["exists", *(key for _, key, _ in WRITES)]], 30) == [len(WRITES)]

@@ -14,6 +14,7 @@ from cluster.gateway.access.buffer_limit import (
     KEPT_BYTES_MAX,
     LEAST_S,
     REFERENCE_BYTES,
+    STALLED_MESSAGES_BYTES,
     USUAL_S,
     Held,
     KeptBytes,
@@ -166,3 +167,42 @@ async def test_the_budget_is_kept_and_counts_shared_bytes_once(seed):
         assert kept.size == sum(own.values()) + shared_bytes <= 1000
         await trio.sleep(rng.random())
     assert kept.losses.total() > 20
+
+
+@pytest.mark.parametrize(("stuck_bytes", "wait_s"), [(90_000, 0), (40_000, USUAL_S)])
+@virtual()
+async def test_a_stuck_subscriber_makes_room_before_many_that_share_a_message(stuck_bytes, wait_s):
+    kept, ended = KeptBytes(MB, lambda: 100_000), []
+    assert holding_of(kept, Held.MESSAGES, "stuck", ended).grow(stuck_bytes)
+    await trio.sleep(wait_s)
+    message = SharedBytes(bytes(100_000 - stuck_bytes))
+    healthy = [holding_of(kept, Held.MESSAGES, "web", ended) for _ in range(20)]
+    for each in healthy:
+        each.share(message)
+    assert kept.make_room(healthy[0])
+    assert ended == [("stuck", Held.MESSAGES)]
+
+
+@virtual()
+async def test_a_pinned_holding_cannot_grow_beyond_the_budget():
+    kept, ended = KeptBytes(MB, lambda: 100), []
+    answers = holding_of(kept, Held.ANSWERS, "web", ended)
+    with answers.pinned():
+        assert (answers.grow(100), answers.grow(1)) == (True, False)
+    assert (ended, kept.size) == ([], 100)
+
+
+@virtual()
+async def test_stalled_holdings_end_if_they_are_large_or_the_budget_shrinks():
+    kept, ended = KeptBytes(MB), []
+    assert holding_of(kept, Held.MESSAGES, "large", ended).grow(STALLED_MESSAGES_BYTES + 1)
+    assert holding_of(kept, Held.MESSAGES, "small", ended).grow(10)
+    assert holding_of(kept, Held.TRANSACTION, "medium", ended).grow(50)
+    assert holding_of(kept, Held.SUBSCRIPTIONS, "idle", ended).grow(60)
+    with trio.move_on_after(2 * USUAL_S):
+        await kept.watch_stalled()
+    assert ended == [("large", Held.MESSAGES)]
+    kept.budget = lambda: 100
+    with trio.move_on_after(2 * USUAL_S):
+        await kept.watch_stalled()
+    assert (ended[1:], kept.size) == ([("medium", Held.TRANSACTION)], 70)

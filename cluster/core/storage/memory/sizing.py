@@ -97,6 +97,19 @@ def left_for_clients(planned: int, held_bytes: int) -> int:
     return max(left, planned // CLIENTS_SHARE)
 
 
+def spared_for_clients(spare: Spare, kept_bytes: int) -> int:
+    """The bytes that clients may have, so that they do not make a node refuse writes.
+
+    That is half of what would be free above the reserve without them. Reads and deletes get a part
+    of the reserve in any case.
+
+    Args:
+        spare: a measurement of a process without `--memory-max`.
+        kept_bytes: what it kept for clients at that time.
+    """
+    return max(spare.above_reserve + kept_bytes, spare.reserve_bytes) // 2
+
+
 def left_for_hints(memory_max: int) -> int:
     """The bytes that the hints of a node with this `--memory-max` may take."""
     return memory_max // HINTS_SHARE + HINTS_BYTES_MIN
