@@ -325,11 +325,11 @@ async def test_a_client_that_does_not_read_is_cut_off_and_counted():
         world.system.suspend("front_door/session-1")
         await trio.sleep(0.1)
         session = world.system.ref("front_door/session-1")
-        records = Replies(NOBODY, [ReadReply(1, [bytes(1 << 20)] * 20, [], 3, 2)])
+        read = ReadReply(1, [bytes(1 << 20)] * 20, [], 3, 2)
         waiting = 0
-        while session.tell(records):
-            waiting += 1
-        assert waiting == 3, "what waits is bounded in bytes"
+        while session.tell(told := Replies(NOBODY, [read])):
+            waiting += told.replies == [read]
+        assert waiting == 3, "what waits is bounded in bytes: the others are refusals"
         await caller.send(ControlRequest(1, 9.0, "status", {}))
         while session.tell(Replies(NOBODY, [])):
             pass
