@@ -36,7 +36,7 @@ class Clock(Protocol):
         """The time, from an arbitrary start; it never goes back."""
 
 
-class Processor(Clock, Protocol):
+class HostProcessor(Clock, Protocol):
     """The processor of a simulated host; `cluster.net.simulation.processor` has it."""
 
     async def wait_until_idle(self) -> None:
@@ -226,7 +226,7 @@ class SimulatedEnvironment(_Seeded):
         wall_start_ms: int,
         skew_ms: int = 0,
         buggify_sites: BuggifySites | None = None,
-        processor: Processor | None = None,
+        processor: HostProcessor | None = None,
     ) -> None:
         super().__init__(seed, transport, skew_ms, buggify_sites)
         self.now: Final = (processor or clock).current_time

@@ -11,7 +11,7 @@ from chaos.checkers.locks import Hold
 from chaos.clients.hypercache import Client
 from chaos.clients.locks import recorded_lock
 from chaos.clients.ordered.load import OrderedWorker
-from chaos.clients.pool import Pool
+from chaos.clients.pool import ClientPool
 from chaos.clients.redis.client import ORDINARY, RedisClient
 from chaos.clients.workload import WorkloadPlan, perform
 from cluster.errors import ClusterError, Unavailable
@@ -27,7 +27,7 @@ async def call_python(
 
 
 async def call_redis(
-    pool: Pool[RedisClient], plan: WorkloadPlan, rng: random.Random, _number: int
+    pool: ClientPool[RedisClient], plan: WorkloadPlan, rng: random.Random, _number: int
 ) -> None:
     """Perform one operation of the plan on a connection of the pool."""
     async with pool.lend() as client:
@@ -38,7 +38,7 @@ async def call_redis(
             raise
 
 
-async def call_ordered(pool: Pool[OrderedWorker], _number: int) -> None:
+async def call_ordered(pool: ClientPool[OrderedWorker], _number: int) -> None:
     """Send one transaction to an ordered database, on a connection of the pool."""
     async with pool.lend() as worker:
         await worker.call()

@@ -13,7 +13,7 @@ class PoolEmpty(Unavailable):
     """All connections of a pool are in use, so nothing was sent."""
 
 
-class Pool(Generic[ClientT]):
+class ClientPool(Generic[ClientT]):
     """Lends clients, the last returned one first, and creates them when all are in use.
 
     Args:

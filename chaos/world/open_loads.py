@@ -16,7 +16,7 @@ from chaos.clients.hypercache import Client
 from chaos.clients.open_calls import call_lock, call_ordered, call_python, call_redis
 from chaos.clients.open_load import Call, OpenLoad, Period
 from chaos.clients.ordered.load import OrderedPlan, OrderedWorker
-from chaos.clients.pool import Pool
+from chaos.clients.pool import ClientPool
 from chaos.clients.workload import WorkloadPlan
 from chaos.errors import NotPossible, ScenarioError
 from chaos.world.base import CRASHED, FAILED, STOPPED
@@ -122,14 +122,16 @@ class OpenLoads(Bursts, Transacting):
         if kind == ORDERED:
             ordered = OrderedPlan(keys=keys, mix=MIXES[kind], timeout_s=timeout_s)
             async with AsyncExitStack() as stack:
-                yield partial(call_ordered, Pool(partial(self._worker, ordered), clients, stack))
+                yield partial(
+                    call_ordered, ClientPool(partial(self._worker, ordered), clients, stack)
+                )
             return
         plan = WorkloadPlan(keys=keys, mix=MIXES[kind], key_prefix=prefix, timeout_s=timeout_s)
         rng = random_stream(self.seed, prefix)
         if kind == REDIS:
             async with AsyncExitStack() as stack:
                 create = partial(self._plain_redis_client, rng, timeout_s)
-                yield partial(call_redis, Pool(create, clients, stack), plan, rng)
+                yield partial(call_redis, ClientPool(create, clients, stack), plan, rng)
             return
         async with self._python_clients(clients, timeout_s) as connected:
             if kind == LOCKS:

@@ -9,7 +9,7 @@ import math
 from typing import Final, NamedTuple
 
 
-class Held(NamedTuple):
+class HeldValue(NamedTuple):
     """The state of a key. Times are seconds since the start of the run; infinite: never.
 
     Attributes:
@@ -28,7 +28,7 @@ class Held(NamedTuple):
         """Whether an operation that takes effect by this time may find no value."""
         return self.value is None or self.earliest_s <= until_s
 
-    def found_absent(self, invoke_s: float, everywhere_s: float) -> "Held":
+    def found_absent(self, invoke_s: float, everywhere_s: float) -> "HeldValue":
         """Return the state after an operation has found no value, and written none.
 
         Args:
@@ -38,7 +38,7 @@ class Held(NamedTuple):
         if self.value is None:
             return self
         is_expired = self.is_expired or invoke_s > self.latest_s
-        return Held(self.value, self.earliest_s, min(self.latest_s, everywhere_s), is_expired)
+        return HeldValue(self.value, self.earliest_s, min(self.latest_s, everywhere_s), is_expired)
 
 
-ABSENT: Final = Held(None)
+ABSENT: Final = HeldValue(None)

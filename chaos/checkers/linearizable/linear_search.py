@@ -26,7 +26,7 @@ from collections import Counter, deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from chaos.checkers.linearizable.held import ABSENT, Held
+from chaos.checkers.linearizable.held import ABSENT, HeldValue
 from chaos.checkers.linearizable.steps import Expiry, Need, SearchStep
 from chaos.checkers.linearizable.uncertain import Uncertain
 from chaos.history.counter_values import recurs
@@ -34,7 +34,7 @@ from chaos.history.counter_values import recurs
 BUDGET: Final = 200_000
 """Default number of states that a search visits before it gives up."""
 
-_State = tuple[int, int, int, Held]
+_State = tuple[int, int, int, HeldValue]
 """Index of the first remaining certain step; bits of the later certain steps that have taken
 effect; bits of the uncertain steps that have; what the key holds."""
 
@@ -96,7 +96,7 @@ class _Search:
         }
 
     def run(self) -> SearchVerdict:
-        visited: dict[tuple[int, int, Held], list[int]] = {}
+        visited: dict[tuple[int, int, HeldValue], list[int]] = {}
         """The uncertain steps that were used up, by the other parts of a state."""
         stack = [iter([self._settled((0, 0, 0, ABSENT))])]
         while stack:
@@ -176,7 +176,7 @@ class _Search:
         leading = others.leading_to(step.needed for step in needing if step.need is Need.IS)
         is_any_good = any(step.need is not Need.IS for step in needing)
         tried = {start: [others_done]}
-        chains: deque[tuple[Held | None, Held, int, list[int]]] = deque()
+        chains: deque[tuple[HeldValue | None, HeldValue, int, list[int]]] = deque()
         chains.append((None, start, others_done, goals))
         while chains:
             before, held, used, goals = chains.popleft()
@@ -193,7 +193,7 @@ class _Search:
                     yield from self._after_one_of(helped, (first, done, used_now, left), least_s)
                     chains.append((held, left, used_now, self._depending(goals, left, least_s)))
 
-    def _depending(self, some: Iterable[int], held: Held, least_s: float) -> list[int]:
+    def _depending(self, some: Iterable[int], held: HeldValue, least_s: float) -> list[int]:
         """Return those of the certain steps for which an uncertain step before them may matter."""
         return [
             index
@@ -205,7 +205,9 @@ class _Search:
         """Whether a step changes only one of value and expiry, and keeps the other."""
         return self._is_mortal and step.writes is (step.expiry is Expiry.KEEPS)
 
-    def _gains(self, index: int, other: SearchStep, held: Held, left: Held, least_s: float) -> bool:
+    def _gains(
+        self, index: int, other: SearchStep, held: HeldValue, left: HeldValue, least_s: float
+    ) -> bool:
         """Whether an uncertain step from `held` to `left` cannot wait until after a certain one."""
         step = self._certain[index]
         if _is_barred(step, held, least_s) or held.may_be_absent(least_s):
@@ -246,7 +248,7 @@ class _Search:
         return window, least_s
 
 
-def _is_barred(step: SearchStep, held: Held, until_s: float) -> bool:
+def _is_barred(step: SearchStep, held: HeldValue, until_s: float) -> bool:
     """Whether a step cannot take effect in this state, or only as the first after the expiry."""
     return all(left.is_expired and not held.is_expired for left in step.after(held, until_s))
 

@@ -30,7 +30,7 @@ from typing import Final
 import attrs
 
 from chaos.checkers.levels import LINEARIZABLE_LEVEL, ONE_OWNER, share_of
-from chaos.checkers.linearizable.held import ABSENT, Held
+from chaos.checkers.linearizable.held import ABSENT, HeldValue
 from chaos.history.counter_values import is_countable, recurs, sum_of
 from chaos.history.operations import LIFE, WRITERS, Action, Operation, OperationOutcome
 
@@ -96,7 +96,7 @@ class SearchStep:
         """Whether it gives a time to live that may end within the history."""
         return self.earliest_s < math.inf
 
-    def after(self, held: Held, until_s: float) -> list[Held]:
+    def after(self, held: HeldValue, until_s: float) -> list[HeldValue]:
         """Return each state that the step may leave; none if it cannot take effect in this one.
 
         Args:
@@ -122,7 +122,7 @@ class SearchStep:
             return not self.amount or is_countable(value)
         return (self.needed == value) is (self.need is Need.IS)
 
-    def _is_in_time(self, held: Held) -> bool:
+    def _is_in_time(self, held: HeldValue) -> bool:
         """Whether the step may find the value before it expires."""
         one = self.operation
         if self.invoke_s > held.latest_s:
@@ -132,27 +132,29 @@ class SearchStep:
     def _written(self, found: str | None) -> str | None:
         return sum_of(found, self.amount) if self.amount else self.leaves
 
-    def _changed(self, held: Held, until_s: float) -> Held:
+    def _changed(self, held: HeldValue, until_s: float) -> HeldValue:
         """Return the state after the step has found the value."""
         value = self._written(held.value) if self.writes else held.value
         if self.expiry is Expiry.KEEPS:
-            return Held(value, held.earliest_s, held.latest_s)
+            return HeldValue(value, held.earliest_s, held.latest_s)
         if share_of(self.operation) > ONE_OWNER:
             until_s = min(until_s, held.latest_s)
         own = self._with_own_expiry(value, until_s)
         if self.expiry is Expiry.SETS:
             return own
-        return Held(value, max(held.earliest_s, own.earliest_s), max(held.latest_s, own.latest_s))
+        return HeldValue(
+            value, max(held.earliest_s, own.earliest_s), max(held.latest_s, own.latest_s)
+        )
 
-    def _with_own_expiry(self, value: str | None, until_s: float) -> Held:
+    def _with_own_expiry(self, value: str | None, until_s: float) -> HeldValue:
         """Return a value with the step's time to live, which began by its answer or `until_s`."""
         one = self.operation
         if value is None:
             return ABSENT
         if one.ttl_s is None or not self.is_mortal:
-            return Held(value)
+            return HeldValue(value)
         began_s = one.complete_s if one.outcome is OperationOutcome.OK else until_s
-        return Held(value, self.earliest_s, began_s + one.ttl_s + self.clock_error_s)
+        return HeldValue(value, self.earliest_s, began_s + one.ttl_s + self.clock_error_s)
 
 
 _HELD: Final = {True: Need.IS, False: Need.NOT}

@@ -15,7 +15,7 @@ it cannot come twice.
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from chaos.checkers.linearizable.held import Held
+from chaos.checkers.linearizable.held import HeldValue
 from chaos.checkers.linearizable.steps import Expiry, Need, SearchStep
 from chaos.history.counter_values import NOTHING, is_countable, origin_of, recurs, sum_of
 
@@ -79,8 +79,8 @@ class Uncertain:
         return used if is_once else used | 1 << index
 
     def moves(
-        self, before: Held | None, held: Held, used: int, until_s: float
-    ) -> Iterator[tuple[int, Held]]:
+        self, before: HeldValue | None, held: HeldValue, used: int, until_s: float
+    ) -> Iterator[tuple[int, HeldValue]]:
         """Yield the steps that are worth trying next, each with a state that it may leave.
 
         Args:
@@ -98,7 +98,7 @@ class Uncertain:
                         yield index, left
 
     def _candidates(
-        self, before: Held | None, held: Held, used: int, until_s: float
+        self, before: HeldValue | None, held: HeldValue, used: int, until_s: float
     ) -> Iterator[int]:
         yield from self._following.get(held.value, ())
         if held.value is not None and held.may_be_absent(until_s):
@@ -138,7 +138,7 @@ class Uncertain:
         return set(found)
 
 
-def _matters_now(held: Held, renewed: Held, until_s: float) -> bool:
+def _matters_now(held: HeldValue, renewed: HeldValue, until_s: float) -> bool:
     """Whether a new expiry lets a step find something else by this time; if not, it can wait."""
     if held.latest_s < until_s:
         return renewed.latest_s > held.latest_s or held.is_expired
