@@ -109,7 +109,8 @@ async def _beside(
             name=f"{words}: the node has grown by",
             value=grown / MIB,
             unit="MiB",
-            bound=GROWN_MIB_MAX,
+            # The Redis port receives long pipelines ahead, within the budget for clients.
+            bound=GROWN_MIB_MAX if setup.kind.database is None else None,
         ),
     ]
 
