@@ -110,7 +110,7 @@ async def _beside(
             value=grown / MIB,
             unit="MiB",
             # The Redis port receives long pipelines ahead, within the budget for clients.
-            bound=GROWN_MIB_MAX if setup.kind.database is None else None,
+            bound=None if setup.kind.uses_redis else GROWN_MIB_MAX,
         ),
     ]
 
