@@ -312,7 +312,7 @@ class ClientReader:
                     break
         finally:  # the frames before a bad one count
             self._turns.use(self._place, READ_WORK + turn.work)
-            self._submit_batch(turn)
+            self._submit(turn)
             if turn.overdue:
                 self._shed(turn.overdue, turn.arrived_at)
 
@@ -354,27 +354,19 @@ class ClientReader:
             self._open = None
         if frame.arrived_at < turn.arrived_at:  # noqa: PLR1730 - min() costs three times as much
             turn.arrived_at = frame.arrived_at
-        if begun:
-            self._gather(turn, frame.header, begun, frame.request_bytes * len(begun))
+        if not begun:
+            return
+        size_bytes = frame.request_bytes * len(begun)
+        if turn.batch is not None and not turn.batch.accepts(frame.header):  # another ring
+            self._submit(turn)
+        if turn.batch is None:
+            turn.batch = ArrivedBatch(frame.header, begun, size_bytes)
+        else:
+            turn.batch.add(frame.header, begun, size_bytes)
 
     def _is_overdue(self, request: Any, arrived_at: float, now: float) -> bool:
         has_deadline = not isinstance(request, UNANSWERED)
         return has_deadline and self._turns.line.is_overdue(arrived_at, request.deadline, now)
-
-    def _gather(self, turn: _Turn, header: FrameHeader, begun: list[Any], size_bytes: int) -> None:
-        """Add requests to the batch of a turn. Those of another ring begin a new one."""
-        if turn.batch is not None and turn.batch.accepts(header):
-            turn.batch.add(header, begun, size_bytes)
-            return
-        self._submit_batch(turn)
-        turn.batch = ArrivedBatch(header, begun, size_bytes)
-
-    def _submit_batch(self, turn: _Turn) -> None:
-        batch = turn.batch
-        if batch is not None:
-            turn.batch = None
-            self._turns.note_begun(PORT, self._principal, len(batch.messages), turn.arrived_at)
-            self._submit(batch.header, batch.messages, batch.size_bytes, turn.work)
 
     async def wait_answered(self, timeout_s: float) -> bool:
         """Wait until all requests are answered; call it only once reading has stopped.
@@ -454,8 +446,14 @@ class ClientReader:
                 permitted.append(request)
         return permitted
 
-    def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int, work: int) -> None:
-        """Hand messages to the replicator, or refuse them if it is full."""
+    def _submit(self, turn: _Turn) -> None:
+        """Hand the batch of a turn, if any, to the replicator; refuse it if that is full."""
+        arrived = turn.batch
+        if arrived is None:
+            return
+        turn.batch = None
+        messages = arrived.messages
+        self._turns.note_begun(PORT, self._principal, len(messages), turn.arrived_at)
         context = self._context
         self.heard_at = now = context.node.environment.now()
         if context.draining:
@@ -468,13 +466,13 @@ class ClientReader:
             if isinstance(each, UNANSWERED):
                 answered -= 1
         flight, samples, environment = self._flight, context.samples, context.node.environment
-        flight.begin(answered, size_bytes)
+        flight.begin(answered, arrived.size_bytes)
         batch = ClientBatch(
             self._session_id,
             self._session,
-            header,
+            arrived.header,
             messages,
-            size_bytes,
+            arrived.size_bytes,
             self._number,
             flight.answered,
         )
@@ -487,8 +485,8 @@ class ClientReader:
             text = f"{context.node.node_id} is overloaded: try again later"
             self._refuse(messages, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
         elif not batch.is_taken:
-            self._queued_work += work
-            batch.on_taken = partial(self._on_taken, work)
+            self._queued_work += turn.work
+            batch.on_taken = partial(self._on_taken, turn.work)
         if not samples.wait:
             samples.note(batch, now, context.view)
         is_full = flight.is_full

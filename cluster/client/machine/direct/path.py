@@ -325,13 +325,12 @@ class DirectQuorums:
             operation.steps += (round_.steps,)
         if len(round_.pieces) == 1 and not operation.chain:
             operation.chain = round_.chain
-        left_s = min(operation.deadline for operation, _ in round_.pieces) - now
-        round_.patient_until = now + left_s / 2
+        round_.sent_at = now
         if round_.is_mixed:
             view = self._router.view
             assert view is not None, "a change of the ring ends all rounds"
             round_.spread(view.owner_sets_of(round_.column()))
-            round_.alone_at = now + min(TOGETHER_S, left_s / 2)
+            round_.alone_at = min(now + TOGETHER_S, round_.half_time_at)
             self._wake_by(round_.alone_at)
         self._open[round_.request_id] = round_
         self._look(round_, now + self._slow_nodes.late_after_s)
@@ -564,11 +563,11 @@ class DirectQuorums:
                 self._look(round_, now + usual_s)
             elif round_.is_done:
                 late.update(dict.fromkeys(self._request_hints(round_)))
-            elif now >= round_.patient_until or self._operations.budget.take(now):
+            elif now >= round_.half_time_at or self._operations.budget.take(now):
                 round_.overload = None  # it is no further retry
                 self._give_up(round_, now)
             else:
-                self._look(round_, round_.patient_until)
+                self._look(round_, round_.half_time_at)
         return [link for link in late if link.is_up]
 
     def _look(self, round_: "DirectRound", at: float) -> None:

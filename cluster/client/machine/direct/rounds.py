@@ -87,9 +87,7 @@ class DirectRound(ABC):
     chain: int = 0
     steps: list[Step] = attrs.field(factory=list)
     """Its attempts and answers, which its operations share."""
-    patient_until: float = inf
-    """When half of its time has passed. Until then, a late round is handed over to a coordinator
-    only if the retry budget allows it."""
+    sent_at: float = 0.0
     overload: Refused | None = None
     """The refusal of an owner that has too much to do, if too few others can take its place."""
     look_at: float = inf
@@ -114,6 +112,11 @@ class DirectRound(ABC):
         if len(pieces) == 1:
             return pieces[0][0].deadline
         return max(operation.deadline for operation, _ in pieces)
+
+    @property
+    def half_time_at(self) -> float:
+        """When the first of its operations has used half of the time that it had when sent."""
+        return (self.sent_at + min(operation.deadline for operation, _ in self.pieces)) / 2
 
     @property
     def spare_owners(self) -> int:
