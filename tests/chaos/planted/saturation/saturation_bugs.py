@@ -8,7 +8,8 @@ import trio
 
 from cluster.gateway.websocket import readers
 from cluster.gateway.websocket.arrived_frames import ArrivedFrames
-from cluster.gateway.websocket.readers import ClientReader
+from cluster.gateway.websocket.batches import ArrivedBatch
+from cluster.gateway.websocket.readers import ClientReader, _Turn
 
 
 def one_frame_of_a_peer_in_a_turn() -> AbstractContextManager[Any]:
@@ -32,6 +33,8 @@ def shed_requests_are_executed() -> AbstractContextManager[Any]:
 
     def shed(self: ClientReader, overdue: list[Any], arrived_at: float) -> None:
         original(self, overdue, arrived_at)
-        self._submit(self._context.header, overdue, 0, 0)
+        self._submit(
+            _Turn(0, arrived_at=arrived_at, batch=ArrivedBatch(self._context.header, overdue, 0))
+        )
 
     return patch.object(ClientReader, "_shed", shed)
