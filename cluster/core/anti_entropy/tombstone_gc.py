@@ -53,6 +53,7 @@ import attrs
 from cluster.core.anti_entropy.retired_register_gc import RetiredRegisterGc
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import is_ballot, reading_of
+from cluster.core.storage.memory.formerly_evicting_table import FormerlyEvictingTable
 from cluster.core.storage.merkle import LEAVES
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import (
@@ -395,8 +396,24 @@ class TombstoneGc:
         if len(over) == most:
             self._rest.append(partition)
         else:
+            kept += self._purge_watermarks(partition, latest, but)
             self._on_scanned(partition, kept)
         return looked + PURGE_COST * len(over)
+
+    def _purge_watermarks(self, partition: int, latest: bytes, but: frozenset[int]) -> list[bytes]:
+        """Purge the watermarks of a node that no longer evicts, as one tombstone in every leaf.
+
+        Returns:
+            That tombstone, if it has to be kept.
+        """
+        table = self._table
+        if not isinstance(table, FormerlyEvictingTable):
+            return []
+        record = table.tombstone_for_watermarks(partition)
+        if record and (but or reading_of(record) > latest):
+            return [record]
+        table.watermarks.drop(partition)
+        return []
 
     def _on_scanned(self, partition: int, kept: list[bytes]) -> None:
         """Note when the remaining records of a partition are due.

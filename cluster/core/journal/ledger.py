@@ -24,7 +24,7 @@ from cluster.core.journal.upkeep import is_due, next_partitions, saved_at_once
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.ring.roots import NodePlace, Roots, SavedRoots, merged
-from cluster.core.storage.clock import HybridClock
+from cluster.core.storage.clock import READING_BYTES, HybridClock
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion, Unsaved, next_portions
@@ -218,6 +218,12 @@ class JournalLedger:
         place = attrs.evolve(self.roots.place, address=address)
         self.roots = SavedRoots(place, merged(self.roots.roots, roots))
 
+    @property
+    def watermark_slots(self) -> int:
+        """The most watermarks that the journal has for one partition; ask before `attach`."""
+        saved = () if self.found is None else self.found.watermarks.values()
+        return max(map(len, saved), default=0) // READING_BYTES
+
     def attach(self, table: RecordTable, clock: HybridClock, now: float = 0.0) -> None:
         """Restore the state `found` to an empty table and its clock, and follow their changes.
 
@@ -234,7 +240,7 @@ class JournalLedger:
                 table.recover_retired(key, ballot)
             if isinstance(table, EvictingTable):
                 for partition, readings in found.watermarks.items():
-                    table.watermarks.restore(partition, readings)
+                    table.restore_watermarks(partition, readings)
                 if found.limit is not None:
                     self._take_evictions(found.limit, table, now)
         self.table, self.clock = table, clock

@@ -85,7 +85,7 @@ class MemoryManager:
         rng = node.environment.random(f"eviction/{node.node_id}")
         self.evictor: Final[Evictor | None] = (
             coordinator.evictor(memory_limit, table.popularity, rng)
-            if memory_limit is not None and isinstance(table, EvictingTable)
+            if memory_limit is not None and memory_limit.evicts and isinstance(table, EvictingTable)
             else None
         )
         self._memory_limit: Final = memory_limit

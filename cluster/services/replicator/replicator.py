@@ -127,7 +127,12 @@ class Replicator(Behaviour[Any]):
         settings = buggified(options.settings, node.environment)
         limit, evicts = settings.memory_max, settings.evicts
         self._clock: Final = HybridClock(options.clock_offset_max_ms)
-        self._table: Final = make_table(options.partitions, limit, evicts=evicts)
+        self._table: Final = make_table(
+            options.partitions,
+            limit,
+            evicts=evicts,
+            saved_slots=0 if options.journal is None else options.journal.watermark_slots,
+        )
         self._journal: Final = options.journal
         if self._journal is not None:
             self._journal.attach(self._table, self._clock, node.environment.now())

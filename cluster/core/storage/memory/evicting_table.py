@@ -132,6 +132,10 @@ class EvictingTable(RecordTable):
         """The eviction watermarks of a partition for the journal; empty if there are none."""
         return self.watermarks.saved(partition)
 
+    def restore_watermarks(self, partition: int, readings: bytes) -> None:
+        """Take over what `watermarks_of` returned in an earlier boot."""
+        self.watermarks.restore(partition, readings)
+
     def drop(self, partition: int) -> None:
         """Drop the local copy of a partition, and its watermarks."""
         super().drop(partition)

@@ -26,6 +26,7 @@ from typing import Final
 from cluster.core.messages.operations import Origin
 from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
 from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.formerly_evicting_table import FormerlyEvictingTable
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.memory.watermarks import SLOTS_MAX
 from cluster.core.storage.record import FLAGS_AT, TOMBSTONE
@@ -198,18 +199,24 @@ class MemoryLimit:
         )
 
 
-def make_table(partitions: int, bytes_max: int, *, evicts: bool) -> RecordTable:
+def make_table(
+    partitions: int, bytes_max: int, *, evicts: bool, saved_slots: int = 0
+) -> RecordTable:
     """Create the table for such a limit: one that counts uses of keys if the node evicts.
 
     Args:
         partitions: number of partitions of the ring.
         bytes_max: most bytes that the records may take; 0 for no limit.
         evicts: whether the node evicts records when the limit is reached.
+        saved_slots: how many watermarks a partition has on the node's disk; 0 if there are none.
     """
-    if not (bytes_max and evicts):
+    is_evicting = bytes_max > 0 and evicts
+    if not (is_evicting or saved_slots):
         return RecordTable(partitions)
     popularity = Popularity(_counters_for(bytes_max))
-    return EvictingTable(popularity, partitions, slots=slots_for(partitions, bytes_max))
+    if is_evicting:
+        return EvictingTable(popularity, partitions, slots=slots_for(partitions, bytes_max))
+    return FormerlyEvictingTable(popularity, partitions, slots=saved_slots)
 
 
 def _counters_for(bytes_max: int) -> int:

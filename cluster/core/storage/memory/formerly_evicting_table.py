@@ -1,0 +1,60 @@
+"""The record table of a node that does not evict, but has found watermarks on its disk.
+
+They stand for tombstones and eviction markers that the node dropped while it still evicted, and an
+owner that was away may hold the values. So the node goes on refusing older records. It drops no
+more markers, and its watermarks are purged like tombstones (`anti_entropy.tombstone_gc`).
+"""
+
+from collections.abc import Collection, Iterable, Sequence
+
+from cluster.core.storage.clock import stamp
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.watermarks import highest_of
+from cluster.core.storage.record import tombstone
+from cluster.core.storage.table import RecordTable
+
+
+class FormerlyEvictingTable(EvictingTable):
+    """A table that honours watermarks without an evictor; see the module."""
+
+    __slots__ = ()
+
+    def restore_watermarks(self, partition: int, readings: bytes) -> None:
+        """Take over the saved watermarks of a partition, and register them for purging."""
+        super().restore_watermarks(partition, readings)
+        self._register(partition)
+
+    def take_watermarks(self, partition: int, readings: bytes, came: Collection[bytes]) -> None:
+        """Take over the watermarks of another owner, and register them for purging."""
+        super().take_watermarks(partition, readings, came)
+        self._keep_queued_markers()
+        self._register(partition)
+
+    def queue_markers(
+        self, keys: Sequence[bytes], records: Sequence[bytes], lost: Sequence[tuple[int, bytes]]
+    ) -> None:
+        """Keep a marker for each record of another owner that has lost against a watermark."""
+        super().queue_markers(keys, records, lost)
+        self._keep_queued_markers()
+
+    def tombstone_for_watermarks(self, partition: int) -> bytes:
+        """A tombstone that is as young as the watermarks of a partition; empty if it has none."""
+        readings = self.watermarks.saved(partition)
+        if not readings:
+            return b""
+        return tombstone(stamp(int.from_bytes(highest_of(readings), "big"), 0))
+
+    def _register(self, partition: int) -> None:
+        if record := self.tombstone_for_watermarks(partition):
+            self.digests.note_marker(partition, record)
+
+    def _keep_queued_markers(self) -> None:
+        """Hold the markers as records, which comparisons pass on: no evictor sends them."""
+        keys = list(self.queued_markers)
+        markers = [marker for marker, _ in self.queued_markers.values()]
+        self.queued_markers.clear()
+        if keys:
+            RecordTable.apply_many(self, keys, markers)
+
+    def _note_markers(self, keys: Iterable[bytes], records: Iterable[bytes]) -> None:
+        """Note nothing, since markers stay until they are purged."""
