@@ -103,6 +103,7 @@ def hits_of_lru(trace, rng):
 
 def hits_of_lfu(trace, rng):
     popularity = Popularity(1 << (FIT - 1).bit_length())
+    popularity.age_for(FIT)
     cache, written, hits = Cache(rng), {}, 0
     for at, number in enumerate(trace):
         popularity.note((key_of(number),))

@@ -45,6 +45,9 @@ DRAWS_MAX: Final = 3
 """Most draws for one choice: if there are few records, another draw may find one that is not
 new."""
 
+CHOICES_PER_COUNT: Final = 64
+"""The values that fit are counted once in so many choices, since that visits every partition."""
+
 DRAWN_PER_PARTITION: Final = 16
 PARTITIONS_MAX: Final = 64
 """Most records drawn from one partition, and most partitions in one draw."""
@@ -94,6 +97,7 @@ class VictimSampler:
         self._rng: Final = rng
         self._may_evict: Final = may_evict
         self._under_way: Final = under_way
+        self._choices = 0
 
     def victims(
         self, partitions: Sequence[int], most: int, wall_ms: int
@@ -108,6 +112,10 @@ class VictimSampler:
         Returns:
             Keys and their records.
         """
+        if self._choices % CHOICES_PER_COUNT == 0:
+            table = self._table
+            self._popularity.age_for(len(table) - table.tombstones - table.gone)
+        self._choices += 1
         self._popularity.count_noted()
         fresh = (max(wall_ms - FRESH_MS, 0) << COUNTER_BITS).to_bytes(READING_BYTES, "big")
         drawn: dict[bytes, bytes] = {}

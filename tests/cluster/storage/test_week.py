@@ -1,11 +1,13 @@
 """A week of sessions, locks, counters and cached functions under a memory limit.
 
-A visitor comes every hour. The values fit into the limit, but not beside four hours of tombstones.
+A visitor comes every hour. About a quarter of the pages fit into the limit, and four hours of
+tombstones would nearly fill it.
 The background work of the nodes is rare, too, so that the week takes minutes.
 """
 
 import random
 from collections import deque
+from statistics import mean
 
 import pytest
 import trio
@@ -29,12 +31,15 @@ OPTIONS = {
     "membership": "static",
     "sync_interval_s": BACKGROUND_S,
 }
-PAGES = range(60)
+PAGES = range(300)
 WEIGHTS = [1 / (1 + page) for page in PAGES]
+VIEWS = 30
 VALUE = "." * 400
 SESSIONS = 10
 SESSION_S = 12 * 3600
 INVALIDATED = 70
+LOST_PER_DAY_MAX = 50
+"""Of 240 lookups. If old pages keep their popularity, ever more sessions are evicted instead."""
 
 
 class Site:
@@ -46,12 +51,13 @@ class Site:
         self.sessions = deque()
         self.lookups = 0
         self.misses = 0
+        self.lost_sessions = 0
         self.token = None
 
     async def visit(self, cache, number):
         self.cache = cache
         await self._log_in(f"session:{number}")
-        for page in self.rng.choices(PAGES, WEIGHTS, k=8):
+        for page in self.rng.choices(PAGES, WEIGHTS, k=VIEWS):
             self.lookups += 1
             await self.cache.get_or_load(f"page:{page}", self._render, ttl=DAY_S)
         async with self.cache.lock(f"order:{number}", ttl=10) as lock:
@@ -68,6 +74,7 @@ class Site:
         found = await self.cache.get_many(self.sessions)
         for lost in [each for each in self.sessions if each not in found]:
             self.misses += 1
+            self.lost_sessions += 1
             await self.cache.set(lost, VALUE, ttl=SESSION_S)
         if len(self.sessions) == SESSIONS:
             oldest = self.sessions.popleft()
@@ -101,10 +108,12 @@ async def test_the_hit_rate_stays_flat_for_a_week(monkeypatch):
                 await trio.sleep(VISIT_S)
             rates.append(site.take_hit_rate())
             gone = max(await metric(cluster, "tombstone_bytes"))
-            print(f"day {day + 1}: hit rate {rates[-1]:.3f}, {gone} bytes of tombstones")  # noqa: T201
-            assert rates[-1] > 0.85
+            print(f"day {day + 1}: hit rate {rates[-1]:.3f}, {site.lost_sessions} lost sessions")  # noqa: T201
+            assert site.lost_sessions < LOST_PER_DAY_MAX * (day + 1)
             assert gone < LIMIT // 3
         warm = rates[1:]
-        assert max(warm) - min(warm) < 0.05, rates
+        assert min(warm) > 0.7, rates
+        assert mean(warm[3:]) == pytest.approx(mean(warm[:3]), abs=0.02), rates
+        assert sum(await metric(cluster, "evicted_total")) > 1_000
         assert min(await metric(cluster, "tombstones_purged_total")) > 100
         assert await metric(cluster, "full_refusals_total") == [0, 0, 0]

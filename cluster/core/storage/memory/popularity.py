@@ -2,8 +2,8 @@
 
 A key has one counter in each of `_ROWS` rows, found by its hash. Its popularity is the smallest of
 them, since other keys may share a counter and can only make it larger. Only the smallest counters
-of a key are raised (conservative update). Counters age: all are halved once per `USES_PER_COUNTER`
-counted uses for each counter of a row, so that keys that were popular long ago are forgotten. The
+of a key are raised (conservative update). Counters age: all are halved once per `USES_PER_KEY`
+counted uses for each key that fits, so that keys that were popular long ago are forgotten. The
 theory is TinyLFU's (Einziger, Friedman, Manes, "TinyLFU: A Highly Efficient Cache Admission
 Policy", ACM Transactions on Storage 13, 2017), with two differences:
 
@@ -31,14 +31,17 @@ _COUNT_MAX: Final = 255
 _HALVES: Final = bytes(count >> 1 for count in range(_COUNT_MAX + 1))
 _ROW_SHIFT: Final = 32
 
-USES_PER_COUNTER: Final = 8
-"""Every counter is halved once per this many counted uses for each counter of a row."""
+USES_PER_KEY: Final = 8
+"""Every counter is halved once per this many counted uses for each key that fits."""
+
+PACE_MAX: Final = 1024
+"""Most counters that are halved for one key; then `NOTED_MAX` uses take 0.05 ms more."""
 
 
 class Popularity:
     """A count-min sketch of how often keys are used; see the module."""
 
-    __slots__ = ("_aged_to", "_first", "_mask", "_offset", "_owed", "_second", "noted")
+    __slots__ = ("_aged_to", "_first", "_mask", "_offset", "_owed", "_pace", "_second", "noted")
 
     def __init__(self, counters: int) -> None:
         """Create the counters.
@@ -54,9 +57,19 @@ class Popularity:
         self._mask = counters - 1
         self._aged_to = 0
         self._owed = 0
+        self._pace = 1
+        """Counters of a row for each key that fits."""
         self._offset = 0
         self.noted: list[bytes] = []
         """Keys that were used and are not counted yet."""
+
+    def age_for(self, keys: int) -> None:
+        """Age at the pace for a cache that is full with so many keys.
+
+        If values are large, far fewer keys fit than there are counters. At the pace of the
+        counters, old keys would keep their counts for so long that new ones are always evicted.
+        """
+        self._pace = min(max(len(self._first) >> keys.bit_length(), 1), PACE_MAX)
 
     def note(self, keys: Sequence[bytes]) -> None:
         """Note one use of each key."""
@@ -111,8 +124,9 @@ class Popularity:
 
     def _age(self, uses: int) -> None:
         """Halve as many counters as these uses require, beginning where the last call ended."""
-        self._owed += uses
-        due, self._owed = divmod(self._owed, USES_PER_COUNTER)
+        self._owed += uses * self._pace
+        due, self._owed = divmod(self._owed, USES_PER_KEY)
+        due = min(due, len(self._first))
         start, end = self._aged_to, self._aged_to + due
         self._aged_to = end & self._mask
         for row in (self._first, self._second):

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.memory.evicting_table import EvictingTable
-from cluster.core.storage.memory.popularity import NOTED_MAX, SAMPLED, Popularity
+from cluster.core.storage.memory.popularity import NOTED_MAX, SAMPLED, USES_PER_KEY, Popularity
 from cluster.core.storage.record import make
 from cluster.core.storage.table import RecordTable
 from tests.measure.eviction import hits_of_lfu, hits_of_lru, loop, scan, zipf
@@ -44,6 +44,15 @@ def test_the_popularity_of_an_unused_key_decays():
     for number in range(200 * 64):
         popularity.note((b"other %d" % (number % 500),))
     assert popularity.of(b"once") < before / 2
+
+
+@pytest.mark.parametrize(("keys", "left"), [(100, 10), (1 << 13, 40), (1 << 20, 40)])
+def test_counts_age_by_the_number_of_keys_that_fit(keys, left):
+    popularity = Popularity(1 << 14)
+    used(popularity, KEYS[0], 40)
+    popularity.age_for(keys)
+    used(popularity, KEYS[1], 2 * USES_PER_KEY * 128)
+    assert popularity.of(KEYS[0]) == left
 
 
 def test_popularity_learned_from_another_node_only_raises_local_counts():
