@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.core.redis.answers import Problem
+from cluster.gateway.redis.lua import bridge
 from cluster.gateway.redis.lua.bridge import ScriptLimits
 from cluster.gateway.redis.lua.runner import run_script
 
@@ -100,7 +101,9 @@ def test_a_script_returns_the_expected_value_and_type(source, answer):
         ("return _G.os", "nonexistent global variable 'os'"),
     ],
 )
-def test_errors_and_limits(source, error):
+def test_errors_and_limits(monkeypatch, source, error):
+    if "too long" not in error:  # on a busy machine, the limit of CPU time could come first
+        monkeypatch.setattr(bridge, "STEP_S", 0.001)
     problem = run(source)
     assert error in problem
     assert "\n" not in problem
