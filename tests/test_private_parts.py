@@ -81,7 +81,10 @@ def test_only_code_outside_of_nodes_names_private_parts():
 
 @pytest.mark.process
 def test_a_node_loads_neither_the_seeded_scheduler_nor_pytest():
-    code = "import sys, cluster.node; print(*sys.modules)"
+    code = (
+        "import sys, trio, cluster.node, cluster.environment as it;"
+        "trio.run(it.RealEnvironment(1, None).wait_until_idle); print(*sys.modules)"
+    )
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True, cwd=ROOT).split()
     assert "trio.testing" in loaded
     assert not {"actors.testing", "pytest"} & set(loaded)

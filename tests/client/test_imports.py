@@ -14,7 +14,7 @@ CLIENT = {
     "cluster.client": ["entry", "trio", "values"],
     "cluster.client.methods": [
         "arguments", "atomic", "cache", "calls", "data", "lease", "lock",
-        "retry_pauses",
+        "lock_line", "retry_pauses",
     ],
     "cluster.client.methods.loading": ["load_request"],
     "cluster.client.machine": ["call_log", "operation", "statistics", "trace_context"],
@@ -45,7 +45,7 @@ OTHERS = [
 ]  # fmt: skip
 """Modules that a program without trio does not need."""
 
-MODULES_MAX = 96
+MODULES_MAX = 97
 """The most modules of this project in a client without trio. Each delays the start of every
 program.
 """

@@ -78,11 +78,13 @@ def test_a_client_on_asyncio_is_delayed(cluster):
     assert asyncio.run(took_s()) >= 0.1
 
 
-def test_the_test_of_the_guide_passes(cluster):
+def test_the_test_of_the_guide_passes():
+    """It has nodes of its own: a late answer to another test could take its one dropped frame."""
     pytest.importorskip("redis")
     names = {}
     exec(re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.DOTALL)[-1], names)
-    names["test_redis_py_repeats_a_command_whose_answer_is_lost"](cluster)
+    with started(2, request_timeout="20s") as cluster:
+        names["test_redis_py_repeats_a_command_whose_answer_is_lost"](cluster)
 
 
 def test_a_connection_of_redis_ends_with_the_cut_and_nothing_follows_the_gap(cluster):

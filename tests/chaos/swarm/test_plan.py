@@ -198,7 +198,7 @@ def test_three_plans_in_ten_use_ordered_databases_and_the_others_stay_as_they_ar
     plans = [draw(seed) for seed in SEEDS]
     others = [plan for plan in plans if all("database" not in one.options for one in plan.loads)]
     assert 0.6 < len(others) / len(plans) < 0.8
-    assert all(plan == draw(plan.seed, (*ORDINARY, EXPIRY)) for plan in others)
+    assert all(plan == draw(plan.seed, (*ORDINARY, EXPIRY, "deletes")) for plan in others)
 
 
 @pytest.mark.slow
