@@ -147,6 +147,11 @@ class FairLine(Generic[T]):
                 break
         return called
 
+    def note_pass(self) -> None:
+        """Note that the event loop has made a pass. If no connection waits, a new cycle begins."""
+        if not self._waiting:
+            self.room = self._cycle_work
+
     def turn_work(self, waited_s: float) -> int:
         """Return the work that ends the turn of a connection that has waited so long for it."""
         return max(TURN_WORK, min(int(TURN_WORK * waited_s / LONG_WAIT_S), self.room))

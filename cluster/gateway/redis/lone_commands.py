@@ -228,6 +228,7 @@ class LoneCommands:
                 ready = deque(await self._poller.wait())
                 self._found_at = self._log.now()
                 is_behind = is_behind and line.room <= 0
+                line.note_pass()  # so a calm port never waits in the line
                 while ready:
                     if line.room <= 0:
                         await self._turns.wait(self._account, self._place, is_again=is_behind)

@@ -145,3 +145,14 @@ def test_after_a_long_wait_full_turns_share_a_cycle_and_grow():
     assert sizes == [TURN_WORK, TURN_WORK, 2 * TURN_WORK, CYCLE_WORK]
     line.room = -5
     assert line.turn_work(1000.0) == TURN_WORK, "a connection that was called has its turn"
+
+
+def test_a_pass_begins_a_new_cycle_only_while_no_connection_waits():
+    line = FairLine()
+    line.room = 0
+    line.note_pass()
+    assert line.room == CYCLE_WORK
+    line.room = 0
+    Connection(TURN_WORK).enter(line)
+    line.note_pass()
+    assert line.room == 0
