@@ -75,6 +75,8 @@ class Transacting(Faults):
         """Take over running nodes; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self.may_lose_commits = False
+        self._has_many_locks = False
+        """Whether a load takes locks of many names, each of which leaves a marker."""
         self._used: Final[dict[int, _Used]] = {}
         self._healthy = queues.NEVER
 

@@ -61,8 +61,9 @@ REPAIR_S: Final = 5.0
 PROBES_MAX: Final = 2_000
 """Keys to try in search of one for each set of owners; most sets have one among the first 100."""
 MARKERS_FACTOR: Final = 20
-"""How many more frames comparisons may take beside an ordered database. Its removed pages leave
-markers, which an owner that was away lacks, so comparisons go down to keys until the purge."""
+"""How many more frames comparisons may take beside an ordered database or many locks. Removed pages
+and released locks leave markers. An owner that was away is not sent these, so comparisons go down
+to keys until the purge."""
 NAMED_MAX: Final = 5
 SETTLE: Final = "settle"
 """The text of the event that spans `settle`."""
@@ -453,7 +454,7 @@ class Settling(Transacting):
         await trio.sleep(idle_s)
         after: Mapping[str, float] = await self.traffic()
         most = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
-        most *= MARKERS_FACTOR if self._used else 1
+        most *= MARKERS_FACTOR if self._used or self._has_many_locks else 1
         allowed = {name: most for name in after if name.endswith(FRAMES)}
         return silence.check(before, after, allowed=allowed, at_s=self.now_s())
 
