@@ -664,7 +664,7 @@ class RespConnection:
     async def _exec(self, _: Sequence[bytes]) -> Answer:
         self.call.commands = self._transaction.queued
         if self._repeats.is_refused:
-            self._transaction.reset()
+            self._transaction.abort()
             return AFTER_REFUSAL
         may_write = self._transaction.may_write
         if self.ordered.is_selected:

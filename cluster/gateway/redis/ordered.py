@@ -282,6 +282,12 @@ class OrderedCommands:
             self._access.node.actor("ordered").tell(AbandonPop(popped.database, popped.ticket))
             self._popped = None
 
+    def note_failed_record(self, tag: int) -> None:
+        """Let the task with this tag come back, since its worker drops it; 0: there is none."""
+        if tag and self.is_selected:
+            failed = RecordFailed(self._client.database, tag)
+            self._access.node.actor("ordered").tell_control(failed)
+
     def _request(
         self, commands: Sequence[Words], kind: TransactionKind, **more: Any
     ) -> RunTransaction:
@@ -346,8 +352,7 @@ class OrderedCommands:
                 self._repeats.note_write()
             return outcome
         assert outcome is not None, "the call is done"
-        if tag := recorded_by(transaction):  # it may not have reached the database
-            access.node.actor("ordered").tell_control(RecordFailed(call.request.database, tag))
+        self.note_failed_record(recorded_by(transaction))  # it may not have reached the database
         if isinstance(outcome, Draining) and not self._repeats.has_written:
             await access.port_closed.wait()
             raise trio.ClosedResourceError from outcome

@@ -6,9 +6,12 @@ tag, so that kombu can restore it. With `no_ack`, or without `ack_emulation`, it
 
 import json
 import re
+from typing import Final
 
 from cluster.core.ordered.transactions import Transaction, TransactionKind, Words
 from cluster.core.values import hash_of
+
+_RECORD: Final = ["zadd", "hset"]
 
 
 def tag_of(push: list[bytes]) -> int:
@@ -28,6 +31,27 @@ def recorded_by(transaction: Transaction) -> int:
             if (zadd.lower(), hset.lower(), tag) == (b"zadd", b"hset", field):
                 return hash_of(tag)
     return 0
+
+
+class RecordOutline:
+    """Recognizes a record as its commands arrive, and keeps none of them."""
+
+    def __init__(self) -> None:
+        self._names: list[str] = []
+        self._tag = 0
+
+    def add(self, name: str, words: Words = ()) -> None:
+        """Note the next command of a transaction. One that was refused has only its name."""
+        if len(self._names) <= len(_RECORD):
+            self._names.append(name)
+        match self._names, words:
+            case ["zadd"], [_, _, _, tag]:
+                self._tag = hash_of(tag)
+
+    @property
+    def tag(self) -> int:
+        """The hash of the tag of the task that these commands record; 0: they are no record."""
+        return self._tag if self._names == _RECORD else 0
 
 
 def is_transient(task: bytes) -> bool:

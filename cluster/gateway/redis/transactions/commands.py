@@ -9,6 +9,7 @@ import attrs
 import trio
 
 from cluster.core.identity.identity import Identity
+from cluster.core.ordered.leading.tasks import RecordOutline
 from cluster.core.ordered.names import DATABASES
 from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.calls import discarded
@@ -73,12 +74,14 @@ class _Queued:
     Attributes:
         is_spoilt: whether one of them was refused.
         is_dropped: whether they were dropped for lack of room, as all further ones are.
+        record: knows the task that they record, even if they were dropped or refused.
     """
 
     commands: _Queue = attrs.field(factory=list)
     is_spoilt: bool = False
     is_dropped: bool = False
     size_bytes: int = 0
+    record: RecordOutline = attrs.field(factory=RecordOutline)
 
 
 class TransactionCommands:
@@ -123,6 +126,11 @@ class TransactionCommands:
         self._close()
         self._holding.clear()
 
+    def abort(self) -> None:
+        """End a transaction whose EXEC is refused. If it records a task, that comes back."""
+        self._ordered.note_failed_record(self._queued.record.tag)
+        self.reset()
+
     def _close(self) -> None:
         self.is_open = False
         self._queued = _Queued()
@@ -164,11 +172,13 @@ class TransactionCommands:
     def refuse(self, name: str, problem: Problem) -> Problem:
         """Take note of a command that was refused; returns its answer."""
         if name == "exec":
-            self.reset()
+            self.abort()
             return discarded(problem)
         if name == "watch" and not self.is_open:
             self._watch.until = -inf
-        self._queued.is_spoilt |= self.is_open
+        if self.is_open:
+            self._queued.is_spoilt = True
+            self._queued.record.add(name)
         return problem
 
     def add(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
@@ -186,6 +196,7 @@ class TransactionCommands:
         elif queued.size_bytes > self._bytes_max:
             problem = exceeds("a transaction", self._bytes_max)
         else:
+            queued.record.add(command.name, words)
             self._queue(command, words, size_bytes)
             return "QUEUED"
         return self.refuse(command.name, problem)
@@ -265,7 +276,7 @@ class TransactionCommands:
             problem = discarded(OTHER_DATABASE)
         else:
             return None
-        self.reset()
+        self.abort()
         return problem
 
     async def execute_ordered(self) -> Answer:
@@ -282,6 +293,7 @@ class TransactionCommands:
             with self._holding.pinned():
                 for number, each in enumerate(self._queued.commands, 1):
                     if problem := self._refusal(*each):  # its rights have changed
+                        self.abort()
                         return discarded(problem)
                     if not number % HANDLED_AT_ONCE:
                         await trio.lowlevel.checkpoint()

@@ -13,6 +13,7 @@ from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.tasks import tag_of
 from cluster.core.ordered.storing import StoreFailedError
 from cluster.core.ordered.transactions import WakePops
+from cluster.gateway.access.buffer_limit import Held, Holding
 from tests.gateway.redis.ordered.kit import counted, ordered
 from tests.gateway.redis.ports import say
 
@@ -76,6 +77,29 @@ async def test_a_task_comes_back_if_its_node_is_too_busy_for_its_record():
             assert "mailbox" in (await say(worker, *RECORD)).text
         assert await say(worker, "RPOP q") is None
         assert await returned(worker) == 1
+
+
+@pytest.mark.parametrize("pop", POPS)
+@virtual()
+async def test_a_task_comes_back_if_the_memory_for_clients_has_no_room_for_its_record(pop):
+    """Seed 6100058 of the swarm found it."""
+    async with ordered(1) as (_, connect):
+        worker, other = await taken(await connect("n1"), pop), await connect("n1")
+        with patch.object(Holding, "grow", lambda held, _: held.kind is not Held.TRANSACTION):
+            assert "no room" in (await say(worker if pop == "RPOP q" else other, *RECORD)).text
+        assert await say(worker, pop) is None
+        assert await returned(other) == 1
+
+
+@pytest.mark.parametrize(("more", "left"), [((), 1), (("GET other",), 0)])
+@virtual()
+async def test_a_task_comes_back_if_its_record_is_too_large_but_not_for_other_commands(more, left):
+    async with ordered(1, value_max_bytes=4096) as (_, connect):
+        worker = await taken(await connect("n1"), "RPOP q")
+        large = f"HSET app:taken t {'b' * 5000}"
+        assert "EXECABORT" in (await say(worker, *RECORD[:2], large, *more, "EXEC")).text
+        assert await say(worker, "RPOP q") is None
+        assert await returned(worker) == left
 
 
 @pytest.mark.parametrize("closes", [False, True])
