@@ -28,6 +28,7 @@ def keep_waiting(monkeypatch, cluster, wait_s):
 
     monkeypatch.setattr(ClientTurns, "_wait_until_idle", wait_until_idle)
     monkeypatch.setattr(FairLine, "enter", lambda *given, **_: enter(*given, is_again=True))
+    monkeypatch.setattr(FairLine, "note_pass", lambda _: None)  # as if others waited, too
     line.room = 0
 
 
