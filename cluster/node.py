@@ -136,7 +136,7 @@ async def _announce(node: Node, first: bool) -> None:
     await node.bound.wait()
     if first:
         http = node.http_address or "off"
-        resp = f" resp={node.resp_address}" if node.resp_address else ""
+        resp = "".join(f" {kind}={address}" for kind, address in node.resp_addresses.items())
         print(f"listening node={name} ws={node.address} http={http}{resp}", flush=True)  # noqa: T201
     await node.serving.wait()
     leave_alone()  # now, while no client waits

@@ -318,12 +318,13 @@ class SimulatedCluster:
         above: BootId,
         journal: LoadedJournal | None,
     ) -> Node:
-        port = None
-        if config.resp is not None:  # any address stands for port 6379 of the node's host
-            check_parser()
-            port = MemoryPort(world.transport, parse_address(config.bind)[0], world.random("port"))
+        ports = {}
+        host = parse_address(config.bind)[0]
+        for kind in config.resp_addresses:
+            check_parser(kind.flag)
+            ports[kind] = MemoryPort(world.transport, host, world.random("port"), kind)
         node = Node(
-            config, world, resp_port=port, above=above, emit_span=self.emit_span, journal=journal
+            config, world, resp_ports=ports, above=above, emit_span=self.emit_span, journal=journal
         )
         node.system.on_crash.add(lambda report: self._crashed(node, report))
         return node

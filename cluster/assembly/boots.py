@@ -17,6 +17,7 @@ from loguru import logger
 
 from cluster.assembly.node import Node
 from cluster.config import Config
+from cluster.config.redis_ports import PortKind
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.storage.memory.sizing import MIB, OWN_BYTES, MachineMemory, planned_bytes
 from cluster.core.telemetry.metrics import Counter
@@ -96,8 +97,8 @@ class Boots:
         self._budget: Final = budget
         self._files: Final = ReloadedFiles()
         _check_compression(config)
-        if config.resp is not None:
-            check_parser()
+        for kind in config.resp_addresses:
+            check_parser(kind.flag)
         self._certificates: Final = _certificates(config)
         if (own := self._certificates) is not None:
             self._files.follow(lambda: own.files.paths, partial(_read_certificates, own))
@@ -109,7 +110,7 @@ class Boots:
         if self._directory is not None:
             self._opened.callback(self._directory.close)
         self._http: list[socket.socket] = []
-        self._resp: list[socket.socket] = []
+        self._resp: Final[dict[PortKind, list[socket.socket]]] = {}
         self._above: BootId = 0
         notify_after_fork(self)
 
@@ -128,8 +129,8 @@ class Boots:
         try:
             if config.http is not None:
                 boots._http = [keep(each) for each in await open_http(config.http)]
-            if config.resp is not None:
-                boots._resp = [keep(each) for each in await open_resp(config.resp)]
+            for kind, address in config.resp_addresses.items():
+                boots._resp[kind] = [keep(each) for each in await open_resp(address, kind)]
         except BaseException:
             boots.close()
             raise
@@ -183,15 +184,11 @@ class Boots:
         config, certificates = self._config, self._certificates
         journal = None if self._directory is None else await _load(config, self._directory)
         environment, faults = _environment(config, self._budget, certificates, self.faults)
-        port = SocketPort(self._resp) if self._resp else None
-        if port and self.faults:
-            rng = environment.random("faults of Redis")
-            port = _FaultyPort(self._resp, config.node_id, self.faults.table, rng)
         node = Node(
             config,
             environment,
             http_listeners=self._http,
-            resp_port=port,
+            resp_ports={kind: self._port(kind, environment) for kind in self._resp},
             threads=True,
             above=self._above,
             faults=faults,
@@ -206,6 +203,12 @@ class Boots:
         if certificates is not None:
             certificates.add_metrics(node.registry)
         return node
+
+    def _port(self, kind: PortKind, environment: RealEnvironment) -> SocketPort:
+        if self.faults is None:
+            return SocketPort(self._resp[kind])
+        rng = environment.random(f"faults of {kind}")
+        return _FaultyPort(self._resp[kind], self._config.node_id, self.faults.table, rng)
 
     async def _run_boot(self, node: Node, attend: Attend) -> NodeFailed | None:
         """Run one boot from start to end. Returns the error with which it failed."""

@@ -1,7 +1,7 @@
 """The gateway's actors of a node, and the optional ones that use its control topics."""
 
 import socket
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 from typing import Final, TypeVar
 
@@ -12,6 +12,7 @@ from cluster.assembly.membership_actors import is_first
 from cluster.assembly.ordered_actor import lua_refusals, ordered_spec
 from cluster.assembly.wiring import Wiring, resp_advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
+from cluster.config.redis_ports import PortKind
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import BootRows, KnownBoots
 from cluster.core.values import Level
@@ -64,7 +65,7 @@ class GatewayParts:
         bind: returns the address to listen at, `host:port`.
         on_bound: called with the address once the node listens.
         http_listeners: the sockets on which HTTP is served; none: HTTP is off.
-        resp_port: accepts clients of Redis; None: they are not served.
+        resp_ports: accept clients of Redis; none: they are not served.
         faults: breaks the node on purpose; None: it is not broken.
         budget: limits how many connections are open.
         certificates: encrypt connections; None: connections are plain.
@@ -75,7 +76,7 @@ class GatewayParts:
     bind: Callable[[], str]
     on_bound: Callable[[str], None]
     http_listeners: Sequence[socket.socket]
-    resp_port: RespPort | None
+    resp_ports: Mapping[PortKind, RespPort]
     faults: NodeFaults | None
     budget: ConnectionBudget
     certificates: Certificates | None
@@ -96,9 +97,9 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: BootRows) -> Supe
         specs.append(ChildSpec("history", lambda: HistoryKeeper(wiring.node)))
     if gateway.http_listeners:
         specs.append(ChildSpec("http", lambda: _http(wiring, gateway)))
-    if (port := gateway.resp_port) is not None:
+    if gateway.resp_ports:
         channels = Channels(wiring.environment.now, wiring.config.clock_offset_max_ms)
-        specs.append(ChildSpec("resp", lambda: _resp(wiring, gateway, port, channels)))
+        specs.append(ChildSpec("resp", lambda: _resp(wiring, gateway, channels)))
     if gateway.faults is not None:
         specs.append(ChildSpec(LAG_INJECTOR, lambda: _lag_injector(wiring, gateway.faults)))
     if wiring.config.join or wiring.config.remove_dead_after_s is not None:
@@ -154,7 +155,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
     )
 
 
-def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Channels) -> RedisActor:
+def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisActor:
     config, environment = wiring.config, wiring.environment
     client = _own_client(OwnDriver, wiring, gateway)
     rng, began = environment.random("resp"), environment.now()
@@ -186,6 +187,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
     publisher = Publisher(wiring.node, channels, store)
     lua = ScriptLimits(config.script_steps_max, on_no_lua=lua_refusals(wiring))
     scripts = Scripts(store, rng, lua)
+    bound = {kind: port.address for kind, port in gateway.resp_ports.items()}
     services = Services(
         store=store,
         keyspace=Keyspace(
@@ -204,7 +206,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
             CommandLog(wiring.node),
             lambda: environment.now() - began,
             settings_of(config, gateway.budget.resp),
-            (config.resp_master, resp_advertised(config, port.address)),
+            (config.resp_master, resp_advertised(config, bound)),
             spreads=config.resp_spread,
         ),
         value_max=config.value_max_bytes,
@@ -216,7 +218,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, port: RespPort, channels: Chann
         services,
         Transactions(services, wiring.registry, rng, may_fill=wiring.copy_reader.may_fill),
         client,
-        port,
+        gateway.resp_ports,
         registry=wiring.registry,
         places=places,
         connections_max=gateway.budget.resp,

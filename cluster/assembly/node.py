@@ -8,7 +8,7 @@ which all guarantees depend is lost with it.
 import math
 import random
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -34,6 +34,7 @@ from cluster.assembly.wiring import Wiring, resp_advertised
 from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
+from cluster.config.redis_ports import PortKind
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.core.telemetry.spans import EndedSpan
@@ -85,7 +86,7 @@ class Node:
         environment: Environment,
         *,
         http_listeners: Sequence[socket.socket] = (),
-        resp_port: RespPort | None = None,
+        resp_ports: Mapping[PortKind, RespPort] | None = None,
         threads: bool = False,
         above: BootId = 0,
         faults: NodeFaults | None = None,
@@ -102,7 +103,7 @@ class Node:
             config: all options.
             environment: clocks, randomness and network.
             http_listeners: the sockets on which HTTP is served; none: HTTP is off.
-            resp_port: accepts clients of Redis; None: they are not served.
+            resp_ports: accept clients of Redis; None: they are not served.
             threads: whether threads may write files and look up names; never under virtual time.
             above: a boot of this node that others know; the new boot id will be later.
             faults: breaks the node on purpose while it runs; None: it is not broken.
@@ -152,12 +153,12 @@ class Node:
         self.drained: Final = trio.Event()
         self.address = ""
         self._threads: Final = threads
-        self.budget: Final = budget.with_resp() if resp_port else budget
+        self.budget: Final = budget.with_resp() if resp_ports else budget
         self._certificates: Final = certificates
         self._http_listeners: Final = http_listeners
         self.http_address: Final = bound_address(http_listeners[0]) if http_listeners else ""
-        self._resp_port: Final = resp_port
-        self.resp_address: Final = resp_port.address if resp_port else ""
+        self._resp_ports: Final = resp_ports or {}
+        self.resp_addresses: Final = {kind: x.address for kind, x in self._resp_ports.items()}
         self._bind = config.bind
         self.system: Final = self._make_system(rng)
         self._wiring.system = self.system
@@ -194,8 +195,7 @@ class Node:
             end=self.drained.set,
             access_control=self._wiring.access_control,
             http_address=self.http_address,
-            resp_address=self.resp_address
-            and resp_advertised(self._wiring.config, self.resp_address),
+            resp_addresses=resp_advertised(self._wiring.config, self.resp_addresses),
             faults=self._faults,
             certificates=self._certificates,
         )
@@ -258,7 +258,7 @@ class Node:
         self._told_to_stop = True
         self.events.end()
         drained = await self._asked("front_door", Drain(), DRAIN_TIMEOUT_S)
-        if self._resp_port:
+        if self._resp_ports:
             await self._asked("resp", Drain(), DRAIN_TIMEOUT_S)
         await self._asked("ordered", Drain(), DRAIN_TIMEOUT_S)
         idle = await self._asked("replicator", WaitIdle(), DRAIN_TIMEOUT_S)
@@ -306,7 +306,7 @@ class Node:
             bind=self._bind_address,
             on_bound=self._on_bound,
             http_listeners=self._http_listeners,
-            resp_port=self._resp_port,
+            resp_ports=self._resp_ports,
             faults=self._faults,
             budget=self.budget,
             certificates=self._certificates,

@@ -100,7 +100,7 @@ def ordered_spec(
             limits,
             run_lua,
             partial(list_keys, wiring.node),
-            has_port=bool(config.resp),
+            has_port=bool(config.resp_addresses),
             has_lua=find_spec("lupa") is not None,
         ),
         mailbox=MailboxSpec(capacity=MESSAGES_MAX, overflow=Overflow.REJECT),

@@ -1,6 +1,6 @@
 """The parts that all actors of a node share: options, environment, and refs to each other."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import Any, Final
 
@@ -9,6 +9,7 @@ from loguru import logger
 from actors import ActorSystem, Ref
 from cluster.assembly.client_budget import ClientBudget
 from cluster.config import Config
+from cluster.config.redis_ports import PortKind
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.core.telemetry.events import EventLog
@@ -122,7 +123,7 @@ class Wiring:
             "journal": not self._has_journal,
             "history": not self._threads,  # people watch real nodes only
             "http": not self._has_http,
-            "resp": config.resp is None,
+            "resp": not config.resp_addresses,
         }
         return frozenset(name for name, is_off in optional.items() if is_off)
 
@@ -186,12 +187,15 @@ class Wiring:
             self.log.log(level.upper(), "{}{}", text, more)
 
 
-def resp_advertised(config: Config, bound: str) -> str:
-    """Return where clients reach the Redis port: by the node's own name, if that leads there."""
-    resp = config.resp or bound
-    if is_wildcard(resp) or host_of(resp) == host_of(config.bind):
-        resp = config.advertise or config.bind
-    return format_address(parse_address(resp)[0], parse_address(bound)[1])
+def resp_advertised(config: Config, bound: Mapping[PortKind, str]) -> dict[PortKind, str]:
+    """Return where clients reach the Redis ports: by the node's own name, if that leads there."""
+    addresses = {}
+    for kind, address in bound.items():
+        named = config.resp_addresses.get(kind, address)
+        if is_wildcard(named) or host_of(named) == host_of(config.bind):
+            named = config.advertise or config.bind
+        addresses[kind] = format_address(parse_address(named)[0], parse_address(address)[1])
+    return addresses
 
 
 def advertised(wanted: str, bound: str) -> str:

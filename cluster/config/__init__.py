@@ -25,7 +25,7 @@ from cluster.config.membership import MembershipOptions
 from cluster.config.memory import MemoryOptions
 from cluster.config.placement import PlacementOptions
 from cluster.config.repair import RepairOptions
-from cluster.config.requests import RequestOptions
+from cluster.config.requests import FRAME_VALUES_MIN, RequestOptions
 from cluster.config.watching import WatchingOptions
 from cluster.core.storage.memory.sizing import MIB, left_for_hints, memory_max_within
 from cluster.core.values import NODE_ID_CHARS_MAX
@@ -44,10 +44,6 @@ from cluster.parsing.option_table import (
 )
 from cluster.parsing.text_file import read_text
 from cluster.parsing.values import host_of, is_local, is_wildcard, path, port_of
-
-FRAME_VALUES_MIN: Final = 2
-"""A frame must hold this many values of the largest size: room for the value itself, base64 under
-the JSON codec, and envelope."""
 
 TOMBSTONE_MARGIN_S: Final = 600.0
 """How much longer a tombstone is kept than hints of earlier writes."""
@@ -144,7 +140,8 @@ class Config(
     def _check_addresses(self) -> None:
         """Check that each port has an address of its own. Raises as `validate`."""
         taken = {"--bind": self.bind}
-        for option, address in (("--http", self.http), ("--resp", self.resp)):
+        redis = {kind.flag: address for kind, address in self.resp_addresses.items()}
+        for option, address in {"--http": self.http, **redis}.items():
             for other, where in taken.items():
                 if address is not None and _overlap(address, where):
                     raise ConfigError(
@@ -167,14 +164,15 @@ class Config(
 
     def openness(self) -> str:
         """Return a warning about open access that `--insecure` has not confirmed; empty: none."""
-        ports = (self.bind, self.http, self.resp)
+        ports = (self.bind, self.http, *self.resp_addresses.values())
         reached = [each for each in ports if each and not is_local(each)]
         is_encrypted = self.tls_cert is not None and self.tls_mode == "require"
         shows_certificates = is_encrypted and self.tls_client_auth == "required"
         if self.insecure or not reached or shows_certificates:
             return ""
         if self.auth_file is not None:
-            shown = {self.http: "by HTTP", self.resp: "by clients of Redis"}
+            shown = {self.http: "by HTTP"}
+            shown |= dict.fromkeys(self.resp_addresses.values(), "by clients of Redis")
             ways = [f"{how} at {where}" for where, how in shown.items() if where in reached]
             if not ways or is_encrypted:
                 return ""

@@ -2,6 +2,7 @@
 
 import attrs
 
+from cluster.config.redis_ports import PortKind
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.parsing.option_table import count, option, size, switch
 from cluster.parsing.values import OFF, completed, either, host_fixed_port, host_port, name, one_of
@@ -95,6 +96,16 @@ class JoiningOptions:
     )
     """It needs the extra `redis`."""
 
+    resp_ordered: str | None = option(
+        "resp-ordered",
+        either(OFF, completed(host_port, 6379)),
+        "HOST:PORT",
+        None,
+        "serve applications of Redis at this address, where every database is ordered",
+        unset="off",
+    )
+    """Its database n is database 16 + n of `--resp`. It needs the extra `redis`."""
+
     resp_master: str = option(
         "resp-master",
         name,
@@ -104,7 +115,7 @@ class JoiningOptions:
     )
 
     resp_spread: bool = switch("resp-spread", "as a sentinel, spread clients over all nodes")
-    """Give it to all nodes, and only if every client can reach the `--resp` of each."""
+    """Give it to all nodes, and only if every client can reach the Redis ports of each."""
 
     resp_request_max_bytes: int = size(
         "resp-request-max", "1MiB", "64GiB", "512MiB", "most memory of a Redis command or MULTI"
@@ -140,6 +151,12 @@ class JoiningOptions:
     )
     """Frames of 1 KiB and more are compressed if that makes them smaller. It costs CPU time, and
     saves network time."""
+
+    @property
+    def resp_addresses(self) -> dict[PortKind, str]:
+        """The addresses of the ports for clients of Redis that are to be opened."""
+        given = {PortKind.ALL: self.resp, PortKind.ORDERED: self.resp_ordered}
+        return {kind: address for kind, address in given.items() if address is not None}
 
     @property
     def founders(self) -> int:

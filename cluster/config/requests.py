@@ -1,10 +1,17 @@
 """Options for the limits of requests, and for how they are served."""
 
+from typing import Final
+
 import attrs
 
 from cluster.core.values import VALUE_BYTES_MAX, Level
 from cluster.parsing.option_table import count, milliseconds, option, seconds, size, switch
 from cluster.parsing.values import choice
+
+FRAME_VALUES_MIN: Final = 2
+"""A frame must hold this many values of the largest size: room for the value itself, base64 under
+the JSON codec, and envelope."""
+USUAL_FRAME_BYTES: Final = 4 << 20
 
 
 @attrs.frozen(kw_only=True, slots=False)
@@ -64,7 +71,15 @@ class RequestOptions:
     )
     """Such a script holds up its node, for at most 0.1 s with the default."""
 
-    frame_max_bytes: int = size("frame-max", "64KiB", "256MiB", "4MiB", "largest websocket message")
+    frame_max_bytes: int = size(
+        "frame-max",
+        "64KiB",
+        "256MiB",
+        None,
+        "largest websocket message",
+        unset="4MiB, or twice --value-max if that is more",
+        derived=lambda options: max(USUAL_FRAME_BYTES, FRAME_VALUES_MIN * options.value_max_bytes),
+    )
     """Nothing larger is ever read or allocated. At least twice `--value-max`."""
 
     clock_offset_max_ms: int = milliseconds(

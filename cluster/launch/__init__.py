@@ -56,6 +56,7 @@ class NodeProcess:
         ws: websocket address `host:port`, once it listens; the same after a restart.
         http: HTTP address; empty if HTTP is off.
         resp: address for clients of Redis, the same after a restart; empty if there is none.
+        resp_ordered: the same for `--resp-ordered`.
         out_path: file with its standard output, from all its boots.
         log_path: file with its log, from all its boots.
         seeds: websocket addresses that the next start uses as seeds.
@@ -73,6 +74,7 @@ class NodeProcess:
     _out_start_bytes: int = 0
     _kept_ports: ExitStack = attrs.field(factory=ExitStack)
     seeds: tuple[str, ...] = ()
+    resp_ordered: str = ""
 
     @property
     def pid(self) -> int:
@@ -101,8 +103,9 @@ class NodeProcess:
         self.seeds = tuple(seeds)
         seed_options = [part for seed in seeds for part in ("--seed", seed)]
         named = [part.replace("{node}", self.id) for part in self._command]
-        if self.resp and "--resp" in named:  # the port that it got before
-            named[named.index("--resp") + 1] = self.resp
+        for flag, address in (("--resp", self.resp), ("--resp-ordered", self.resp_ordered)):
+            if address and flag in named:  # the port that it got before
+                named[named.index(flag) + 1] = address
         command = [*named, "--node-id", self.id, "--bind", bind, "--http", http]
         with ExitStack() as files:
             out = files.enter_context(self.out_path.open("ab"))
@@ -130,6 +133,7 @@ class NodeProcess:
         self.ws = fields["ws"]
         self.http = "" if fields["http"] == "off" else fields["http"]
         self.resp = fields.get("resp", "")
+        self.resp_ordered = fields.get("resp_ordered", "")
         self.free_ports()
 
     async def wait_ready(self, timeout_s: float = READY_TIMEOUT_S) -> None:
@@ -145,7 +149,7 @@ class NodeProcess:
         code = await self._started.wait()
         self._tell_guard(f"-{self._started.pid}")
         self.free_ports()
-        for address in filter(None, (self.ws, self.http, self.resp)):
+        for address in filter(None, (self.ws, self.http, self.resp, self.resp_ordered)):
             self._kept_ports.enter_context(kept_port(address))
         return code
 

@@ -122,7 +122,7 @@ class NodeThread(threading.Thread):
 
         async def announce() -> None:
             await node.bound.wait()
-            self._addresses = node.address, node.http_address, node.resp_address
+            self._addresses = node.address, node.http_address, node.resp_addresses.get("resp", "")
             self._listens.set()
             await node.serving.wait()
             self._serves.set()

@@ -127,13 +127,18 @@ def option(
     metavar: str,
     default: str | None,
     help: str,  # noqa: A002 - the word that argparse and people use
+    *,
+    derived: Callable[[Any], Any] | None = None,
     **more: Any,
 ) -> Any:
-    """Make a field of an options class; see `Option`. Names are unique within a class."""
+    """Make a field of an options class; see `Option`. Names are unique within a class.
+
+    `derived` returns the default, given the object with its earlier fields.
+    """
     made = Option(name=name, parse=parse, metavar=metavar, default=default, help=help, **more)
     return attrs.field(
         kw_only=True,
-        factory=made.default_value,
+        default=attrs.Factory(derived or (lambda _: made.default_value()), takes_self=True),
         metadata={_METADATA_KEY: made},
         repr=not made.is_secret,
     )

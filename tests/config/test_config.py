@@ -75,7 +75,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "tls-mode": "prefer", "allowed-host": "cache.example",
         "data-dir": "/d", "fsync-interval": "2s",
         "resp": "127.0.0.1:3", "resp-master": "web", "resp-redeliver": "all",
-        "resp-spread": "true", "resp-request-max": "2MiB",
+        "resp-spread": "true", "resp-request-max": "2MiB", "resp-ordered": "127.0.0.1:4",
     }  # fmt: skip
     assert set(texts) == {each.name for each in options_of(Config)}
     switches = {each.name for each in options_of(Config) if each.switch}
@@ -250,7 +250,7 @@ def test_a_node_that_is_open_to_others_says_so_until_that_is_confirmed(arguments
         (["--bind", "[0::0]:7946"], "--advertise: needed"),
         (["--bind", "0:7946"], "--advertise: needed"),
         (["--advertise", "0.0.0.0:1"], "--advertise"),
-        (["--value-max", "3MiB"], "--frame-max"),
+        (["--value-max", "3MiB", "--frame-max", "4MiB"], "--frame-max"),
         (
             ["--tombstone-ttl", "190m"],
             "--tombstone-ttl: 11400 s are too short for --hint-ttl 10800",

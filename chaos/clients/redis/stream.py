@@ -13,6 +13,7 @@ from typing import Final
 
 import trio
 
+from cluster.config.redis_ports import PortKind
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost
 from cluster.gateway.access.arrivals import Arrivals
@@ -24,6 +25,8 @@ from cluster.net.simulation.network import MemoryTransport
 from cluster.net.simulation.processor import OPENING_S, Contents, Processor
 
 RESP_PORT: Final = 6379
+RESP_PORTS: Final = {PortKind.ALL: RESP_PORT, PortKind.ORDERED: 6380}
+"""Where simulated nodes listen, whatever addresses their options name."""
 CUT_RATE: Final = 0.15
 """Probability that the bytes of a send are cut once more."""
 FRAME_BYTES_MAX: Final = 64 * 1024
@@ -218,13 +221,14 @@ class MemoryPort:
         transport: of the node.
         host: its name.
         rng: decides where bytes are cut.
+        kind: which port of the node it is.
     """
 
-    def __init__(self, transport: Transport, host: str, rng: random.Random) -> None:
+    def __init__(self, transport: Transport, host: str, rng: random.Random, kind: PortKind) -> None:
         assert isinstance(transport, MemoryTransport), "the network is simulated"
         self._transport: Final = transport
         self._rng: Final = rng
-        self.address: Final = f"{host}:{RESP_PORT}"
+        self.address: Final = f"{host}:{RESP_PORTS[kind]}"
 
     async def accept(
         self, connections: trio.Nursery, handle: Handle, arrivals: Arrivals, failures: Counter

@@ -18,6 +18,7 @@ from actors import ActorSystem, AskFailed, Request
 from actors.calls import records_of, with_silences
 from actors.tracing import TraceRecord
 from cluster.config import Config
+from cluster.config.redis_ports import PortKind
 from cluster.core.identity.identity import UNRESTRICTED, Identity
 from cluster.core.journal.ledger import BEHIND_S
 from cluster.core.membership.restart import LASTING, obstacles
@@ -258,7 +259,7 @@ class ControlApi(ControlAccess):
         end: Callable[[], None],
         access_control: AccessControl,
         http_address: str = "",
-        resp_address: str = "",
+        resp_addresses: Mapping[PortKind, str] | None = None,
         faults: NodeFaults | None = None,
         certificates: Certificates | None = None,
     ) -> None:
@@ -272,14 +273,14 @@ class ControlApi(ControlAccess):
             end: begins a clean shutdown, as SIGTERM does.
             access_control: checks permissions.
             http_address: where HTTP is bound; empty if it is off.
-            resp_address: where clients reach the Redis port; the same.
+            resp_addresses: where clients reach the Redis ports that are open.
             faults: how to inject faults into this node; None if that is off.
             certificates: TLS of its connections; None if they have none.
         """
         super().__init__(node, config, events, access_control, faults)
         self._system = system
         self.http_address: Final = http_address
-        self._resp_address: Final = resp_address
+        self._resp_addresses: Final = resp_addresses or {}
         self.channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
         self._started_at = node.environment.now()
         self._drain: Final = DrainTopic(node, self._own_status, end)
@@ -394,7 +395,7 @@ class ControlApi(ControlAccess):
             "boot": 0 if own is None else own.boot,
             "address": "" if own is None else own.address,
             "http": self.http_address,
-            "resp": self._resp_address,
+            **{kind.value: self._resp_addresses.get(kind, "") for kind in PortKind},
             "cluster": self._config.cluster_name,
             "release": release(),
             "protocol": PROTOCOL_VERSION,

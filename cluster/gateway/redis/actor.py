@@ -7,13 +7,16 @@ answers delays only itself. The rest of a long pipeline is received meanwhile (`
 While it has nothing to do, it leaves the connection to the one task of `lone_commands`.
 """
 
+from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import attrs
 import trio
 
 from actors import Behaviour, Context
+from cluster.config.redis_ports import PortKind
 from cluster.core.identity.attempts import place_of
 from cluster.core.identity.shared_capacity import SharedCapacity
 from cluster.core.redis.answers import Problem, encoded
@@ -95,7 +98,7 @@ class RedisActor(Behaviour[Any]):
         services: what connections share.
         transactions: executes those of all connections.
         client: connects this node to the cluster as its commands need it.
-        port: accepts the connections; it stays open when this actor stops.
+        ports: accept the connections; they stay open when this actor stops.
         registry: for metrics of connections.
         places: limits connections of all clients, and of each identity.
         connections_max: most open connections.
@@ -109,7 +112,7 @@ class RedisActor(Behaviour[Any]):
         services: Services,
         transactions: Transactions,
         client: OwnDriver,
-        port: RespPort,
+        ports: Mapping[PortKind, RespPort],
         *,
         registry: Registry,
         places: ClientSlots,
@@ -118,8 +121,8 @@ class RedisActor(Behaviour[Any]):
     ) -> None:
         self._client: Final = client
         self._local: Final = services.store.local
-        self._lone: Final = LoneCommands(services, port.poller())
-        self._port: Final = port
+        self._lone: Final = LoneCommands(services, next(iter(ports.values())).poller())
+        self._ports: Final = ports
         self._places: Final = places
         self._connections_max: Final = connections_max
         self._certificates: Final = certificates
@@ -209,13 +212,14 @@ class RedisActor(Behaviour[Any]):
     async def stopping(self, ctx: Context[Any]) -> None:
         """Let commands finish, for a limited time.
 
-        If the node stops, its port refuses connections first, so that clients whose connections end
+        If the node stops, its ports refuse connections first, so that clients whose connections end
         find another node.
         """
         del ctx
         self._accepting.cancel("the node stops")
         if self._local.is_closed:
-            self._port.refuse()
+            for port in self._ports.values():
+                port.refuse()
             self._services.ordered.port_closed.set()
         self._stop.set()
         await self._stopped.wait()
@@ -245,7 +249,9 @@ class RedisActor(Behaviour[Any]):
         failures = self._ended.labels("not_accepted")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(arrivals.run)
-            await self._port.accept(connections, self._accept, arrivals, failures)
+            for kind, port in self._ports.items():
+                handle = partial(self._accept, kind)
+                nursery.start_soon(port.accept, connections, handle, arrivals, failures)
 
     def _has_commands(self, data: bytes) -> bool:
         """Whether the first bytes of a connection are more than what libraries send to open it."""
@@ -256,7 +262,7 @@ class RedisActor(Behaviour[Any]):
         parsed = parser.feed(data)
         return parsed.has_more or any(each[0].lower() not in _GREETINGS for each in parsed.commands)
 
-    async def _accept(self, tcp: RespStream) -> None:
+    async def _accept(self, kind: PortKind, tcp: RespStream) -> None:
         """Serve one connection from its first byte to its last. Raises no `Exception`."""
         self._accepted += 1
         number, outcome = self._accepted, "done"
@@ -271,7 +277,7 @@ class RedisActor(Behaviour[Any]):
             if stream is None:
                 outcome = "refused"
                 return
-            await self._converse(stranger, stream)
+            await self._converse(kind, stranger, stream)
         except* (trio.BrokenResourceError, trio.ClosedResourceError):
             outcome = "lost"
         except* TlsFailed as failed:
@@ -314,7 +320,7 @@ class RedisActor(Behaviour[Any]):
             return await accepted(tcp, own.current.http, own.plain)
         return None
 
-    async def _converse(self, stranger: _Stranger, stream: RespStream) -> None:
+    async def _converse(self, kind: PortKind, stranger: _Stranger, stream: RespStream) -> None:
         number = stranger.number
 
         def take_place(principal: Principal) -> str | None:
@@ -332,6 +338,7 @@ class RedisActor(Behaviour[Any]):
             stream.remote,
             stream.certificate_names,
             take_place,
+            kind,
         )
         await client.enter(reads_own=self._services.reads_own)
         self._clients[number] = client, stream
@@ -356,7 +363,7 @@ class RedisActor(Behaviour[Any]):
                 pipeline,
                 lambda: nursery.start_soon(self._pass_on, client, connection, stream),
             )
-            connection.call.session = self._port.session_of(stream.remote)
+            connection.call.session = self._ports[kind].session_of(stream.remote)
             RUNNING.set(connection.call)
             try:
                 problem = await self._answer(connection, pipeline)

@@ -6,6 +6,7 @@ from typing import Final
 
 import trio
 
+from cluster.config.redis_ports import PortKind
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.redis.answers import RESP2
 from cluster.core.redis.cell import CommandError
@@ -26,11 +27,12 @@ class RespClient:
         certificate_names: the names in the certificate that it has shown.
         take_place: called with the principal once the client has authenticated; returns why there
             is no room for its connection, or None.
+        port: at which it has connected.
 
     Attributes:
         principal: who the client is; None while it has not authenticated.
         protocol: the version that it has chosen.
-        database: that it has chosen.
+        database: that it has chosen, by its number in the cluster.
         reads_own: whether the own copy of this node may answer its reads.
         name: which it has given to this connection.
         library: name and version of its library, if it has sent them.
@@ -47,7 +49,9 @@ class RespClient:
         remote: str,
         certificate_names: tuple[str, ...] = (),
         take_place: Callable[[Principal], str | None] = lambda _: None,
+        port: PortKind = PortKind.ALL,
     ) -> None:
+        self.port: Final = port
         self.number: Final = number
         self.remote: Final = remote
         self._access_control: Final = access_control
@@ -55,7 +59,7 @@ class RespClient:
         self._take_place: Final = take_place
         self.principal: Principal | None = None
         self.protocol = RESP2
-        self.database = 0
+        self.database = port.databases[0]
         self.reads_own = False
         self.name = b""
         self.library: dict[bytes, bytes] = {}
@@ -73,6 +77,11 @@ class RespClient:
         assert self.principal is not None, "commands on keys need an identity"
         return self.principal.identity
 
+    @property
+    def selected(self) -> int:
+        """The number that its database has at its port."""
+        return self.port.databases.index(self.database)
+
     def party(self) -> str:
         """The identity or address for which its bytes count in `KeptBytes`."""
         return self.remote if self.principal is None else self.principal.party
@@ -86,7 +95,10 @@ class RespClient:
         """Begin as new: known by its certificate, or anonymous, if that is enough."""
         if self.principal is not None:  # a stranger gets no more time by RESET
             self.entered_at = trio.current_time()
-        self.protocol, self.database, self.name, self.principal = RESP2, 0, b"", None
+        self.protocol = RESP2
+        self.database = self.port.databases[0]
+        self.name = b""
+        self.principal = None
         self.reads_own, self._shown = reads_own, None
         names, access_control = self._certificate_names, self._access_control
         if names or access_control.authority.accepts_anonymous():
@@ -163,7 +175,7 @@ class RespClient:
             "name": self.name.decode("latin-1"),
             "age": int(trio.current_time() - self.connected_at),
             "flags": "P" * bool(channels or patterns) + "r" * self.reads_own or "N",
-            "db": self.database,
+            "db": self.selected,
             "sub": channels,
             "psub": patterns,
             "user": self.user or DEFAULT_USER.decode(),

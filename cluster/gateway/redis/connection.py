@@ -145,7 +145,7 @@ class RespConnection:
             stream.is_open,
             self._refusal,
             self._repeats,
-            services.reports.serves_as_master,
+            partial(services.reports.serves_as_master, client.port),
         )
         self._transaction: Final = TransactionCommands(
             services, transactions, client, self.ordered, self._refusal, self._handle
@@ -205,7 +205,7 @@ class RespConnection:
             self._repeats.end_pipeline()
         has_failed = self.call.outcome in ("timeout", "unavailable")
         self._log.end(self.call)
-        if has_failed and await self._services.reports.is_master_no_longer():
+        if has_failed and await self._services.reports.is_master_no_longer(self._client.port):
             self._client.is_leaving = True  # so that it asks its sentinels again
 
     async def execute_taken(self) -> None:

@@ -7,9 +7,9 @@ from typing import Final, TypeAlias
 import attrs
 import trio
 
+from cluster.config.redis_ports import PortKind
 from cluster.core.identity.identity import Scope
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.ordered.names import DATABASES
 from cluster.core.redis.answers import OK, RESP2, RESP3, Answer, Problem, Written
 from cluster.core.redis.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
 from cluster.core.redis.scans import cursor_in, scan_options
@@ -110,10 +110,10 @@ async def _readwrite(_: Services, client: RespClient, __: Sequence[bytes]) -> An
 
 
 async def _select(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    database = integer(arguments[0])
-    if not 0 <= database < DATABASES.stop:
+    number = integer(arguments[0])
+    if not 0 <= number < len(client.port.databases):
         raise CommandError("ERR DB index is out of range")
-    client.database = database
+    client.database = client.port.databases[number]
     return OK
 
 
@@ -318,7 +318,8 @@ async def _flush(
     check_flush(arguments)
     identity, own = client.identity, client.database
     try:
-        await services.keyspace.flush(own if name == "flushdb" else None, identity)
+        if client.port is PortKind.ALL:
+            await services.keyspace.flush(own if name == "flushdb" else None, identity)
         if name != "flushdb":
             await services.ordered.flush_all(client.identity, own if name == FLUSH_OTHERS else None)
     except ClusterError as error:
@@ -397,13 +398,13 @@ async def _command(services: Services, _: RespClient, arguments: Sequence[bytes]
 
 
 async def _config(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return services.reports.config(arguments, client.database)
+    return services.reports.config(arguments, client)
 
 
 async def _info(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     keyspace = services.keyspace if client.may_read_all else None
     wall_ms = services.wall_ms()
-    return await services.reports.info(arguments, VERSION, keyspace, wall_ms, client.database)
+    return await services.reports.info(arguments, VERSION, keyspace, wall_ms, client)
 
 
 async def _slowlog(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
@@ -411,7 +412,7 @@ async def _slowlog(services: Services, client: RespClient, arguments: Sequence[b
 
 
 async def _sentinel(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await services.reports.sentinel(arguments, client.remote)
+    return await services.reports.sentinel(arguments, client.remote, client.port)
 
 
 async def _role(_: Services, __: RespClient, ___: Sequence[bytes]) -> Answer:

@@ -78,7 +78,7 @@ class MalformedError(Exception):
     """Raised for input that is no command; the message is that of Redis, which then hangs up."""
 
 
-def check_parser() -> None:
+def check_parser(flag: str = "--resp") -> None:
     """Check that hiredis is installed.
 
     Raises:
@@ -87,7 +87,7 @@ def check_parser() -> None:
     try:
         import hiredis  # noqa: F401, PLC0415 - an extra
     except ImportError:
-        raise ConfigError("--resp: needs the extra `redis`: pip install hiredis") from None
+        raise ConfigError(f"{flag}: needs the extra `redis`: pip install hiredis") from None
 
 
 @attrs.define

@@ -9,6 +9,7 @@ from typing import Final, Protocol, TypeAlias
 
 import trio
 
+from cluster.config.redis_ports import PortKind
 from cluster.core.telemetry.metrics import Counter
 from cluster.core.values import hash_of
 from cluster.gateway.access.arrivals import Arrivals
@@ -87,7 +88,7 @@ class RespPort(Protocol):
         """Start `handle` in the nursery for each connection at its turn, until cancelled."""
 
     def poller(self) -> Poller:
-        """Return a new poller for the connections of this port."""
+        """Return a new poller for the connections of all Redis ports of this node."""
 
     def session_of(self, remote: str) -> int:
         """Return the session in the chains of a new connection from an address."""
@@ -180,10 +181,10 @@ class SocketPort:
                 each.shutdown(socket.SHUT_RDWR)
 
 
-async def open_resp(address: str) -> list[socket.socket]:
+async def open_resp(address: str, kind: PortKind = PortKind.ALL) -> list[socket.socket]:
     """Open listening sockets at `host:port`, on one port; port 0 picks a free one.
 
     Raises:
         OSError: the port is taken, or the name is unknown; `strerror` is a message for users.
     """
-    return await open_port(address, BACKLOG, "clients of Redis", "--resp")
+    return await open_port(address, BACKLOG, "clients of Redis", kind.flag)

@@ -9,6 +9,7 @@ from contextlib import aclosing
 from typing import Any, Final, TypeAlias
 
 from cluster.config import Config
+from cluster.config.redis_ports import PortKind
 from cluster.core.ordered.names import DATABASES as ORDERED_DATABASES
 from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.cell import CommandError
@@ -30,7 +31,6 @@ from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 
 SETTINGS: Final[Mapping[str, str]] = {
-    "databases": str(ORDERED_DATABASES.stop),
     "notify-keyspace-events": "",
     "save": "",
     "slowlog-log-slower-than": f"{SLOW_S * 1e6:.0f}",
@@ -74,7 +74,7 @@ class Reports:
         log: records the commands at this node.
         uptime_s: how long the node has run.
         settings: the options of the node as CONFIG GET names them; see `settings_of`.
-        master: the name that SENTINEL knows, and the address at which clients reach this port.
+        master: the name that SENTINEL knows, and the addresses at which clients reach the ports.
         spreads: see `--resp-spread`.
 
     Attributes:
@@ -92,7 +92,7 @@ class Reports:
         log: CommandLog,
         uptime_s: Callable[[], float],
         settings: Mapping[str, str] | None = None,
-        master: tuple[str, str] = ("", ""),
+        master: tuple[str, Mapping[PortKind, str]] = ("", {}),
         *,
         spreads: bool = False,
     ) -> None:
@@ -101,10 +101,10 @@ class Reports:
         self.log: Final = log
         self._uptime_s: Final = uptime_s
         self._settings: Final = {**SETTINGS, **(settings or {})}
-        self._master_name, self._address = master
+        self._master_name, self._addresses = master
         self._spreads: Final = spreads
-        self._was_master = spreads
-        """Whether a sentinel may have sent clients here."""
+        self._masters: Final = set(PortKind if spreads else ())
+        """The ports to which a sentinel may have sent clients."""
         self.kill: Callable[[RespClient], None] = lambda _: None
         self.ordered_reads = Counter[bool]()
         self.clients: Callable[[], int] = lambda: 0
@@ -132,18 +132,20 @@ class Reports:
             return _keys_of(rest)
         return wrong_subcommand("command", arguments[0], ("count", "getkeys"))
 
-    def _settings_in(self, database: int) -> Mapping[str, str]:
-        is_ordered = database in ORDERED_DATABASES
-        return self._settings | ({"maxmemory-policy": "noeviction"} if is_ordered else {})
+    def _settings_for(self, client: RespClient) -> Mapping[str, str]:
+        settings = self._settings | {"databases": str(len(client.port.databases))}
+        if client.database in ORDERED_DATABASES:
+            settings["maxmemory-policy"] = "noeviction"
+        return settings
 
-    def config(self, arguments: Sequence[bytes], database: int) -> Answer:
+    def config(self, arguments: Sequence[bytes], client: RespClient) -> Answer:
         """CONFIG GET name [name ...] | RESETSTAT."""
         word, *names = arguments
         what = word.lower()
         if what == b"get" and names:
             wanted = [glob(name.lower()) for name in names]
             settings = {
-                key.encode(): value.encode() for key, value in self._settings_in(database).items()
+                key.encode(): value.encode() for key, value in self._settings_for(client).items()
             }
             return {key: value for key, value in settings.items() if any(f(key) for f in wanted)}
         if what == b"resetstat" and not names:
@@ -163,22 +165,22 @@ class Reports:
         is_up = status["ready"] and 2 * status["partitions_without_quorum"] <= status["partitions"]
         return status if is_up else None
 
-    def serves_as_master(self) -> bool:
+    def serves_as_master(self, kind: PortKind) -> bool:
         """Whether clients of sentinels may be connected here."""
-        return self._was_master
+        return kind in self._masters
 
-    async def is_master_no_longer(self) -> bool:
+    async def is_master_no_longer(self, kind: PortKind) -> bool:
         """Whether clients of sentinels may be connected here, and would be sent elsewhere now."""
-        return self._was_master and not await self._status_if_up(self._node_id)
+        return kind in self._masters and not await self._status_if_up(self._node_id)
 
-    async def _spread(self, remote: str) -> str:
+    async def _spread(self, remote: str, kind: PortKind) -> str:
         """The Redis port of the node that a client's host belongs to; empty: that is not up."""
         members = await ask(self.log.node, "peers", GetMembers(), self._store.timeout_s)
         alive, host = [x.id for x in members if x.state == STATE_ALIVE], parse_address(remote)[0]
         node = max(alive or [self._node_id], key=lambda each: hash_of(f"{each} {host}".encode()))
-        return str((await self._status_if_up(node, SPREAD_S) or {}).get("resp", ""))
+        return str((await self._status_if_up(node, SPREAD_S) or {}).get(kind, ""))
 
-    async def sentinel(self, arguments: Sequence[bytes], remote: str) -> Answer:
+    async def sentinel(self, arguments: Sequence[bytes], remote: str, kind: PortKind) -> Answer:
         """Answer a client as a sentinel. While this node is down, the client asks the next one."""
         word, *names = arguments
         what = word.lower().decode("latin-1")
@@ -190,10 +192,11 @@ class Reports:
             return NO_LIST if is_asked_where else Problem("ERR No such master with that name")
         if what in ("replicas", "sentinels", "slaves"):
             return []
-        status, self._was_master = await self._status_if_up(self._node_id), True
+        status = await self._status_if_up(self._node_id)
+        self._masters.add(kind)
         is_up = status is not None
-        other = await self._spread(remote) if is_up and self._spreads else ""
-        host, port = parse_address(other or self._address)
+        other = await self._spread(remote, kind) if is_up and self._spreads else ""
+        host, port = parse_address(other or self._addresses[kind])
         if what == "get-master-addr-by-name":
             return [host.encode(), b"%d" % port] if is_up else NO_LIST
         master: Answer = {
@@ -214,7 +217,7 @@ class Reports:
         version: bytes,
         keyspace: Keyspace | None,
         wall_ms: int,
-        database: int,
+        client: RespClient,
     ) -> Answer:
         """Answer INFO [section ...].
 
@@ -223,7 +226,7 @@ class Reports:
             version: of Redis.
             keyspace: None if the client may not read all keys: it gets no sizes then.
             wall_ms: the wall clock.
-            database: of the client.
+            client: that asks.
         """
         named = {word.lower() for word in arguments}
         wants_all = not named or not named.isdisjoint((b"default", b"all", b"everything"))
@@ -231,7 +234,7 @@ class Reports:
         sections: dict[str, _Fields | Callable[[], Awaitable[_Fields | None]]] = {
             "Server": lambda: self._server(version),
             "Clients": {"connected_clients": self.clients(), "blocked_clients": blocked},
-            "Memory": {} if keyspace is None else lambda: self._memory(database),
+            "Memory": {} if keyspace is None else lambda: self._memory(client),
             "Persistence": {"loading": 0},
             "Stats": {name: total - self._reset[name] for name, total in self._totals().items()},
             "Replication": {"role": "master", "connected_slaves": 0},
@@ -239,7 +242,9 @@ class Reports:
             "Cluster": {"cluster_enabled": 0},
             "Keyspace": {}
             if keyspace is None
-            else lambda: self._keyspace(keyspace, wall_ms, is_named=b"keyspace" in named),
+            else lambda: self._keyspace(
+                keyspace, wall_ms, client.port, is_named=b"keyspace" in named
+            ),
         }
         if named.isdisjoint((b"commandstats", b"all", b"everything")):
             del sections["Commandstats"]
@@ -263,13 +268,13 @@ class Reports:
             "uptime_in_days": uptime_s // 86_400,
         }
 
-    async def _memory(self, database: int) -> _Fields:
+    async def _memory(self, client: RespClient) -> _Fields:
         """The memory that the records of this node need."""
         try:
             status = await self._store.ask("status", self._node_id)
         except ClusterError:
             return {}
-        used, policy = status["memory_bytes"], self._settings_in(database).get("maxmemory-policy")
+        used, policy = status["memory_bytes"], self._settings_for(client).get("maxmemory-policy")
         return {
             "used_memory": used,
             "used_memory_human": f"{used / 2**20:.2f}M",
@@ -290,13 +295,15 @@ class Reports:
         }
 
     async def _keyspace(
-        self, keyspace: Keyspace, wall_ms: int, *, is_named: bool
+        self, keyspace: Keyspace, wall_ms: int, kind: PortKind, *, is_named: bool
     ) -> _Fields | None:
         """The keys of each database; None if they are not counted.
 
         Many keys are counted only for a client that names this section, and their expiry is not.
         """
         try:
+            if kind is PortKind.ORDERED:
+                return await self._ordered(kind)
             status = await self._store.ask("status", self._node_id)
             are_few = status["keys"] <= FEW_KEYS and status["bytes"] <= FEW_BYTES
             if not (are_few or is_named):
@@ -310,7 +317,7 @@ class Reports:
                         few += keys
                     elif not is_named:
                         return None
-            ordered = await self._ordered()
+            ordered = await self._ordered(kind)
             if are_few:
                 return await self._with_expiry(few, wall_ms) | ordered
         except ClusterError:
@@ -319,7 +326,7 @@ class Reports:
             return None
         return {f"db{at}": f"keys={counts[at]}" for at in range(DATABASES) if counts[at]} | ordered
 
-    async def _ordered(self) -> _Fields:
+    async def _ordered(self, kind: PortKind) -> _Fields:
         """The lines of the ordered databases; one that cannot be read has none."""
         fields: _Fields = {}
         for row in (await self._store.ask("databases", self._node_id))["databases"]:
@@ -329,7 +336,7 @@ class Reports:
                     if "expires" in row
                     else ""
                 )
-                fields[f"db{row['database']}"] = f"keys={row['keys']}{more}"
+                fields[f"db{kind.databases.index(row['database'])}"] = f"keys={row['keys']}{more}"
         return fields
 
     async def _with_expiry(self, keys: Sequence[bytes], wall_ms: int) -> _Fields:

@@ -38,6 +38,7 @@ async def test_status():
             "address": "n1.example:7946",
             "http": "127.0.0.1:8946",
             "resp": "",
+            "resp_ordered": "",
             "cluster": "default",
             "release": release(),
             "protocol": 1,

@@ -11,6 +11,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from actors import ChildSpec
+from cluster.config.redis_ports import PortKind
 from cluster.core.identity.proofs import digest_of
 from cluster.core.values import Level
 from cluster.gateway.access.client_slots import ClientSlots
@@ -73,7 +74,7 @@ async def port(connections_max=10, certificates=None, identities=None, request_m
                     services,
                     Transactions(services, node.registry, rng, may_fill=lambda: False),
                     client,
-                    SocketPort([listener]),
+                    {PortKind.ALL: SocketPort([listener])},
                     registry=node.registry,
                     places=ClientSlots("n1", connections_max, node.control.access_control.usages),
                     connections_max=connections_max,

@@ -9,6 +9,7 @@ import trio
 from actors.testing import virtual
 from cluster.client.control.key_listing import KeyListing
 from cluster.config import Config
+from cluster.config.redis_ports import PortKind
 from cluster.core.redis.answers import NO_LIST
 from cluster.gateway.redis import reports
 from tests.gateway.kit.identities import rules
@@ -95,8 +96,10 @@ async def test_a_node_names_itself_as_the_master_while_it_is_ready():
             return self
 
     store = Store(ready=True, members=3, partitions=8, partitions_without_quorum=4)
-    own = reports.Reports(store, Mock(), trio.current_time, master=("web", "10.0.0.7:6379"))
-    ask = partial(own.sentinel, remote="client:1")
+    own = reports.Reports(
+        store, Mock(), trio.current_time, master=("web", {PortKind.ALL: "10.0.0.7:6379"})
+    )
+    ask = partial(own.sentinel, remote="client:1", kind=PortKind.ALL)
     where = [b"GET-MASTER-ADDR-BY-NAME", b"web"]
     assert await ask(where) == [b"10.0.0.7", b"6379"]
     assert (await ask([b"masters"]))[0][b"flags"] == b"master"

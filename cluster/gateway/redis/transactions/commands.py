@@ -212,7 +212,7 @@ class TransactionCommands:
     def _crosses_ordered(self, database: bytes) -> bool:
         """Whether SELECT would enter or leave an ordered database."""
         is_ordered = self._ordered.is_selected or database in [b"%d" % each for each in DATABASES]
-        return is_ordered and database != b"%d" % self._client.database
+        return is_ordered and database != b"%d" % self._client.selected
 
     async def multi(self, _: Sequence[bytes]) -> Answer:
         """MULTI."""

@@ -9,6 +9,7 @@ from actors.testing import virtual
 from chaos.clients.redis.stream import MemoryPoller
 from cluster.assembly.wiring import resp_advertised
 from cluster.config import Config
+from cluster.config.redis_ports import PortKind
 from cluster.errors import ConnectionLost, Timeout, Unavailable
 from cluster.gateway.redis import ordered as port
 from cluster.gateway.redis.connection import RespConnection
@@ -181,7 +182,7 @@ async def test_without_a_majority_a_pop_fails_before_the_subscription_of_its_wor
 )
 def test_a_sentinel_names_the_host_of_the_certificate(host, named):
     config = Config(bind="10.0.0.7:7946", advertise="cache:7946", resp=f"{host}:0")
-    assert resp_advertised(config, f"{host}:6379") == f"{named}:6379"
+    assert resp_advertised(config, {PortKind.ALL: f"{host}:6379"}) == {"resp": f"{named}:6379"}
 
 
 @virtual()
