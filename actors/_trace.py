@@ -72,6 +72,9 @@ class Kind(enum.StrEnum):
     """A wait of `took` seconds has ended; `type` says for what."""
     FAULT = "fault"
     """An injected fault has hit the request or round `cause_id`; `outcome` names it."""
+    DECISION = "decision"
+    """An actor has decided what `type` says. `outcome` is the peer, and after ": " any detail;
+    `bytes` is the amount."""
 
 
 Record: TypeAlias = (
