@@ -112,6 +112,11 @@ class AbandonTopic:
     request: AnswerTopic
 
 
+def is_cut_off(without_quorum: int, partitions: int) -> bool:
+    """Whether a node lacks a quorum for most partitions, so that clients should use another."""
+    return 2 * without_quorum > partitions
+
+
 class ControlAccess:
     """Lets one actor use the control topics, which the actor `control` answers.
 
@@ -204,12 +209,19 @@ class ControlAccess:
             self._node.actor("control").tell_control(AbandonTopic(request))
             raise
 
-    async def readiness(self, timeout_s: float) -> str:
-        """Why this node cannot serve requests; empty if it can."""
+    async def readiness(self, timeout_s: float, *, needs_quorum: bool = False) -> str:
+        """Why this node cannot serve requests; empty if it can. See also `is_cut_off`."""
         ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
         voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
         silent = await ask(self._node, "peers", GetUnreachable(), timeout_s)
-        return self._reason(ring, voting, silent)
+        reason = self._reason(ring, voting, silent)
+        if reason or not needs_quorum:
+            return reason
+        assert ring.view is not None, "a node without a ring has a reason"
+        total = ring.view.virtual_nodes
+        if is_cut_off(voting.without_quorum, total):
+            return f"this node reaches no quorum for {voting.without_quorum} of {total} partitions"
+        return ""
 
     async def learn(self, timeout_s: float) -> bool:
         """Update the known ids by address for faults; returns whether this node has a ring."""

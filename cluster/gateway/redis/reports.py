@@ -21,6 +21,7 @@ from cluster.core.telemetry.calls import SLOW_S
 from cluster.core.telemetry.history import total_of
 from cluster.core.values import hash_of
 from cluster.errors import ClusterError
+from cluster.gateway.control.api import is_cut_off
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import SLOWLOG_MAX, CommandLog
 from cluster.gateway.redis.keyspace import DATABASES, Keyspace, database_of
@@ -162,8 +163,8 @@ class Reports:
             status = await self._store.ask("status", node, timeout_s=timeout_s)
         except ClusterError:  # it does not take part now
             return None
-        is_up = status["ready"] and 2 * status["partitions_without_quorum"] <= status["partitions"]
-        return status if is_up else None
+        lacks_quorum = is_cut_off(status["partitions_without_quorum"], status["partitions"])
+        return status if status["ready"] and not lacks_quorum else None
 
     def serves_as_master(self, kind: PortKind) -> bool:
         """Whether clients of sentinels may be connected here."""
