@@ -65,7 +65,7 @@ _IGNORED: Final = packed_numbers((_WAKE,))
 _NUMBERED_BYTES: Final = 16
 """Tag and number of a batch, which the contexts of its spans follow."""
 _ALONE: Final = packed_numbers((1,))
-"""Follows these if the batch `is_alone`."""
+"""Follows these if the batch `is_alone`. The term of a bound batch comes last."""
 
 
 def batch_of(part: OrderedPart) -> int:
@@ -101,12 +101,15 @@ def _items_of(message: OrderedMessage) -> list[list[bytes]]:
     """Its items, each in pieces."""
     if isinstance(message, TransactionBatch):
         first = packed_numbers((_BATCH, message.number)) + b"".join(message.traces)
+        assert message.is_alone or not message.term, "a bound batch follows an answered one"
         first += _ALONE if message.is_alone else b""
+        first += packed_numbers((message.term,)) if message.term else b""
         tickets = ([packed_numbers(x)] for x in (message.left, message.confirmed, message.renewed))
         return [[first], *tickets, *map(_transaction_pieces, message.transactions)]
     if isinstance(message, BatchCommitted):
         outcomes = map(outcome_pieces, message.outcomes)
-        return [[packed_numbers((_COMMITTED, message.number, message.last))], *outcomes]
+        own = message.number, message.last, message.term, message.is_unsaved
+        return [[packed_numbers((_COMMITTED, *own))], *outcomes]
     if isinstance(message, Relayed):
         ends = [message.origin.encode()], [message.target.encode()]
         return [[_IGNORED], [packed_numbers((_RELAYED,))], *ends, *_items_of(message.message)]
@@ -124,10 +127,15 @@ def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> Ordered
         ends = range(_NUMBERED_BYTES + CONTEXT_BYTES, len(first) + 1, CONTEXT_BYTES)
         traces = tuple([bytes(first[end - CONTEXT_BYTES : end]) for end in ends])
         batch = TransactionBatch(numbers[0], transactions, left, confirmed, renewed, traces)
-        batch.is_alone = first[_NUMBERED_BYTES + len(traces) * CONTEXT_BYTES :] == _ALONE
+        rest = first[_NUMBERED_BYTES + len(traces) * CONTEXT_BYTES :]
+        batch.is_alone = rest[: len(_ALONE)] == _ALONE
+        if batch.is_alone and len(rest) > len(_ALONE):
+            batch.term = numbers[-1]
         return batch
     if tag == _COMMITTED:
-        return BatchCommitted(numbers[0], [*map(outcome_in, items)], numbers[1])
+        number, last, *more = numbers
+        term, is_unsaved = more[:2] or (0, 0)
+        return BatchCommitted(number, [*map(outcome_in, items)], last, term, bool(is_unsaved))
     if tag == _RELAYED and not is_relayed:
         inner = _message_in(items[2:], is_relayed=True)
         return Relayed(str(items[0], "utf-8"), str(items[1], "utf-8"), inner)

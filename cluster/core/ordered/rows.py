@@ -16,6 +16,7 @@ from sortedcontainers import SortedDict, SortedSet
 
 from cluster.core.ordered.packing import UnpackError
 from cluster.core.ordered.tree import EMPTY, MissingPagesError, PageCache, PageId, Row
+from cluster.core.ordered.visits import ConsumerVisits
 from cluster.core.values import CoreError
 
 T = TypeVar("T")
@@ -67,6 +68,7 @@ class Rows:
         clears: how often `clear` was called and kept.
         steps_left: of those that `allow` has allowed.
         names: an index that commands keep here; it is dropped if it may lack a name.
+        visits: the times of consumers, which commands keep here, too.
         on_keep: called by `keep` with the keys that have changed, and a map with their values.
     """
 
@@ -80,6 +82,7 @@ class Rows:
         self.tail_bytes = len(tail)
         self.clears = 0
         self.names: SortedSet | None = None
+        self.visits: Final = ConsumerVisits()
         self._gaps: Final[dict[tuple[bytes, bool], tuple[bytes, bytes]]] = {}
         """Ranges without rows, by the beginning and direction of the scans that found them."""
         self._uncounted: SortedSet | None = None

@@ -148,6 +148,8 @@ class DatabaseSender:
         self.leader: DatabaseLeader | None = None
         self._target: NodeId | None = None
         """Where batches go; None: the register has to tell."""
+        self._term = 0
+        """The target's term, to which batches are bound; 0: none. Only an answer tells it."""
         self._avoided: NodeId | None = None
         self._rival = ""
         """The last node that has taken over while this one led."""
@@ -160,6 +162,8 @@ class DatabaseSender:
         self._pauses: Final = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, flows.rng)
         self._number = 0
         self._answer: BatchCommitted | None = None
+        self._has_sent_unbound = False
+        """Whether any leader may execute a copy of the last batch."""
         self._unanswered = 0
         self._patient_until = self._works_until = self._outlasts_until = -inf
         self._travel_s = 0.0
@@ -216,6 +220,8 @@ class DatabaseSender:
         self.is_leaving = False
 
     def _ask_again(self) -> None:
+        """Prepare for another leader."""
+        self._term = 0
         for pending in self._pops.values():
             self._wake(pending)
         self._flows.nudge()
@@ -355,9 +361,15 @@ class DatabaseSender:
         elif isinstance(message, BatchCommitted | BatchUnderWay) and message.number == self._number:
             self.heard(node, is_long=isinstance(message, BatchUnderWay) and message.is_long)
             if isinstance(message, BatchCommitted):
-                self._trace("answer", "ok", node)
-                self._answer = message
-                self._flows.nudge()
+                self._on_answer(node, message)
+
+    def _on_answer(self, node: NodeId, answer: BatchCommitted) -> None:
+        if answer.is_unsaved and self._has_sent_unbound:
+            return  # a later leader could still execute that copy, so this one has to commit it
+        self._trace("answer", "ok", node)
+        self._answer = answer
+        self._term = answer.term if node == self._target else 0
+        self._flows.nudge()
 
     def _on_records(
         self, node: NodeId, message: RecordsFailed | CheckRecords | RecordsChecked
@@ -501,6 +513,7 @@ class DatabaseSender:
         confirmed, aged, renewed = self.confirmations.take()
         batch = TransactionBatch(self._number, transactions, self._left, confirmed + aged, renewed)
         self._left, self._must_send, batch.is_alone = [], False, is_alone
+        self._has_sent_unbound = False
         self._sent.extend(sent)
         batch.traces = tuple([each.trace for each in sent if each.trace])
         self._chains, self._awaited = [x.chain for x in sent if x.chain], "the commit before"
@@ -568,7 +581,7 @@ class DatabaseSender:
             elif self._is_silent() and target != flows.node:
                 self._replace(target, f"{target}, which led the database, does not answer")
             else:
-                flows.send(target, self._database, self._still_wanted(batch, sent))
+                flows.send(target, self._database, self._bound(self._still_wanted(batch, sent)))
                 self._trace("attempt", "LeaderBatch", target)
                 if self._unanswered >= UNANSWERED_DIRECT:
                     self._probe(target, tries_relays=target != flows.node)
@@ -577,6 +590,12 @@ class DatabaseSender:
                 while is_open() and self._target == target and flows.now < self._resend_at:
                     yield self._resend_at
         return self._answer
+
+    def _bound(self, batch: TransactionBatch) -> TransactionBatch:
+        """Bind a batch to the leader that has answered last, unless that may have ended."""
+        if not (self._term and batch.is_alone) or self._unanswered >= UNANSWERED_DIRECT:
+            self._has_sent_unbound = True
+        return batch if self._has_sent_unbound else attrs.evolve(batch, term=self._term)
 
     def _still_wanted(
         self, batch: TransactionBatch, sent: Sequence[PendingTransaction]

@@ -161,6 +161,8 @@ class TransactionBatch:
         traces: the contexts of the spans of its transactions, as far as they have any.
         is_alone: whether no earlier batch of the node can still take effect. Otherwise this one is
             committed even if it only reads, which sees to that. 0.2.0 never says so.
+        term: of the only leader that may execute it; 0: any may. Such a batch is **bound**. If it
+            changes nothing, it needs no commit: no later leader will execute a late copy of it.
     """
 
     number: int
@@ -170,15 +172,27 @@ class TransactionBatch:
     renewed: Sequence[int] = ()
     traces: Sequence[bytes] = ()
     is_alone: bool = False
+    term: int = 0
 
 
 @attrs.define
 class BatchCommitted:
-    """The outcomes of a batch, and the number that the next one has to exceed."""
+    """The answer to a batch.
+
+    Attributes:
+        number: of the batch.
+        outcomes: of its transactions.
+        last: the number that the next batch has to exceed.
+        term: names this leader from its takeover to its end. Leaders of 0.3.0 say 0.
+        is_unsaved: whether a later leader may not know the batch. Then this answer holds only if
+            every copy of the batch was bound.
+    """
 
     number: int
     outcomes: Sequence[TransactionOutcome]
     last: int
+    term: int = 0
+    is_unsaved: bool = False
 
 
 @attrs.frozen

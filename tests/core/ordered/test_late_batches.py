@@ -60,6 +60,39 @@ def test_a_write_that_its_node_has_read_as_absent_stays_so(monkeypatch, restarts
     assert answers_to(world, "n3", GET) == [None]
 
 
+@pytest.mark.parametrize("delay_s", [0.1, 0.4, 0.9])
+@pytest.mark.parametrize("next_leader", ["n1", "n3"])
+def test_no_late_copy_of_an_empty_pop_takes_an_element(monkeypatch, delay_s, next_leader):
+    world = calm()
+    held = []
+    commits = world.counts.commits
+    with monkeypatch.context() as patched:
+        patched.setattr(world, "deliver", lambda *message: held.append(message))
+        pop = world.submit("n2", [b"lpop", b"q"])
+        world.run_for(delay_s)
+    world.deliver(*held[0])
+    world.run_for(0.5)
+    assert pop["answers"] == [None]
+    assert world.counts.commits - commits == (delay_s > 0.5)
+    world.restart("n1")
+    assert answers_to(world, next_leader, [b"rpush", b"q", b"task"]) == [1]
+    for _, _, part in held:
+        world.deliver("n2", next_leader, part)
+        world.run_for(0.1)
+    assert answers_to(world, next_leader, [b"llen", b"q"]) == [1]
+
+
+def test_a_consumer_that_has_polled_does_not_seem_idle_to_the_next_leader():
+    world = calm()
+    poll = b"xautoclaim s g ada 0 -".split()
+    answers_to(world, "n2", b"xgroup create s g 0 mkstream".split(), poll)
+    world.run_for(60)
+    answers_to(world, "n2", poll)
+    let_n3_lead(world)
+    ((consumer,),) = answers_to(world, "n2", b"xinfo consumers s g".split())
+    assert consumer[b"idle"] < 1100
+
+
 def test_the_same_holds_for_a_node_of_0_2_0():
     world = calm()
     send_as_0_2_0(world, "n1", 2, GET)

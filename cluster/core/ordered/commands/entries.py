@@ -15,7 +15,6 @@ from cluster.core.ordered.commands.stream_notes import (
     StreamConsumer,
     StreamNotes,
     StreamPast,
-    note_in,
 )
 from cluster.core.redis.cell import CommandError
 
@@ -89,14 +88,14 @@ class RowStream(RowCollection):
         """A stream with the same entries and notes."""
         other = super().duplicate()
         assert isinstance(other, RowStream)
-        for note in (self.notes.past(), *(note_in(words) for _, words in self.notes.written(b""))):
+        for note in (self.notes.past(), *self.notes.on_groups()):
             other.restore(note)
         return other
 
     def count_notes(self) -> int:
         """How many notes a backup has: none if release 0.2.0 could have made this stream."""
         notes = self.notes
-        count = len(notes.groups()) + len(notes.consumers()) + notes.pending_count()
+        count = len(notes.groups()) + notes.consumer_count() + notes.pending_count()
         return count + 1 if count or (self.exists and not self.last_id) else 0
 
     def restore(self, note: Note) -> None:
@@ -109,7 +108,7 @@ class RowStream(RowCollection):
                 raise CommandError("ERR the number of removed entries is out of range")
             case StreamConsumer(group) if not self.notes.group(group):
                 raise CommandError("NOGROUP a consumer comes after its group")
-            case PendingEntry(group, consumer) if not self.notes.consumer(group, consumer):
+            case PendingEntry(group, consumer) if not self.notes.has_consumer(group, consumer):
                 raise CommandError("NOGROUP a pending entry comes after its consumer")
         self.notes.put(note)
 

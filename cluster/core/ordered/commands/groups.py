@@ -76,9 +76,10 @@ def _xgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     if action == "delconsumer":
         return notes.remove(name, rest[0])
     if action == "createconsumer":
-        known = notes.consumer(name, rest[0])
-        notes.put(known or StreamConsumer(name, rest[0], keys.wall_ms))
-        return int(known is None)
+        if notes.has_consumer(name, rest[0]):
+            return 0
+        notes.put(StreamConsumer(name, rest[0], keys.wall_ms))
+        return 1
     signs = {b"$": stream.last_id} | ({b"-": 0, b"+": ID_MAX} if action == "setid" else {})
     last_id = signs[rest[0]] if rest[0] in signs else id_in(rest[0])
     if action == "create" and notes.group(name):
@@ -113,9 +114,11 @@ def _restore(keys: KeyRows, key: bytes, words: Sequence[bytes]) -> Answer:
 
 def _visit(stream: RowStream, group: bytes, name: bytes, wall_ms: int, *, got: object) -> None:
     """Note that a consumer has asked for entries, which creates it, and whether it `got` any."""
-    known = stream.notes.consumer(group, name)
-    active_ms = wall_ms if got else known.active_ms if known else UNKNOWN
-    stream.notes.put(StreamConsumer(group, name, wall_ms, active_ms))
+    notes = stream.notes
+    if got:
+        notes.put(StreamConsumer(group, name, wall_ms, active_ms=wall_ms))
+    else:
+        notes.note_visit(group, name, wall_ms)
 
 
 def _xreadgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
@@ -134,6 +137,8 @@ def _xreadgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 
 def _deliver(stream: RowStream, group: StreamGroup, read: StreamRead, wall_ms: int) -> list[Answer]:
+    if group.last_id >= stream.last_id:
+        return []
     entries = [*islice(stream.between(group.last_id + 1, ID_MAX), read.count)]
     notes, past = stream.notes, stream.notes.past()
     whole_from = max(stream.first_id(), past.deleted_id + 1) if entries else 0

@@ -127,8 +127,15 @@ class StreamNotes:
         row = self._rows.get(key)
         return None if row is None else note_in(unpacked(row))
 
+    def _present(self, key: bytes, row: bytes) -> Any:
+        """Read a note, with the visits that its row lacks."""
+        note = note_in(unpacked(row))
+        if isinstance(note, StreamConsumer):
+            note.seen_ms = max(note.seen_ms, self._rows.visits.last_ms(key))
+        return note
+
     def _by_name(self, prefix: bytes) -> list[Any]:
-        found = (note_in(unpacked(row)) for _, row in layout.below(self._rows, prefix))
+        found = (self._present(key, row) for key, row in layout.below(self._rows, prefix))
         return sorted(found, key=lambda each: each.name)
 
     def past(self) -> StreamPast:
@@ -143,13 +150,33 @@ class StreamNotes:
         """All groups, in the order of their names."""
         return self._by_name(self._key(_GROUP))
 
-    def consumer(self, group: bytes, name: bytes) -> StreamConsumer | None:
-        """A consumer, if it exists."""
-        return self._get(self._key(_CONSUMER, group, name)) or None
+    def has_consumer(self, group: bytes, name: bytes) -> bool:
+        """Whether a consumer exists."""
+        return self._rows.get(self._key(_CONSUMER, group, name)) is not None
 
-    def consumers(self, *group: bytes) -> list[StreamConsumer]:
-        """The consumers of a group or of all groups, in the order of their names."""
-        return self._by_name(self._key(_CONSUMER, *group))
+    def consumers(self, group: bytes) -> list[StreamConsumer]:
+        """The consumers of a group, in the order of their names."""
+        return self._by_name(self._key(_CONSUMER, group))
+
+    def consumer_count(self, *group: bytes) -> int:
+        """How many consumers a group has, or all groups."""
+        prefix = self._key(_CONSUMER, *group)
+        return self._rows.count(prefix, layout.after(prefix))
+
+    def note_visit(self, group: bytes, name: bytes, wall_ms: int) -> None:
+        """Note that a consumer has asked for entries in vain. Only a new one changes a row."""
+        if self.has_consumer(group, name):
+            self._rows.visits.note(self._key(_CONSUMER, group, name), wall_ms)
+        else:
+            self.put(StreamConsumer(group, name, wall_ms))
+
+    def pending_counts(self, group: bytes) -> dict[bytes, int]:
+        """How many entries are pending at each consumer that has any, by its name."""
+        consumers = self._key(_CONSUMER, group)
+        return {
+            self._get(consumers + key[-layout.DIGEST_BYTES :]).name: int.from_bytes(count)
+            for key, count in layout.below(self._rows, self._key(_COUNT, group))
+        }
 
     def pending_count(self, *owner: bytes) -> int:
         """How many entries are pending: in all, in a group, or at one of its consumers."""
@@ -175,6 +202,11 @@ class StreamNotes:
         for key, row in self._rows.scan(self._key(start or _GROUP), self._key(_OWNED)):
             yield key[len(self._prefix) :], unpacked(row)
 
+    def on_groups(self) -> list[Note]:
+        """All notes on groups, in the order in which they can be restored."""
+        found = self._rows.scan(self._key(_GROUP), self._key(_OWNED))
+        return [self._present(key, row) for key, row in found]
+
     def put(self, note: Note) -> None:
         """Add a note, or replace the one on the same thing."""
         match note:
@@ -184,6 +216,7 @@ class StreamNotes:
                 key = self._key(_GROUP, note.name)
             case StreamConsumer():
                 key = self._key(_CONSUMER, note.group, note.name)
+                self._rows.visits.note(key, note.seen_ms)
             case PendingEntry(group, consumer, entry_id):
                 key = self._key(_PENDING, group, entry_id=entry_id)
                 self.acknowledge(group, entry_id)

@@ -40,11 +40,10 @@ def _xpending(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 def _summary(stream: RowStream, group: bytes) -> Answer:
     notes = stream.notes
-    if not (total := notes.pending_count(group)):
+    if not (counts := notes.pending_counts(group)):
         return [0, None, None, NO_LIST]
     ends = (id_text(next(notes.pending(group, is_reversed=x)).entry_id) for x in (False, True))
-    counts = ((each.name, notes.pending_count(group, each.name)) for each in notes.consumers(group))
-    return [total, *ends, [[name, b"%d" % count] for name, count in counts if count]]
+    return [sum(counts.values()), *ends, [[name, b"%d" % counts[name]] for name in sorted(counts)]]
 
 
 def _xinfo(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
@@ -61,20 +60,22 @@ def _xinfo(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
         return [
             {
                 b"name": each.name,
-                b"consumers": len(notes.consumers(each.name)),
+                b"consumers": notes.consumer_count(each.name),
                 b"pending": notes.pending_count(each.name),
                 **_progress(stream, each),
             }
             for each in notes.groups()
         ]
+    _, group = group_at(keys, arguments[1], arguments[2], NO_GROUP)
+    pending = notes.pending_counts(group.name)
     return [
         {
             b"name": each.name,
-            b"pending": notes.pending_count(each.group, each.name),
+            b"pending": pending.get(each.name, 0),
             b"idle": max(0, now - each.seen_ms),
             b"inactive": UNKNOWN if each.active_ms == UNKNOWN else max(0, now - each.active_ms),
         }
-        for each in notes.consumers(group_at(keys, arguments[1], arguments[2], NO_GROUP)[1].name)
+        for each in notes.consumers(group.name)
     ]
 
 

@@ -73,6 +73,7 @@ class Executor:
         self._flows: Final = flows
         self._database: Final = database
         self._rows: Final = rows
+        rows.visits.missed_until(flows.wall_ms)
         self.waiters: Final = Waiters(int.from_bytes(reading_of(stamp)) * PLACES_OF_A_LEADER + 1)
         self._watched: Final = OrderedDict[int, tuple[bytes, bool]]()
         """By the hash of a key that is unchanged since WATCH: its token, and whether it exists."""

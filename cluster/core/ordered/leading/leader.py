@@ -6,10 +6,11 @@ nobody else has written it. So all that a client learns comes from an unbroken c
 it does no harm if several nodes believe that they lead. See also `TransactionBatch.is_alone`.
 
 The number of each node's last batch is committed with it, and so are the answers of its writes. So
-any later leader answers that batch again without executing it again.
+any later leader answers that batch again without executing it again. Writes that find nothing to
+change, such as polls of an empty queue, need no commit for that if their batch is bound.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from itertools import count
 from math import inf
@@ -23,6 +24,7 @@ from cluster.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, SHAR
 from cluster.core.ordered.leading.queues import DatabaseQueues, QueueWatch
 from cluster.core.ordered.leading.slices import in_slices
 from cluster.core.ordered.leading.space import DatabaseSpace
+from cluster.core.ordered.leading.waiters import STREAM
 from cluster.core.ordered.names import register_key
 from cluster.core.ordered.packing import nested_pieces, unpacked
 from cluster.core.ordered.parts import outcome_in, outcome_pieces
@@ -39,9 +41,10 @@ from cluster.core.ordered.transactions import (
     TransactionKind,
     TransactionOutcome,
     WakePops,
+    command_of,
 )
 from cluster.core.redis.answers import Problem, encoded
-from cluster.core.values import NODE_ID_CHARS_MAX, NodeId, Stamp
+from cluster.core.values import NODE_ID_CHARS_MAX, NodeId, Stamp, hash_of
 
 UPKEEP_S: Final = 1.0
 """How soon after a change the leader looks for expired keys and deleted collections."""
@@ -58,6 +61,10 @@ DISK_SHARE: Final = 0.6
 DISK_LOST_S: Final = 0.5
 """The own disk is slow if commits have waited so long for it alone, beyond that share of their
 time. One commit counts for at most a quarter of this."""
+UNCHECKED_S: Final = 0.5
+"""For so long after a commit or a check of the stamp, readers of streams are told to wait without
+a further one: their clients learn nothing by that. A worker's pop has to fail soon if there is no
+majority, or its client would time out first."""
 LONG_S: Final = 1.0
 """A commit of this age is long, if no request has failed since it began."""
 STALL_S: Final = 2.5
@@ -108,6 +115,8 @@ class DatabaseLeader:
 
     def take(self, node: NodeId, batch: TransactionBatch) -> None:
         """Take a batch for the next commit."""
+        if batch.term and (self._term is None or batch.term != self._term.number):
+            return  # its node sends it again, unbound
         known = self._waiting.get(node) or self._under_way.get(node)
         if known is None or known.number < batch.number:
             self._waiting[node], self._taken_at[node] = batch, self._flows.clock()
@@ -159,29 +168,36 @@ class DatabaseLeader:
             while not self._waiting and (due_at := term.due_at) > self._flows.now:
                 yield due_at
             self._under_way, self._waiting = self._waiting, {}
-            answers = dict[NodeId, BatchCommitted]()
+            outcomes = dict[NodeId, list[TransactionOutcome]]()
             began = self._began = self._trace_start(is_first=commits == 1)
             for node, batch in self._under_way.items():
-                outcomes = yield from term.execute(node, batch)
-                answers[node] = BatchCommitted(batch.number, outcomes, term.last_of(node))
+                outcomes[node] = yield from term.execute(node, batch)
             for node, batch in self._under_way.items():
                 if self._is_long():  # it may have answered no repeat meanwhile
                     self.take(node, batch)
                 self._flows.waited(batch.number, "execution", max(began, self._flows.now))
             term.note_stall(began)
             sent_at, self._flows.disk_s = self._flows.clock(), 0.0
-            yield from term.commit(has_answers=bool(answers))
+            yield from term.commit(has_answers=self._needs_check(term, outcomes))
             term.note_stall(began)
             lost_s = self._flows.disk_s - DISK_SHARE * (self._flows.clock() - sent_at)
             self._disk_lost_s = max(0.0, self._disk_lost_s + min(lost_s, DISK_LOST_S / 4))
             for trace in [x for batch in self._flows.serving.pop(self._flow) for x in batch.traces]:
                 self._flows.emit_commit(trace, began)
+            for node, batch in self._under_way.items():
+                self._flows.send(node, self._database, term.answer(node, batch, outcomes[node]))
             self._under_way = {}
-            for node, answer in answers.items():
-                self._flows.send(node, self._database, answer)
             is_slow = self._disk_lost_s >= DISK_LOST_S
             if is_slow or not commits % self._flows.limits.hand_over_commits:
                 self._hand_over(is_slow=is_slow)
+
+    def _needs_check(
+        self, term: "_Term", outcomes: Mapping[NodeId, Sequence[TransactionOutcome]]
+    ) -> bool:
+        """Whether the batches under way are answered only if this node still leads."""
+        if self._flows.now >= term.checked_at + UNCHECKED_S:
+            return bool(outcomes)
+        return not all(_only_waits(self._under_way[node], outcomes[node]) for node in outcomes)
 
     def _trace_start(self, *, is_first: bool) -> float:
         flows, what = self._flows, "the takeover" if is_first else "the commit before"
@@ -231,7 +247,11 @@ class _Term:
         self._space: Final = space
         self._stamp = stamp
         self._head: Final = head
-        self.last_of: Final = head.last_of
+        self.number: Final = hash_of(stamp) or 1
+        self.checked_at = flows.now
+        """When the register was last seen to have this leader's stamp."""
+        self._unsaved: Final = set[NodeId]()
+        """The nodes whose last batch has answers of writes that no commit has yet."""
         self._tree: Final = Checkpoints(flows, store, space, head)
         self._rows: Final = self._tree.rows
         self.queues: Final = QueueWatch(flows, database, self._tree)
@@ -276,10 +296,12 @@ class _Term:
         """Execute a batch, unless that was done before; returns its outcomes."""
         if batch.number == self._head.numbers.get(node):
             self._flows.counts.repeats += 1
+            self._must_commit |= node in self._unsaved and not batch.term
             return (yield from self._repeat(node, batch))
-        if batch.number <= self.last_of(node):
+        if batch.number <= self._head.last_of(node):
             return [_ANSWERS_GONE] * len(batch.transactions)
         self._must_commit |= not batch.is_alone
+        self._unsaved.discard(node)
         room_bytes = self._flows.limits.value_max - _HEAD_BYTES
         for forgotten in self._head.note(node, batch.number, room_bytes):
             self._rows.delete(_ANSWERS + forgotten.encode())
@@ -301,8 +323,19 @@ class _Term:
             row = b"".join(pieces)
             yield from self._flows.before_copy([row])
             self._rows.put(_ANSWERS + node.encode(), row)
-            self._keep()
+            if batch.term:
+                self._rows.keep()  # the next commit saves it, together with the batch's number
+                self._unsaved.add(node)
+            else:
+                self._keep()
         return outcomes
+
+    def answer(
+        self, node: NodeId, batch: TransactionBatch, outcomes: Sequence[TransactionOutcome]
+    ) -> BatchCommitted:
+        """Return the answer to a batch, after `commit`."""
+        last = self._head.last_of(node)
+        return BatchCommitted(batch.number, outcomes, last, self.number, node in self._unsaved)
 
     def _keep(self) -> None:
         self.executor.has_changed |= self._rows.keep()
@@ -385,9 +418,12 @@ class _Term:
             head.root, head.tail = self._rows.root, self._rows.tail()
             head.keep_until_ms, self._must_commit = kept.until_ms, False
             self._stamp = yield from self._store.commit(self._stamp, head)
+            self.checked_at = flows.now
+            self._unsaved.clear()
             flows.counts.commits += 1
         elif has_answers or unused or suspicion:
             yield from self._store.confirm(self._stamp)
+            self.checked_at = flows.now
         self._space.add_keys(kept.committed(unused, began_ms))
         if suspicion and not self.damage:
             self.damage = suspicion
@@ -428,6 +464,16 @@ class _Term:
             self._suspicion = str(error)
         else:
             self._flows.lines.append(("warning", f"{what}: {error}"))
+
+
+def _only_waits(batch: TransactionBatch, outcomes: Sequence[TransactionOutcome]) -> bool:
+    """Whether a batch only lets readers of streams wait. An unbound one also asks who leads."""
+    if not batch.term or batch.confirmed or batch.renewed:
+        return False
+    if any(each.ending is not Ending.BLOCKED for each in outcomes):
+        return False
+    commands = (command_of(each.commands[0]) for each in batch.transactions if each.commands)
+    return all(each is not None and each.group == STREAM for each in commands)
 
 
 def _refused(why: str) -> TransactionOutcome:

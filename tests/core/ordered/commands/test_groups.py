@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.core.ordered import visits
 from cluster.core.ordered.commands.layout import digest_of
 from cluster.core.ordered.commands.streams import read_in
 from cluster.core.ordered.packing import packed
@@ -69,6 +70,26 @@ def test_many_pending_entries_make_no_command_of_a_worker_dearer():
     ):
         assert not isinstance(store(line), str)
         assert store.touched < 50, line
+
+
+def test_former_consumers_make_no_report_dearer():
+    store = delivered(1)
+    for name in range(500):
+        store(f"XGROUP CREATECONSUMER x g {name}")
+    store("XINFO GROUPS x")  # the first count reads the tail, which has all rows here
+    assert store("XINFO GROUPS x")[0][b"consumers"] == 501
+    assert store.touched < 20
+    assert store("XPENDING x g") == [1, b"1-0", b"1-0", [[b"ada", b"1"]]]
+    assert store.touched < 20
+
+
+def test_a_forgotten_visit_makes_no_consumer_seem_idle(monkeypatch):
+    monkeypatch.setattr(visits, "VISITS_MAX", 1)
+    store = delivered(1)
+    for name in ("ada", "bob"):
+        store.wall_ms += 10
+        store(f"XREADGROUP GROUP g {name} STREAMS x >")
+    assert [each[b"idle"] for each in store("XINFO CONSUMERS x g")] == [10, 0]
 
 
 @pytest.mark.parametrize("options", ["GROUP streams streams", "NOACK GROUP noack group COUNT 1"])

@@ -35,6 +35,24 @@ async def test_each_group_serves_its_consumers_in_turn_and_wakes_no_crowd():
         assert counted(cluster, "commits_total") - before <= 6
 
 
+@pytest.mark.parametrize("node", ["n1", "n2"])
+@virtual()
+async def test_polls_that_find_nothing_commit_nothing(node):
+    async with ordered() as (cluster, connect):
+        await say(await connect("n1"), "XGROUP CREATE s g $ MKSTREAM")
+        link = await connect(node)
+        await say(link, "XGROUP CREATECONSUMER s g ada")
+        await trio.sleep(5)  # each node that has started looks for a leader, by a commit
+        before = counted(cluster, "commits_total")
+        await say(link, "BRPOP q 1")
+        await say(link, "RPOP q")
+        await say(link, "XAUTOCLAIM s g ada 0 -")
+        await say(link, "XREADGROUP GROUP g ada BLOCK 1500 STREAMS s >")
+        (consumer,) = await say(link, "XINFO CONSUMERS s g")
+        assert consumer[consumer.index("idle") + 1] < 100
+        assert counted(cluster, "commits_total") == before
+
+
 @pytest.mark.parametrize("end", ["XGROUP DESTROY s g", "DEL s", "FLUSHDB", "PEXPIRE s 0"])
 @virtual()
 async def test_all_consumers_learn_that_their_group_is_gone(end):
