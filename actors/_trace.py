@@ -17,10 +17,14 @@ import itertools
 import operator
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import attrs
 import trio
+
+from actors._fields import WIDTH
+from actors._fields import Record as Record  # noqa: PLC0414 - it is a part of this module's API
+from actors._retention.kept import BLOCK_FIELDS, KeptCalls
 
 CAPACITY: Final = 100_000
 ID_BITS: Final = 40
@@ -77,11 +81,6 @@ class Kind(enum.StrEnum):
     `bytes` is the amount."""
 
 
-Record: TypeAlias = (
-    "tuple[int, float, str, str, int, int, int, int, str, int, float, float, str, int]"
-)
-
-
 @attrs.frozen
 class TraceRecord:
     """One record, as a reader sees it. Times in seconds on the trio clock of its node.
@@ -122,12 +121,12 @@ class TraceRecord:
 
 
 FIELDS: Final = tuple(field.name for field in attrs.fields(TraceRecord))
-_WIDTH: Final = len(FIELDS)
+assert len(FIELDS) == WIDTH, "both describe the same record"
 
 
 def _rows(fields: Iterable[Any]) -> Iterator[Any]:
     """Group fields into tuples, one for each record."""
-    return zip(*[iter(fields)] * _WIDTH, strict=True)
+    return zip(*[iter(fields)] * WIDTH, strict=True)
 
 
 class TraceLog:
@@ -138,6 +137,7 @@ class TraceLog:
         next_seq: Returns the next sequence number.
         new_id: Returns the next message id, unique over all logs with different prefixes.
         clock: Returns seconds; the trio clock unless another was given.
+        kept: The records of slow and failed calls, which outlast the ring.
     """
 
     def __init__(
@@ -168,7 +168,8 @@ class TraceLog:
         self.boot_id = boot_id
         self.anchor_s = anchor_s
         self.clock = clock
-        self._ring: deque[Any] = deque(maxlen=capacity * _WIDTH)
+        self.kept: Final = KeptCalls()
+        self._ring: deque[Any] = deque(maxlen=capacity * WIDTH)
         self.append: Callable[[Record], None] = self._ring.extend
         self.next_seq: Callable[[], int] = itertools.count().__next__
         self.new_id: Callable[[], int] = itertools.count((prefix << ID_BITS) + 1).__next__
@@ -198,13 +199,19 @@ class TraceLog:
         took: float = 0.0, ago: float = 0.0, bytes: int = 0,  # noqa: A002  # likewise
     ) -> None:  # fmt: skip
         """Record something that has happened `ago` seconds before now."""
-        self.append((
+        record = (
             self.next_seq(), self.clock(), kind, actor, 0,
             message_id, cause, chain, type, 0, ago, took, outcome, bytes,
-        ))  # fmt: skip
+        )  # fmt: skip
+        self.append(record)
+        fresh = self.kept.fresh
+        fresh += record
+        # The steps of a call are added just before its end, and have to be sifted with that.
+        if len(fresh) >= (self.kept.due_at if kind == "call" else 2 * BLOCK_FIELDS):
+            self.kept.on_due()
 
     def __len__(self) -> int:
-        return len(self._ring) // _WIDTH
+        return len(self._ring) // WIDTH
 
     def records(self) -> Iterator[TraceRecord]:
         """The records in the ring, oldest first."""
@@ -232,7 +239,7 @@ class TraceLog:
         rows = _rows(fields)
         if wanted:  # most records fail the first test, which costs no Python code this way
             first, value = wanted[0]
-            column = itertools.islice(fields, first, None, _WIDTH)
+            column = itertools.islice(fields, first, None, WIDTH)
             rows = itertools.compress(rows, map(operator.eq, column, itertools.repeat(value)))
         return [
             TraceRecord(*record)

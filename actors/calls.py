@@ -5,6 +5,8 @@
 from actors._calls.explanation import explain as explain
 from actors._calls.search import CallRecords as CallRecords
 from actors._calls.search import files_as_source as files_as_source
+from actors._calls.search import holds_between as holds_between
+from actors._calls.search import memory_as_source as memory_as_source
 from actors._calls.search import records_of as records_of
 from actors._calls.search import with_silences as with_silences
 from actors._calls.structure import CallStructure as CallStructure

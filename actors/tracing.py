@@ -14,7 +14,8 @@ from actors._calls.search import files_as_source
 from actors._trace import CAPACITY, FIELDS, Kind, Record, TraceLog, TraceRecord
 from actors._trace_files.ids import ids_of
 from actors._trace_files.reader import TraceHeader, TraceReader
-from actors._trace_files.writer import FORMAT, VERSION, TraceWriter, sampled, write_ring
+from actors._trace_files.sampling import sampled
+from actors._trace_files.writer import FORMAT, VERSION, TraceWriter, write_ring
 from actors._views.calls import calls_in
 from actors._views.lines import line_of, printable
 from actors._views.sequence import diagram as sequence_diagram

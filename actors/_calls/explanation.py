@@ -3,7 +3,7 @@
 Only the critical path counts: from the end of the call back to the answer that it waited for, to
 the sending of that request, and so on. A slow owner that the call did not need is never named.
 Each moment on this path gets the cause that a record shows for it. Without such a record, the text
-only says between which places the time passed.
+only says between which places the time passed, and that the cause is unknown.
 """
 
 import itertools
@@ -12,7 +12,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from actors._calls.search import SILENCE_S
+from actors._calls.conditions import PlaceConditions, milliseconds
+from actors._calls.search import AROUND_S, SILENCE_S
 from actors._calls.structure import (
     HALTS,
     REQUESTS,
@@ -27,9 +28,14 @@ PROMPT_S: Final = 0.001  # a step that follows an answer so soon is its effect
 NEXT_ROUND_S: Final = 0.02  # the same for a new round, which no timer begins so soon
 SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
+WAY_MIN_S: Final = 0.1  # in a shorter trip, a stall may hide between two looks at the clock
+UNKNOWN: Final = "(cause unknown)"
+INSIDE: Final = f"inside that node {UNKNOWN}"
 MISSING: Final = "its records are missing"
+OUTAGES: Final = ("it stood still for", "its own program", "no answer", "the connection")
 WAITS: Final = {
     "disk": "the disk of {}",
+    "journal": "the journal of {} (not its disk)",
     "contention": "other changes of the same key (contention)",
     "backoff": "the next attempt (backoff)",
     "blocked": "an element (a blocking pop)",
@@ -51,10 +57,9 @@ class _Blame(NamedTuple):
     why: str = ""
     frame: CallEvent | None = None
 
-
-def milliseconds(seconds: float) -> str:
-    """Format a duration with the digits that matter."""
-    return f"{seconds * 1000:.{0 if seconds >= 0.01 else 1}f} ms"  # noqa: PLR2004
+    @property
+    def is_outage(self) -> bool:
+        return "(fault: " in self.whom + self.why or self.why.startswith(OUTAGES)
 
 
 def fault_text(fault: CallEvent, length: str = "") -> str:
@@ -91,7 +96,28 @@ def explain(call: CallStructure) -> str:
     if rest_s > SHARE_MIN * total_s:
         texts.append(f"{milliseconds(rest_s)} in shorter steps")
     line = f"waited {'; '.join(texts)}" if texts else "ended at once"
-    return line + _meanwhile(call, call.end, line)
+    size = f"carried {call.size_bytes / 1e6:.1f} MB and " if call.size_bytes else ""
+    return size + line + _meanwhile(call, call.end, line) + _stalls_around(call, call.end, line)
+
+
+def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
+    """Name a long stall that a port cannot time, or that may lie behind a wait for other calls."""
+    is_at_node = end.record.actor.startswith("/")
+    is_behind = any(it.record.kind == "wait" and it.record.type not in WAITS for it in call.events)
+    stalls = [it for it in call.holds if it.record.type == "Stall" and not it.record.chain_id]
+    for stall in sorted(stalls, key=lambda each: -each.record.took):
+        if stall.record.took < max(WAY_MIN_S, end.record.took / 2) or f"{stall.place}: it " in line:
+            continue
+        text = f"{stall.place} stood still for {milliseconds(stall.record.took)} or more"
+        if (
+            is_at_node
+            and stall.place == end.place
+            and stall.begin_s < end.begin_s < stall.end_s + AROUND_S
+        ):
+            return f"; before it read the call, {text}"
+        if is_behind and stall.begin_s < end.end_s and stall.end_s > end.begin_s - AROUND_S:
+            return f"; around that time {text}"
+    return ""
 
 
 def _meanwhile(call: CallStructure, end: CallEvent, line: str) -> str:
@@ -177,6 +203,8 @@ class _CriticalPath:
 
     def __init__(self, call: CallStructure) -> None:
         self._holds = call.holds
+        self._conditions = PlaceConditions(call.holds)
+        self._contended_until = {work: _contended_until(work) for work in call.works.values()}
         self._legs = {work: list(_legs(work)) for work in call.works.values()}
         self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
 
@@ -185,6 +213,17 @@ class _CriticalPath:
         if leg is None or work in seen:
             return []
         seen.add(work)
+        blames = self._in_leg(work, leg, at_s, seen)
+        is_lost = not leg.wait and at_s < self._contended_until[work]
+        if is_lost and not any(each.is_outage for each in blames):
+            return [_Blame(WAITS["contention"])]
+        return blames
+
+    def _in_leg(
+        self, work: PlaceWork, leg: _Leg, at_s: float, seen: set[PlaceWork]
+    ) -> list[_Blame]:
+        if not leg.wait and self._is_blocked(work.place, at_s, leg.end_s):
+            return [_Blame(work.place, "its own program was blocked or busy")]
         if why := self._held(work.place, at_s, leg.end_s):
             return [_Blame(work.place, why)]
         if leg.wait:
@@ -206,12 +245,18 @@ class _CriticalPath:
                 for it in each.faults
             )
             inner = not is_answered and each.work and self.at_work(each.work, at_s, seen)
-            blames += inner or [self._on_the_way(each, at_s, leg.end_s)]
-        return blames or [_Blame(work.place, _why_no_request(work))]
+            blames += inner or [self._on_the_way(each, at_s, leg)]
+        busy = self._conditions.busy(work.place, leg.begin_s, leg.end_s)
+        return blames or [_Blame(work.place, busy or _why_no_request(work, at_s))]
 
-    def _on_the_way(self, exchange: PeerExchange, at_s: float, until_s: float) -> _Blame:
+    def _is_blocked(self, client: str, at_s: float, until_s: float) -> bool:
+        holds = self._holds_at(client, at_s, until_s)
+        return any(each.record.type == "Stall" and each.record.chain_id for each in holds)
+
+    def _on_the_way(self, exchange: PeerExchange, at_s: float, leg: _Leg) -> _Blame:
         """Explain a moment of an exchange in which the peer did not work on it."""
         peer = exchange.peer
+        until_s = leg.end_s
         for fault in exchange.faults:
             is_stuck = fault.record.outcome.startswith("held") and not exchange.answers
             if _covers(fault, at_s) or (is_stuck and fault.begin_s <= at_s):
@@ -227,11 +272,32 @@ class _CriticalPath:
         if lost and lost[-1].begin_s >= sent_s - PROMPT_S:
             return _Blame(peer, fault_text(lost[-1]), lost[-1])
         is_overdue = min([until_s, *served]) > max(at_s, exchange.sends[0].end_s + SILENCE_S)
-        if why := self._held(peer, at_s, served_s) or (
-            is_overdue and self._silent(peer, exchange.sends[0].end_s + SILENCE_S, served_s)
-        ):
+        conditions = self._conditions
+        if why := self._held(peer, at_s, served_s) or conditions.busy(peer, leg.begin_s, until_s):
             return _Blame(peer, why)
-        return _Blame(peer, _why_unknown(exchange))
+        if conditions.is_watched(peer, leg.begin_s, until_s):
+            return self._by_exclusion(exchange, leg)
+        silent = is_overdue and self._silent(peer, exchange.sends[0].end_s + SILENCE_S, served_s)
+        return _Blame(peer, silent or _why_unknown(exchange))
+
+    def _by_exclusion(self, exchange: PeerExchange, leg: _Leg) -> _Blame:
+        """Blame the way to a watched peer, if neither end has had a delay that is long enough."""
+        peer = exchange.peer
+        first = exchange.sends[0]
+        span = leg.begin_s, leg.end_s
+        has_end = exchange.work is not None and any(each.is_end for each in exchange.work.events)
+        coordinates = first.record.kind != "note" and not first.record.type.startswith("Direct")
+        delay = self._conditions.longest_delay(peer, *span, of_requests=coordinates and not has_end)
+        if delay and exchange.work is None:
+            return _Blame(peer, f"{MISSING}, but at that time {delay}")
+        if peer == first.place:
+            return _Blame(peer, INSIDE)
+        if all(each.record.type == "lost" for each in exchange.answers):
+            return _Blame(peer, _why_unknown(exchange))
+        is_clear = all(self._conditions.has_run(each, *span) for each in (first.place, peer))
+        if is_clear and not delay and leg.end_s - leg.begin_s >= WAY_MIN_S:
+            return _Blame(f"the way between {first.place} and {peer}")
+        return _Blame(peer, f"the round trip from {first.place} {UNKNOWN}")
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
         """Return the holds at a moment. One that ended long before the wait has not caused it."""
@@ -247,7 +313,11 @@ class _CriticalPath:
         """Return why a node could not work at a moment; empty if no record says so."""
         holds = self._holds_at(place, at_s, until_s)
         halts = [fault_text(each) for each in holds if each.record.outcome.startswith(HALTS)]
-        stalls = [_stall_text(each) for each in holds if each.record.type == "Stall"]
+        stalls = [
+            self._conditions.stalled(it)
+            for it in holds
+            if it.record.type == "Stall" and not it.record.chain_id
+        ]
         queues = [each.record.actor for each in holds if each.record.kind == "deliver"]
         frozen = [
             f"{it.record.actor} {fault_text(it)}"
@@ -261,16 +331,26 @@ class _CriticalPath:
         for hold in self._holds_at(place, at_s, until_s):
             if hold.record.type == "Silence":
                 last = self._holds_at(place, hold.end_s - PROMPT_S)
-                stalls = [_stall_text(each) for each in last if each.record.type == "Stall"]
+                stalls = [
+                    self._conditions.stalled(each) for each in last if each.record.type == "Stall"
+                ]
                 return stalls[0] if stalls else "it stood still, or nothing reached it"
         return ""
 
 
-def _why_no_request(work: PlaceWork) -> str:
+def _contended_until(work: PlaceWork) -> float:
+    """Return the end of the last wait for a key. The attempts before it were lost to rivals."""
+    waits = (each.end_s for each in work.events if each.record.type == "contention")
+    return max(waits, default=-math.inf)
+
+
+def _why_no_request(work: PlaceWork, at_s: float) -> str:
     if any(each.record.actor == work.place for each in work.events):  # a client
+        if all(at_s < each.sends[0].end_s for each in work.exchanges.values()):
+            return "nothing was sent yet (its program was busy, or no connection was free)"
         return "no request was under way"
     has_begin = any(it.record.kind == "call" or it.record.type in REQUESTS for it in work.events)
-    return "inside that node" if has_begin else MISSING
+    return INSIDE if has_begin else MISSING
 
 
 def _why_unknown(exchange: PeerExchange) -> str:
@@ -279,8 +359,4 @@ def _why_unknown(exchange: PeerExchange) -> str:
         return "the connection was lost" if exchange.answers else f"no answer reached {sender}"
     if exchange.work is None:
         return MISSING
-    return "inside that node" if exchange.peer == sender else f"the round trip from {sender}"
-
-
-def _stall_text(stall: CallEvent) -> str:
-    return f"it stood still for {milliseconds(stall.record.took)} or more"
+    return INSIDE if exchange.peer == sender else f"the round trip from {sender} {UNKNOWN}"

@@ -13,21 +13,23 @@ from typing import Final, TypeAlias
 import attrs
 
 from actors._errors import TraceFormatError
-from actors._trace import Record
-from actors._trace_files.entries import (
+from actors._fields import (
     ACTOR,
+    AT,
     CAUSE_ID,
     CHAIN_ID,
     KIND,
     MESSAGE_ID,
     OUTCOME,
+    SEQ,
     TOOK,
     TYPE,
     WAITED,
-    Entry,
-    Filter,
-    entries_of,
+    is_end,
+    is_hold,
 )
+from actors._trace import TraceLog
+from actors._trace_files.entries import Entry, Filter, entries_of
 from actors._trace_files.reader import TraceReader
 
 Source: TypeAlias = Callable[[], Iterable[Entry]]
@@ -42,20 +44,6 @@ LOST_PROBE_S: Final = 2.0  # how long a lost probe or handshake may keep a peer 
 MAILBOX_S: Final = 0.001
 LINKS: Final = frozenset({"call", "attempt"})
 OF_CALLS: Final = LINKS | {"answer", "wait", "fault", "note"}
-
-
-def is_end(record: Record) -> bool:
-    """Whether a record ends a call, or a request at its coordinator."""
-    if record[KIND] != "note":
-        return record[KIND] == "call"
-    return 0 != record[CAUSE_ID] == record[CHAIN_ID] and record[TYPE].islower()
-
-
-def is_hold(record: Record) -> bool:
-    """Whether a record is about a time in which a whole node may have been out of reach."""
-    if record[KIND] == "fault":
-        return not record[CAUSE_ID] and (">" not in record[ACTOR] or "dropped" in record[OUTCOME])
-    return record[TYPE] in {"Stall", "Silence"}
 
 
 def span_of(entry: Entry) -> tuple[float, float]:
@@ -90,11 +78,33 @@ def files_as_source(paths: Iterable[str | Path], errors: list[str]) -> Source:
         for name in names:
             try:
                 with TraceReader(name) as reader:
-                    yield from with_silences(entries_of(reader, Filter(), errors))
+                    entries = entries_of(reader, Filter(), errors)
+                    yield from entries if reader.header.is_sampled else with_silences(entries)
             except (OSError, TraceFormatError) as error:
                 errors.append(str(error))
 
     return read
+
+
+def memory_as_source(trace: TraceLog, chains: Iterable[int]) -> Source:
+    """Return a source with the ring of a node, and with what it has kept for these chains."""
+    ring = trace.raw()
+    first = ring[0][SEQ] if ring else math.inf
+    kept = trace.kept.records_for(chains)
+    older = sorted(each for each in kept if each[SEQ] < first or each[TYPE] == "Watched")
+    entries = [(trace.anchor_s + each[AT], trace.node, each) for each in older]
+    entries += with_silences((trace.anchor_s + each[AT], trace.node, each) for each in ring)
+    return lambda: entries
+
+
+def holds_between(source: Source, first_s: float, last_s: float) -> list[Entry]:
+    """Return the holds around a time on the wall clock."""
+    holds = (each for each in source() if is_hold(each[2]))
+    return [each for each in holds if _is_near(span_of(each), first_s, last_s)]
+
+
+def _is_near(span: tuple[float, float], first_s: float, last_s: float) -> bool:
+    return span[0] < last_s + AROUND_S and span[1] > first_s - AROUND_S
 
 
 @attrs.define(eq=False)
@@ -146,13 +156,13 @@ def _read(
                 records.left_out += 1
                 continue
             records.entries.append(entry)
-            if batch and record[KIND] == "note" and batch[2][WAITED] >= MAILBOX_S:
+            is_in_batch = batch and record[KIND] == "note" and batch[2][SEQ] < record[SEQ]
+            if batch and is_in_batch and batch[2][WAITED] >= MAILBOX_S:
                 records.holds.append(batch)
         if is_hold(record):
-            begin_s, end_s = span_of(entry)
+            span = span_of(entry)
             for chain, (first_s, last_s) in spans.items():
-                is_near = begin_s < last_s + AROUND_S and end_s > first_s - AROUND_S
-                if is_near and len(found[chain].holds) < HOLDS_MAX:
+                if _is_near(span, first_s, last_s) and len(found[chain].holds) < HOLDS_MAX:
                     found[chain].holds.append(entry)
 
 

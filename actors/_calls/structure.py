@@ -10,12 +10,14 @@ from typing import Final
 
 import attrs
 
-from actors._calls.search import OF_CALLS, CallRecords, is_end, span_of
+from actors._calls.search import OF_CALLS, CallRecords, span_of
+from actors._fields import KIND, is_end, is_hold
 from actors._trace import TraceRecord
-from actors._trace_files.entries import KIND, Entry
+from actors._trace_files.entries import Entry
 
 DEPTH_MAX: Final = 20
-SKEW_S: Final = 0.005
+STEP_S: Final = 0.005  # records of one place that are so close belong to one step
+REPORT_LATE_S: Final = 1.0  # how long the report of a client may have been on its way
 HALTS: Final = ("paused", "killed", "stopped")
 REQUESTS: Final = frozenset({"ClientRequest", "DirectRead", "DirectWrite"})
 
@@ -83,10 +85,13 @@ class CallStructure:
         is_call: False for a chain of plain messages between actors.
         roots: The work that has this end, then all work that no recorded exchange leads to.
         holds: The times in which nodes may have done no work.
+        size_bytes: Of the values that its requests or answers carried; 0 unless they were large.
+        exchanges: Those of all places.
     """
 
     def __init__(self, chain: int, records: CallRecords) -> None:
-        events = [CallEvent.of(each) for each in records.entries if each[2][KIND] in OF_CALLS]
+        steps = [it for it in records.entries if it[2][KIND] in OF_CALLS and not is_hold(it[2])]
+        events = [CallEvent.of(each) for each in steps]
         events.sort(key=lambda each: each.end_s)
         ends = [each for each in events if each.is_end and each.record.chain_id == chain]
         self.chain, self.left_out = chain, records.left_out
@@ -97,11 +102,12 @@ class CallStructure:
             it.record.kind != "note" or it.record.type in REQUESTS for it in events
         )
         self.holds = [CallEvent.of(each) for each in dict.fromkeys(records.holds)]
+        self.size_bytes = 0
         self.roots: list[PlaceWork] = []
         self.works: dict[tuple[int, str], PlaceWork] = {}
         self._answers: dict[tuple[int, str, str], list[CallEvent]] = defaultdict(list)
         self._faults: dict[int, list[CallEvent]] = defaultdict(list)
-        self._exchanges: list[PeerExchange] = []
+        self.exchanges: list[PeerExchange] = []
         for event in events:
             self._sort_in(event)
         self._seen: set[PlaceWork] = set()
@@ -111,13 +117,15 @@ class CallStructure:
             if work not in self._seen:
                 self.roots.append(work)
                 self._connect(work, 0)
-        placed = {fault for each in self._exchanges for fault in each.faults}
+        placed = {fault for each in self.exchanges for fault in each.faults}
         if rest := [each for each in events if each.record.kind == "fault" and each not in placed]:
             self.roots.append(PlaceWork("", rest))
         self.events = events + self.holds
+        for work in self.works.values():
+            _date_end(work)
         self._align()
         halts = [it for it in self.holds if it.record.outcome.startswith(HALTS)]
-        for each in self._exchanges:
+        for each in self.exchanges:
             sent_s = each.sends[0].end_s
             until_s = [*each.answers, self.end or each.sends[-1]][0].end_s
             each.halts = [
@@ -131,6 +139,9 @@ class CallStructure:
         is_note = record.kind == "note"
         if record.kind == "fault":
             self._faults[record.cause_id].append(event)
+            return
+        if is_note and record.type == "Size":
+            self.size_bytes = max(self.size_bytes, record.bytes)
             return
         if record.kind == "answer" or (is_note and not record.chain_id):
             self._answers[record.cause_id, event.place, record.outcome].append(event)
@@ -152,7 +163,7 @@ class CallStructure:
     def _connect(self, work: PlaceWork, depth: int) -> None:
         self._seen.add(work)
         for key, exchange in work.exchanges.items():
-            self._exchanges.append(exchange)
+            self.exchanges.append(exchange)
             ends = work.place, "clients"  # the faults of a real node do not tell clients apart
             ways = [
                 way for it in ends for way in (f"{it}>{exchange.peer}", f"{exchange.peer}>{it}")
@@ -166,27 +177,68 @@ class CallStructure:
 
     def _align(self) -> None:
         shifts: dict[str, float] = {}
-        for first in self._exchanges:
-            shifts.setdefault(first.sends[0].clock, 0.0)
-            if first.peer in shifts or not _times_at_peer(first):
-                continue
-            least_s, most_s = -math.inf, math.inf
-            for each in self._exchanges:
-                shift_s = shifts.get(each.sends[0].clock)
-                if (
-                    each.peer == first.peer
-                    and shift_s is not None
-                    and (there := _times_at_peer(each))
-                ):
-                    least_s = max(least_s, each.sends[0].end_s + shift_s - there[0])
-                    if each.answers and each.answers[-1].record.type != "lost":
-                        most_s = min(most_s, each.answers[-1].end_s + shift_s - there[1])
-            # A clock that is far off says nothing, and requests wait more often than answers.
-            shift_s = most_s if least_s > SKEW_S and most_s < math.inf else min(0.0, most_s)
-            shifts[first.peer] = max(least_s, shift_s)
-        for event in {*self.events, *(each.sends[0] for each in self._exchanges)}:
+        unrecorded: dict[str, float] = {}
+        for first in self.exchanges:
+            sender_s = shifts.setdefault(first.sends[0].clock, 0.0)
+            # A late report moves all times of its client, and so those of all nodes alike.
+            usual_s = sender_s if 0 < sender_s < REPORT_LATE_S else 0.0
+            if not _times_at_peer(first):
+                unrecorded[first.peer] = usual_s
+            elif first.peer not in shifts:
+                least_s, most_s = self._shift_bounds(first.peer, shifts)
+                shifts[first.peer] = max(least_s, min(usual_s, most_s))
+        shifts = unrecorded | shifts
+        for event in {*self.events, *(each.sends[0] for each in self.exchanges)}:
             event.begin_s += shifts.get(event.clock, 0.0)
             event.end_s += shifts.get(event.clock, 0.0)
+
+    def _shift_bounds(self, peer: str, shifts: dict[str, float]) -> tuple[float, float]:
+        """Return the least and the most by which the records of a peer may be moved."""
+        least_s = -math.inf
+        most_s = math.inf
+        for each in self.exchanges:
+            shift_s = shifts.get(each.sends[0].clock)
+            if each.peer != peer or shift_s is None or not (there := _times_at_peer(each)):
+                continue
+            least_s = max(least_s, each.sends[0].end_s + shift_s - there[0])
+            if each.work:
+                least_s = max(least_s, _sent_s(each) + shift_s - self._arrived_s(each.work))
+            if each.answers and each.answers[-1].record.type != "lost":
+                most_s = min(most_s, each.answers[-1].end_s + shift_s - there[1])
+        return least_s, most_s
+
+    def _arrived_s(self, work: PlaceWork) -> float:
+        """Return when a request was put into the mailbox of a place, or else when it was read."""
+        begin_s = work.begin_s
+        for hold in self.holds:
+            is_there = hold.record.kind == "deliver" and hold.place == work.place
+            if is_there and 0 <= begin_s - hold.end_s < STEP_S:
+                return hold.begin_s
+        return begin_s
+
+
+def _sent_s(exchange: PeerExchange) -> float:
+    """Return the time of the first sending that no fault has dropped."""
+    drops = [
+        each.begin_s
+        for each in exchange.faults
+        if each.place.endswith(f">{exchange.peer}") and each.record.outcome.startswith("dropped")
+    ]
+    times = [each.end_s for each in exchange.sends]
+    return next((at_s for at_s in times if all(abs(it - at_s) > STEP_S for it in drops)), times[0])
+
+
+def _date_end(work: PlaceWork) -> None:
+    """Move the end of a request back to when it ended: it is noted after the answer has left."""
+    arrivals = [each for each in work.events if each.record.type == "ClientRequest"]
+    ends = [each for each in work.events if each.is_end and each.record.kind == "note"]
+    if len(arrivals) != 1 or len(ends) != 1:
+        return
+    (end,) = ends
+    steps = [it for each in work.exchanges.values() for it in each.sends + each.answers]
+    earlier = [it.end_s for it in steps + work.events if it.record.seq < end.record.seq]
+    end.end_s = min(end.end_s, max([arrivals[0].end_s + end.record.took, *earlier]))
+    end.begin_s = min(end.begin_s, arrivals[0].end_s)
 
 
 def _times_at_peer(exchange: PeerExchange) -> tuple[float, float] | None:
@@ -203,6 +255,6 @@ def _done_s(work: PlaceWork) -> float:
     first = {(each.record.kind, each.record.type): each for each in reversed(work.events)}
     done_s = work.begin_s
     for event in sorted(first.values(), key=lambda each: each.begin_s):
-        if event.begin_s < done_s + SKEW_S:  # later ones may belong to a repeat of the request
+        if event.begin_s < done_s + STEP_S:  # later ones may belong to a repeat of the request
             done_s = max(done_s, event.end_s)
     return done_s

@@ -214,12 +214,18 @@ class Context(Generic[M]):
         """
         append, next_seq, now = self._trace.append, self._trace.next_seq, self.now()
         path, incarnation = self.path, self.incarnation
+        kept = self._trace.kept
+        fresh = kept.fresh
         for chain in chains:
-            append((
+            record = (
                 next_seq(), now, "note", path, incarnation,
                 chain if message_id is None else message_id, cause or chain, chain,
                 type, 0, 0.0, 0.0, outcome, bytes,
-            ))  # fmt: skip
+            )  # fmt: skip
+            append(record)
+            fresh += record
+        if len(fresh) >= kept.due_at:
+            kept.on_due()
 
     def note(
         self,
@@ -234,7 +240,13 @@ class Context(Generic[M]):
         actor: str | None = None,
     ) -> None:
         """Trace something that travels inside a batch and so has no envelope of its own."""
-        self._trace.append((
-            self._trace.next_seq(), self.now(), "note", actor or self.path, self.incarnation,
+        trace = self._trace
+        record = (
+            trace.next_seq(), self.now(), "note", actor or self.path, self.incarnation,
             message_id, cause, chain, type, 0, 0.0, took, outcome, bytes,
-        ))  # fmt: skip
+        )  # fmt: skip
+        trace.append(record)
+        kept = trace.kept
+        kept.fresh.extend(record)
+        if len(kept.fresh) >= kept.due_at:
+            kept.on_due()

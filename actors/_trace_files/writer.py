@@ -6,10 +6,13 @@ tracing never slows an actor down. If the file cannot be written any more, only 
 not the node. `reader` reads the files.
 """
 
+import contextlib
 import errno
 import fcntl
 import io
+import itertools
 import logging
+import math
 import os
 import stat
 import threading
@@ -22,6 +25,7 @@ import trio
 
 from actors._messaging.current_actor import ACTIVE, NOBODY
 from actors._trace import FIELDS, Kind, Record, TraceLog
+from actors._trace_files.sampling import TraceSample
 
 FORMAT: Final = "actors-trace"
 VERSION: Final = 1
@@ -32,16 +36,6 @@ FILE_BYTES_MAX: Final = 4 << 30
 FLUSH_TIMEOUT_S: Final = 2.0  # for the last slices: a pipe may have no reader
 
 _LOG = logging.getLogger("actors")
-_MASK: Final = (1 << 64) - 1
-_GOLDEN: Final = 0x9E3779B97F4A7C15  # Fibonacci hashing (Knuth, TAOCP 3, 6.4)
-
-
-def sampled(chain: int, share: float) -> bool:
-    """Whether a chain belongs to the sample. All nodes agree, as it depends on the id alone.
-
-    Records without a chain always belong to it.
-    """
-    return not chain or ((chain * _GOLDEN) & _MASK) < share * (1 << 64)
 
 
 class TraceWriter:
@@ -62,17 +56,21 @@ class TraceWriter:
         buffer_max: int = BUFFER_MAX,
         file_bytes_max: int = FILE_BYTES_MAX,
         threads: bool = True,
+        older_files: int = 0,
     ) -> None:
         """Create a writer; `run` creates or overwrites the file.
 
         Args:
             path: The file.
             trace: The log to write.
-            sample: The share of chains to write, 0 to 1.
+            sample: The share of chains and other messages to write, 0 to 1. Slow and failed
+                calls are always written.
             buffer_max: How many records may wait.
             file_bytes_max: Most bytes of the file.
             threads: Write in a worker thread, so that a slow disk delays no actor. False under
                 virtual time, where the run must not wait for anything real.
+            older_files: How many full files are kept, as `n1.older1.trace` and so on, while a new
+                one is begun. With 0, the trace ends when the file is full.
         """
         if not 0.0 <= sample <= 1.0:
             raise ValueError(f"a sample is a share from 0 to 1, not {sample}")
@@ -81,26 +79,40 @@ class TraceWriter:
         self.dropped = 0
         self.failed = False
         self._trace = trace
-        self._sample = sample
+        self._header = _header(trace) | {"sample": sample}
+        self._sample = TraceSample(sample) if sample < 1.0 else None
+        self._older_files = older_files
+        self._file_bytes_max = file_bytes_max
+        self._file: io.FileIO
+        self._part = 0  # how many files were full
         self._buffer: deque[Record] = deque()
         self._buffer_max = buffer_max
-        self._bytes_left = file_bytes_max
+        self._bytes_left = math.inf if older_files else file_bytes_max
         self._threads = threads
         self._wake = trio.Event()
+        self._is_woken = False
         self._packed = b""  # a slice being written; a cancel may come before its thread starts
         self._writing = threading.Lock()  # by one thread at a time, the older one first
         self._packer = msgpack.Packer()
 
     def sink(self, record: Record) -> None:
         """Take a record to be written; never waits."""
-        if self._sample < 1.0 and not sampled(record[7], self._sample):
-            return
-        if len(self._buffer) >= self._buffer_max:
-            self.dropped += 1
-            return
-        self._buffer.append(record)
-        if len(self._buffer) == 1:
+        if self._sample is None or self._sample.takes(record):
+            self._add(record)
+        if not self._is_woken:  # also for one that is left out: it may end a slow call
+            self._is_woken = True
             self._wake.set()
+
+    def _add(self, record: Record) -> None:
+        if len(self._buffer) < self._buffer_max:
+            self._buffer.append(record)
+        else:
+            self.dropped += 1
+
+    def _add_notable(self, records: list[Record]) -> None:
+        assert self._sample is not None, "else they are written already"
+        for record in filter(self._sample.takes_late, records):
+            self._add(record)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Write until cancelled, then write what is left and close the file.
@@ -109,43 +121,56 @@ class TraceWriter:
             OSError: If the file cannot be made. Later errors end the tracing and are logged.
         """
         ACTIVE.set(NOBODY)
-        file = _open(self.path)
-        try:
-            self._write(file, self._packer.pack(_header(self._trace) | {"sample": self._sample}))
-        except OSError:
-            file.close()
-            raise
+        self._file = self._begin_file()
+        kept = self._trace.kept
+        kept.sift()
+        kept.on_notable = None if self._sample is None else self._add_notable
         self._trace.attach(self.sink)
         try:
             task_status.started()
-            await self._serve(file)
+            await self._serve()
         except (OSError, RuntimeError) as error:  # RuntimeError: no thread can be started
             self._fail(error)
         finally:
+            kept.sift()
+            kept.on_notable = None
             self._trace.detach()
-            await self._end(file)
+            await self._end()
 
-    async def _serve(self, file: io.FileIO) -> None:
+    def _begin_file(self) -> io.FileIO:
+        file = _open(self.path)
+        part = {"part": self._part} if self._part else {}  # shows followers that the file is new
+        try:
+            self._write(file, msgpack.packb(part | self._header))
+        except OSError:
+            file.close()
+            raise
+        return file
+
+    async def _serve(self) -> None:
         while True:
             await self._wake.wait()
             await trio.sleep(GATHER_S)
             self._wake = trio.Event()
+            self._is_woken = False
+            if self._sample is not None:
+                self._trace.kept.sift()
             while self._buffer:
                 self._packed = self._pack_slice()
                 if self._threads:
-                    await trio.to_thread.run_sync(self._write_packed, file, abandon_on_cancel=True)
+                    await trio.to_thread.run_sync(self._write_packed, abandon_on_cancel=True)
                 else:
-                    self._write_packed(file)
+                    self._write_packed()
                     await trio.lowlevel.checkpoint()
 
-    async def _end(self, file: io.FileIO) -> None:
+    async def _end(self) -> None:
         """Write the last slices and close the file, within a bounded time."""
         try:
             if self.failed or not self._threads:
-                self._finish(file)
+                self._finish()
                 return
             with trio.move_on_after(FLUSH_TIMEOUT_S, shield=True) as limit:
-                await trio.to_thread.run_sync(self._finish, file, abandon_on_cancel=True)
+                await trio.to_thread.run_sync(self._finish, abandon_on_cancel=True)
             if limit.cancelled_caught:
                 raise TimeoutError("nobody takes what is written")
         except (OSError, RuntimeError) as error:
@@ -156,15 +181,18 @@ class TraceWriter:
         reason = getattr(error, "strerror", None) or error
         _LOG.error("tracing to %s ends: %s", self.path, reason)
 
-    def _finish(self, file: io.FileIO) -> None:
-        with self._writing, file:  # closed by the writing thread, which may be stuck
-            if self.failed:
-                return
-            self._write(file, self._packed)
-            while self._buffer:
-                self._write(file, self._pack_slice())
-            if self.dropped:
-                self._write(file, self._packer.pack(self._gap()))
+    def _finish(self) -> None:
+        with self._writing:
+            try:
+                if self.failed:
+                    return
+                self._append(self._packed)
+                while self._buffer:
+                    self._append(self._pack_slice())
+                if self.dropped:
+                    self._write(self._file, self._packer.pack(self._gap()))
+            finally:
+                self._file.close()  # by the writing thread, which may be stuck
 
     def _pack_slice(self) -> bytes:
         buffer, pack = self._buffer, self._packer.pack
@@ -180,13 +208,33 @@ class TraceWriter:
         self.written += len(records)
         return packed
 
-    def _write_packed(self, file: io.FileIO) -> None:
+    def _write_packed(self) -> None:
         with self._writing:
-            found = os.fstat(file.fileno())
+            found = os.fstat(self._file.fileno())
             if stat.S_ISREG(found.st_mode) and not found.st_nlink:
                 raise FileNotFoundError(errno.ENOENT, "the file has been removed")
-            packed, self._packed = self._packed, b""
-            self._write(file, packed)
+            packed = self._packed
+            self._packed = b""
+            self._append(packed)
+
+    def _append(self, packed: bytes) -> None:
+        found = os.fstat(self._file.fileno())
+        is_full = stat.S_ISREG(found.st_mode) and found.st_size + len(packed) > self._file_bytes_max
+        if packed and is_full and self._older_files:
+            self._rotate(stat.S_IMODE(found.st_mode))
+        self._write(self._file, packed)
+
+    def _rotate(self, mode: int) -> None:
+        """Begin a new file with the same permissions; the oldest one is dropped."""
+        path = self.path.resolve()
+        older = [path.with_stem(f"{path.stem}.older{age + 1}") for age in range(self._older_files)]
+        for target, source in itertools.pairwise([*reversed(older), path]):
+            with contextlib.suppress(FileNotFoundError):  # not made yet, or moved by the operator
+                source.replace(target)
+        path.touch(mode)
+        self._part += 1
+        with self._file:
+            self._file = self._begin_file()
 
     @staticmethod
     def _write(file: io.FileIO, data: bytes) -> None:

@@ -4,10 +4,12 @@ import json
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
-from actors._calls.explanation import explain, fault_text, milliseconds
+from actors._calls.conditions import milliseconds
+from actors._calls.explanation import explain, fault_text
 from actors._calls.search import Source, records_of, span_of, worst_calls
 from actors._calls.structure import CallEvent, CallStructure, PeerExchange, PlaceWork
-from actors._trace_files.entries import CHAIN_ID, TOOK, Filter
+from actors._fields import CHAIN_ID, TOOK
+from actors._trace_files.entries import Filter
 from actors._views.columns import aligned
 from actors._views.lines import as_json, printable, time_text
 from actors._views.mermaid import Diagram

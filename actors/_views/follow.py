@@ -2,10 +2,11 @@
 
 Files are polled in rounds. The new entries of a round, from all files, are shown in order of time.
 A node writes its records within 100 ms, so the order between rounds may be off by as much. A file
-may not exist yet. A node that restarts overwrites its file, which is then read from its start
-again.
+may not exist yet. A node that restarts, or whose file is full, begins a new one, which is then
+read from its start.
 """
 
+import os
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -51,6 +52,9 @@ class FollowedFile:
         self.behind = False
         try:
             if self._file is not None and self._begun_anew():
+                if self._is_renamed() and ((rest := self._read_on()) or self.behind):
+                    self.behind = True
+                    return rest
                 self.close()
             if self._file is None:
                 self._open()
@@ -84,6 +88,12 @@ class FollowedFile:
                 return not now.read(HEAD_BYTES).startswith(self._head)
         except FileNotFoundError:
             return False  # removed: the open file may still grow
+
+    def _is_renamed(self) -> bool:
+        """Whether the open file lives on under another name, so that its end is still good."""
+        assert self._file is not None
+        is_same = os.path.samestat(os.fstat(self._file.fileno()), Path(self.name).stat())
+        return not (is_same or self._broken)
 
     def _read_on(self) -> list[Entry]:
         assert self._file is not None

@@ -17,8 +17,7 @@ from typing import IO, Final
 import attrs
 
 from actors._errors import ActorError, TraceFormatError
-from actors._trace import Record
-from actors._trace_files.entries import (
+from actors._fields import (
     ACTOR,
     CAUSE_ID,
     CHAIN_ID,
@@ -28,8 +27,9 @@ from actors._trace_files.entries import (
     TOOK,
     TYPE,
     WAITED,
-    Entry,
 )
+from actors._trace import Record
+from actors._trace_files.entries import Entry
 from actors._trace_files.reader import TraceReader
 from actors._views.lines import time_text, word
 

@@ -15,8 +15,9 @@ from typing import Final
 
 import attrs
 
+from actors._fields import ACTOR, CAUSE_ID, CHAIN_ID, KIND, MESSAGE_ID, OUTCOME
 from actors._trace import Record
-from actors._trace_files.entries import ACTOR, CAUSE_ID, CHAIN_ID, KIND, MESSAGE_ID, OUTCOME, Entry
+from actors._trace_files.entries import Entry
 from actors._views.lines import time_text
 from actors._views.mermaid import Diagram
 

@@ -10,7 +10,8 @@ from typing import Any, Final
 
 import attrs
 
-from actors._trace_files.entries import MESSAGE_ID, Entry
+from actors._fields import MESSAGE_ID
+from actors._trace_files.entries import Entry
 from actors._views.lines import printable, time_text
 
 RECORDS_MAX: Final = 20_000  # of one chain that are kept; further ones are only counted

@@ -24,6 +24,9 @@ LAST_LINES_MAX: Final = 20
 START_RECORDS_MAX: Final = 5_000
 """A boot with fewer records, and none of a request, has hardly run."""
 
+OLDER_FILES: Final = 3
+"""Full files that are kept beside the one that is written."""
+
 TRACE_FAILURES: Final = "hypercache_dist_trace_failures_total"
 
 _FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
@@ -31,7 +34,13 @@ _FULL: Final = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 
 @asynccontextmanager
 async def recording(
-    path: str | None, trace: TraceLog, sample: float, registry: Registry, *, threads: bool
+    path: str | None,
+    trace: TraceLog,
+    sample: float,
+    registry: Registry,
+    *,
+    threads: bool,
+    bytes_max: int = 4 << 30,
 ) -> AsyncIterator[None]:
     """Write the trace to a file while the block runs, including the orderly stop of its actors.
 
@@ -42,6 +51,7 @@ async def recording(
         registry: counts failures to write the file. The block continues after them.
         threads: whether to write in a thread, so that a slow disk blocks no actor; not under
             virtual time.
+        bytes_max: most bytes of the file and its older parts together.
 
     Raises:
         NodeFailed: the file cannot be created.
@@ -56,7 +66,14 @@ async def recording(
         _keep_earlier(Path(path))
     except OSError as error:
         logger.warning("cannot keep the earlier trace in {}: {}", path, error.strerror)
-    writer = TraceWriter(path, trace, sample=sample, threads=threads)
+    writer = TraceWriter(
+        path,
+        trace,
+        sample=sample,
+        threads=threads,
+        file_bytes_max=bytes_max // (OLDER_FILES + 1),
+        older_files=OLDER_FILES,
+    )
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
         # A cancel from outside starts an orderly stop, which must still be written.

@@ -88,7 +88,7 @@ def test_a_fault_at_an_owner_that_was_not_needed_is_not_blamed(story):
     story.trip("n2", 0, 4, 8)
     story.trip("n3", 0, 300, 301)
     story.fault(0, "n1>n3", "delayed: one", 0.3)
-    assert story.end(8) == "waited 8.0 ms for n2: the round trip from n1"
+    assert story.end(8) == "waited 8.0 ms for n2: the round trip from n1 (cause unknown)"
 
 
 def test_a_hedge_blames_the_owner_that_did_not_answer(story):
@@ -107,7 +107,7 @@ def test_a_slow_coordinator_does_not_blame_a_straggler(story):
     story.trip("n3", 0)
     story.trip("n2", 0, 0.5, 1)
     story.trip("n2", 11, 11.5, 12, NEXT_ROUND)
-    assert story.end(52) == "waited 50 ms for n1: inside that node"
+    assert story.end(52) == "waited 50 ms for n1: inside that node (cause unknown)"
 
 
 def test_a_coordinator_that_stood_still_does_not_blame_the_owner(story):
@@ -119,7 +119,7 @@ def test_a_coordinator_that_stood_still_does_not_blame_the_owner(story):
 def test_a_stall_that_ended_long_before_the_answer_is_not_blamed(story):
     story.trip("n2", 0, 1, 300)
     story.add(100, "n1", "note", "Stall", chain=0, took=0.09)
-    assert story.end(300) == "waited 300 ms for n2: the round trip from n1"
+    assert story.end(300) == "waited 300 ms for n2: the round trip from n1 (cause unknown)"
 
 
 def test_a_pause_after_the_answer_has_left_is_not_blamed(story):
@@ -258,7 +258,8 @@ def test_a_call_may_be_reported_to_a_node_with_any_clock(story):
     story.add(900, "n2", "answer", "ok", cause=CHAIN, outcome="n1", waited=0.799, **reported)
     story.add(900, "n2", "call", "set", outcome="ok", took=0.102, waited=0.799, **reported)
     assert (
-        story.show("--chain", "7", "--tree")[-1] == "waited 100 ms for n3: the round trip from n1"
+        story.show("--chain", "7", "--tree")[-1]
+        == "waited 100 ms for n3: the round trip from n1 (cause unknown)"
     )
 
 

@@ -60,7 +60,7 @@ async def test_a_file_is_whole_after_an_ordered_stop(tmp_path):
         with TraceReader(file) as reader:
             assert reader.header.node == file.stem
             records = list(reader)
-        assert [each for each in records if each.chain_id] == [], "of no chain, by the sample"
+        assert [each for each in records if each.kind == "deliver"] == [], "by the sample"
         assert {each.actor for each in records if each.kind == "start"} == {
             each.actor for each in records if each.kind == "stop"
         }

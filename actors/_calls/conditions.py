@@ -1,0 +1,88 @@
+"""What nodes and clients have measured about themselves around the time of a call."""
+
+import re
+from collections.abc import Iterable
+from typing import Final
+
+from actors._calls.search import AROUND_S
+from actors._calls.structure import CallEvent
+
+MOST: Final = 0.5  # a condition explains a wait if it holds for this part of it
+ALL: Final = 0.9  # the rest is left for clocks that differ
+DELAYS: Final = {
+    "disk": "its disk took up to {}",
+    "journal": "its journal took up to {}",
+    "stall": "it stood still for {} or more",
+    "busy": "it was busy for {} or more",
+    "fault": "injected faults took up to {}",
+    "request": "requests took up to {} there",
+}
+
+
+def milliseconds(seconds: float) -> str:
+    """Format a duration with the digits that matter."""
+    return f"{seconds * 1000:.{0 if seconds >= 0.01 else 1}f} ms"  # noqa: PLR2004
+
+
+def _covered_s(notes: Iterable[CallEvent], begin_s: float, end_s: float) -> float:
+    """Return for how much of a time at least one of these notes holds."""
+    covered_s = 0.0
+    for each in sorted(notes, key=lambda each: each.begin_s):
+        covered_s += max(0.0, min(end_s, each.end_s) - max(begin_s, each.begin_s))
+        begin_s = max(begin_s, each.end_s)
+    return covered_s
+
+
+class PlaceConditions:
+    """Reads the notes `Stall`, `Busy` and `Watched` among the holds of a call."""
+
+    def __init__(self, holds: Iterable[CallEvent]) -> None:
+        self._notes: dict[tuple[str, str], list[CallEvent]] = {}
+        for each in holds:
+            self._notes.setdefault((each.place, each.record.type), []).append(each)
+
+    def _during(self, place: str, name: str, begin_s: float, end_s: float) -> list[CallEvent]:
+        notes = self._notes.get((place, name), ())
+        return [each for each in notes if each.begin_s <= end_s and each.end_s >= begin_s]
+
+    def busy(self, place: str, begin_s: float, end_s: float) -> str:
+        """Describe a node that was busy for most of a time; empty if it was not."""
+        notes = self._during(place, "Busy", begin_s, end_s)
+        busy_s = _covered_s(notes, begin_s, end_s)
+        if busy_s <= MOST * (end_s - begin_s):
+            return ""
+        working = [each for each in notes if each.record.outcome == "working"]
+        has_worked = _covered_s(working, begin_s, end_s) >= MOST * busy_s
+        return "it was busy" if has_worked else "it waited for a core"
+
+    def stalled(self, stall: CallEvent) -> str:
+        """Describe a stall. Several timers may have noted it, and the earliest has seen most."""
+        span = stall.place, stall.begin_s, stall.end_s
+        notes = [stall, *self._during(stall.place, "Stall", stall.begin_s, stall.end_s)]
+        took_s = max(each.record.took for each in notes)
+        return self.busy(*span) or DELAYS["stall"].format(milliseconds(took_s))
+
+    def is_watched(self, place: str, begin_s: float, end_s: float) -> bool:
+        """Whether a node would have noted any delay of its own in a time."""
+        notes = self._during(place, "Watched", begin_s, end_s)
+        return _covered_s(notes, begin_s, end_s) > ALL * (end_s - begin_s)
+
+    def has_run(self, place: str, begin_s: float, end_s: float) -> bool:
+        """Whether a place had no stall or busy time that could explain a wait, by any clock."""
+        around = begin_s - AROUND_S, end_s + AROUND_S
+        notes = self._during(place, "Stall", *around) + self._during(place, "Busy", *around)
+        longest_s = max((each.record.took for each in notes), default=0.0)
+        return max(longest_s, _covered_s(notes, begin_s, end_s)) < MOST * (end_s - begin_s)
+
+    def longest_delay(self, place: str, begin_s: float, end_s: float, *, of_requests: bool) -> str:
+        """Describe a delay of a node that is long enough to explain a wait; empty if it had none.
+
+        With `of_requests`, the requests that it has coordinated count, too.
+        """
+        notes = self._during(place, "Watched", begin_s, end_s)
+        told = " ".join(each.record.outcome for each in notes)
+        for name, text in DELAYS.items():
+            took_s = max(map(int, re.findall(rf"\b{name}=(\d{{1,12}})", told)), default=0) / 1000
+            if took_s >= MOST * (end_s - begin_s) and (of_requests or name != "request"):
+                return text.format(milliseconds(took_s))
+        return ""

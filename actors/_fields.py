@@ -1,0 +1,42 @@
+"""A trace record as a plain tuple, and the indices of its fields. `TraceRecord` explains them."""
+
+from typing import Final, TypeAlias
+
+Record: TypeAlias = (
+    "tuple[int, float, str, str, int, int, int, int, str, int, float, float, str, int]"
+)
+
+SEQ: Final = 0
+AT: Final = 1
+KIND: Final = 2
+ACTOR: Final = 3
+MESSAGE_ID: Final = 5
+CAUSE_ID: Final = 6
+CHAIN_ID: Final = 7
+TYPE: Final = 8
+QUEUE_LEN: Final = 9
+WAITED: Final = 10
+TOOK: Final = 11
+OUTCOME: Final = 12
+WIDTH: Final = 14
+
+HOLD_NOTES: Final = frozenset({"Stall", "Silence", "Busy", "Watched"})
+
+
+def is_end(record: Record) -> bool:
+    """Whether a record ends a call, or a request at its coordinator."""
+    if record[KIND] != "note":
+        return record[KIND] == "call"
+    return 0 != record[CAUSE_ID] == record[CHAIN_ID] and record[TYPE].islower()
+
+
+def is_hold(record: Record) -> bool:
+    """Whether a record is about a time in which a whole process may have held up its calls."""
+    if record[KIND] == "fault":
+        return not record[CAUSE_ID] and (">" not in record[ACTOR] or "dropped" in record[OUTCOME])
+    return record[TYPE] in HOLD_NOTES and record[KIND] == "note"
+
+
+def subject_of(record: Record) -> int:
+    """Return the id of the call, request or round that a record belongs to; 0: none."""
+    return record[CHAIN_ID] or record[CAUSE_ID]

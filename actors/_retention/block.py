@@ -1,0 +1,73 @@
+"""Searches a block of records by its columns, so that quick calls cost no Python code."""
+
+from collections.abc import Container, Iterable, Iterator
+from itertools import compress, repeat
+from operator import eq, ge, or_
+from typing import Any, Final, cast
+
+from actors._fields import CAUSE_ID, CHAIN_ID, KIND, MESSAGE_ID, OUTCOME, TOOK, TYPE, WIDTH, Record
+
+_RARE_KINDS: Final = frozenset({"call", "fault"})
+
+
+class RecordBlock:
+    """Some records, given as their fields one after the other."""
+
+    def __init__(self, fields: list[Any]) -> None:
+        self._fields: Final = fields
+        self._rows: Final = range(len(fields) // WIDTH)
+        self._kinds: Final = fields[KIND::WIDTH]
+        self._links: Final = fields[MESSAGE_ID::WIDTH]
+        self._causes: Final = fields[CAUSE_ID::WIDTH]
+        self._chains: Final = fields[CHAIN_ID::WIDTH]
+        self._attempts: Final = self._of_kind("attempt")
+        self._endings: Final = self._where(map(str.islower, fields[TYPE::WIDTH]))
+        """The ends of requests and calls, and the answers to attempts."""
+        self._endings.difference_update(self._of_kind("wait"))
+
+    def __getitem__(self, row: int) -> Record:
+        return cast("Record", tuple(self._fields[row * WIDTH : (row + 1) * WIDTH]))
+
+    def _where(self, flags: Iterable[object]) -> set[int]:
+        return set(compress(self._rows, flags))
+
+    def _of_kind(self, kind: str) -> set[int]:
+        return self._where(map(eq, self._kinds, repeat(kind))) if kind in self._kinds else set()
+
+    def unusual_rows(self, slow_s: float) -> list[int]:
+        """Return the rows of calls and faults, and of all that took long or has failed."""
+        rows = self._where(map(ge, self._fields[TOOK::WIDTH], repeat(slow_s)))
+        rows |= self._where(map(_RARE_KINDS.__contains__, self._kinds))
+        outcomes = map(self._fields[OUTCOME::WIDTH].__getitem__, self._endings)
+        failures = set(compress(self._endings, map("ok".__ne__, outcomes)))
+        return sorted(rows | (failures - self._of_kind("answer")))
+
+    def begun(self) -> dict[int, int]:
+        """Return the ids of the requests that arrived or were sent, each with its chain."""
+        rows = self._where(map(eq, self._links, self._chains)) | self._attempts
+        links = map(self._links.__getitem__, rows)
+        found = dict(zip(links, map(self._chains.__getitem__, rows), strict=True))
+        found.pop(0, None)
+        return found
+
+    def ended(self) -> set[int]:
+        """Return the ids of the requests that have ended, or were answered."""
+        return set(map(self._causes.__getitem__, self._endings))
+
+    def chains_in(self, rows: slice) -> list[int]:
+        """Return the chains of some rows."""
+        return list(filter(None, self._chains[rows]))
+
+    def attempts_for(self, requests: Container[int]) -> Iterator[Record]:
+        """Return the attempts that have sent these requests."""
+        links = map(self._links.__getitem__, self._attempts)
+        return map(self.__getitem__, compress(self._attempts, map(requests.__contains__, links)))
+
+    def links_of(self, chains: Container[int]) -> set[int]:
+        """Return the requests and rounds that these chains lead to."""
+        return set(compress(self._links, map(chains.__contains__, self._chains))) - {0}
+
+    def naming(self, ids: Container[int]) -> Iterator[Record]:
+        """Return the records that have one of these ids as their chain or cause."""
+        flags = map(or_, map(ids.__contains__, self._chains), map(ids.__contains__, self._causes))
+        return map(self.__getitem__, compress(self._rows, flags))

@@ -1,0 +1,227 @@
+"""Decides which records of calls a node keeps.
+
+A client reports a slow call a second later, when the rings of busy nodes have long moved on. So no
+node waits to be told. Each keeps what was slow or failed in its own view: calls, requests, waits
+and holds. Its notes `Watched` say how long its longest delays were, so that it is known what the
+absence of a record means. Quick calls displace none of this.
+"""
+
+import itertools
+from collections import Counter, deque
+from collections.abc import Callable, Iterable
+from typing import Any, Final
+
+import msgpack
+
+from actors._fields import (
+    ACTOR,
+    AT,
+    CAUSE_ID,
+    CHAIN_ID,
+    KIND,
+    MESSAGE_ID,
+    OUTCOME,
+    TOOK,
+    TYPE,
+    WIDTH,
+    Record,
+    is_end,
+    is_hold,
+    subject_of,
+)
+from actors._retention.block import RecordBlock
+from actors._retention.followed import CALL_RECORDS_MAX, FollowedRequests
+from actors._retention.longest import ENTRY_BYTES, LongestEvents
+
+SLOW_S: Final = 0.01
+BLOCK_FIELDS: Final = 512 * WIDTH
+PERIODS: Final = ((60.0, 11, 64 << 10), (3600.0, 24, 32 << 10))
+"""Their seconds, their number, and the bytes that each of `GROUPS` has in one."""
+GROUPS: Final = ("call", "request", "wait", "hold")
+FAILED_BYTES: Final = 256 << 10
+WATCHED_MAX: Final = 1_200
+LONG_STALL_S: Final = 0.1
+BESIDE_STALL: Final = 4  # records on each side of a long stall whose chains are kept with it
+GAP_S: Final = 0.001  # two notes `Watched` that are so close leave no time out
+
+
+class KeptCalls:
+    """The kept records of one node; see the module.
+
+    Attributes:
+        fresh: The fields of the records that are not sifted yet. Writers extend it, and call
+            `on_due` if it then has `due_at` items.
+        on_notable: Takes the records of all that is slow or has failed, some more than once.
+    """
+
+    def __init__(self) -> None:
+        self.fresh: Final[list[Any]] = []
+        self.due_at = BLOCK_FIELDS
+        self.on_notable: Callable[[list[Record]], None] | None = None
+        self._wake: Callable[[], None] | None = None
+        self._followed: Final = FollowedRequests()
+        self._longest: Final = {
+            group: [LongestEvents(*period) for period in PERIODS] for group in GROUPS
+        }
+        self._failed: Final = deque[bytes]()
+        self._failed_bytes = 0
+        self._watched: Final = deque[Record](maxlen=WATCHED_MAX)
+        self._delays_s: dict[str, float] = {}
+        self._pins: Final = Counter[int]()
+        self._new_pins: Final = set[int]()
+        self._pinned: Final[dict[int, list[bytes]]] = {}
+
+    def pin(self, chain: int) -> None:
+        """Keep the records of a chain that ends about now, until `unpin`."""
+        self._pins[chain] += 1
+        self._new_pins.add(chain)
+
+    def unpin(self, chain: int) -> None:
+        """Undo one `pin`."""
+        assert self._pins[chain], "only a pinned chain is unpinned"
+        self._pins[chain] -= 1
+        if not self._pins[chain]:
+            del self._pins[chain]
+            self._new_pins.discard(chain)
+            self._pinned.pop(chain, None)
+
+    def wake_at_next_call(self, wake: Callable[[], None]) -> None:
+        """Call a function once, at the next record that has a chain."""
+        self._wake = wake
+        self.due_at = 0
+
+    def on_due(self) -> None:
+        """Wake the waiter of `wake_at_next_call`, and sift a full block."""
+        if self._wake is not None and self.fresh and self.fresh[CHAIN_ID - WIDTH]:
+            self._wake()
+            self._wake = None
+            self.due_at = BLOCK_FIELDS
+        if len(self.fresh) >= BLOCK_FIELDS:
+            self.sift()
+
+    def take_delays(self) -> str:
+        """Return the longest delays since the last time, as the outcome of a note `Watched`."""
+        self.sift()
+        delays_s = self._delays_s
+        self._delays_s = {}
+        return " ".join(f"{name}={took_s * 1000:.0f}" for name, took_s in delays_s.items())
+
+    def sift(self) -> None:
+        """Keep what matters of the fresh records, and drop the rest."""
+        if self.fresh:
+            block = RecordBlock(self.fresh.copy())
+            now = self.fresh[AT - WIDTH]
+            self.fresh.clear()
+            notable = self._notable_in(block)
+            wanted = self._new_pins.union(*(chains for _, _, chains in notable)) - {0}
+            self._followed.add(block, wanted, now)
+            for record, took_s, chains in notable:
+                self._keep(record, took_s, chains)
+            self._followed.sweep(wanted, now)
+        for chain in self._new_pins:
+            versions = self._pinned.setdefault(chain, [])
+            versions.append(_packed(self._followed.records_of([chain])))
+            del versions[: -self._pins[chain]]
+        self._new_pins.clear()
+
+    def _notable_in(self, block: RecordBlock) -> list[tuple[Record, float, list[int]]]:
+        """Return the records to keep, each with its length and the chains to keep with it."""
+        rows = {row: block[row] for row in block.unusual_rows(SLOW_S)}
+        calls = {each[CHAIN_ID] for each in rows.values() if each[KIND] == "call"}
+        blocked_s: dict[int, float] = {}
+        found = []
+        for row, record in rows.items():
+            chain = record[CHAIN_ID]
+            took_s = record[TOOK]
+            if record[TYPE] == "blocked":  # a pop that waits for an element is not slow
+                blocked_s[chain] = blocked_s.get(chain, 0.0) + took_s
+            elif is_end(record):
+                took_s -= blocked_s.get(chain, 0.0)
+                is_reported = not record[ACTOR].startswith("/")
+                if took_s >= SLOW_S or record[OUTCOME] != "ok" or is_reported:
+                    found.append((record, took_s, [chain]))
+            elif is_hold(record) and not chain:
+                is_long = record[TYPE] == "Stall" and took_s >= LONG_STALL_S
+                beside = slice(max(0, row - BESIDE_STALL), row + BESIDE_STALL + 1)
+                found.append((record, took_s, block.chains_in(beside) if is_long else []))
+            elif record[KIND] in {"wait", "fault"} and (record[CAUSE_ID] or chain not in calls):
+                found.append((record, took_s, [subject_of(record)]))
+        return found
+
+    def _keep(self, record: Record, took_s: float, chains: list[int]) -> None:
+        group = _group_of(record)
+        if group == "hold" and record[TYPE] == "Watched":
+            self._keep_watched(record)
+            return
+        if took_s >= SLOW_S and (name := _delay_name(record, group)):
+            self._delays_s[name] = max(took_s, self._delays_s.get(name, 0.0))
+        has_failed = is_end(record) and record[OUTCOME] != "ok"
+        takers = [each for each in self._longest[group] if each.takes(record[AT], took_s)]
+        if not (takers or has_failed or self.on_notable):
+            return
+        records = sorted({record, *self._followed.records_of(chains)})
+        if self.on_notable is not None:
+            self.on_notable(records)
+        data = _packed(records)
+        for each in takers:
+            each.add(record[AT], took_s, data)
+        if has_failed:
+            self._failed.append(data)
+            self._failed_bytes += ENTRY_BYTES + len(data)
+            while self._failed_bytes > FAILED_BYTES:
+                self._failed_bytes -= ENTRY_BYTES + len(self._failed.popleft())
+
+    def _keep_watched(self, record: Record) -> None:
+        """Keep a note `Watched`. Those without a delay are joined, so that they displace none."""
+        if self._watched and not record[OUTCOME] and not (last := self._watched[-1])[OUTCOME]:
+            added_s = record[AT] - last[AT]
+            if added_s < record[TOOK] + GAP_S:
+                record = (*record[:TOOK], last[TOOK] + added_s, "", 0)
+                self._watched.pop()
+        self._watched.append(record)
+
+    def records_for(self, chains: Iterable[int]) -> set[Record]:
+        """Return all holds, and at least the kept records that these chains lead to."""
+        self.sift()
+        ids = list(chains)
+        found = {*self._watched, *self._followed.records_of(ids)}
+        for data in set(itertools.chain(*self._longest["hold"])):
+            found.update(_unpacked(data))
+        unread = set(self._failed).union(
+            *self._pinned.values(), *itertools.chain(*self._longest.values())
+        )
+        for each in itertools.islice(ids, CALL_RECORDS_MAX):  # grows by the links that are found
+            pattern = msgpack.packb(each)
+            for data in [data for data in unread if pattern in data]:
+                unread.remove(data)
+                found.update(_unpacked(data))
+            own = (record for record in found if record[CHAIN_ID] == each)
+            ids += {record[MESSAGE_ID] or record[CAUSE_ID] for record in own} - {0, *ids}
+        return found
+
+
+def _group_of(record: Record) -> str:
+    if is_end(record):
+        return "call" if record[KIND] == "call" else "request"
+    return "hold" if is_hold(record) else "wait"
+
+
+def _delay_name(record: Record, group: str) -> str:
+    """Return the name of a delay in notes `Watched`; empty if it is none of this node's."""
+    if group == "call":
+        return ""
+    if record[KIND] == "fault":
+        return "fault"
+    if group == "hold" or record[TYPE] in {"disk", "journal"}:
+        return record[TYPE].lower()
+    return "request"
+
+
+def _packed(records: list[Record]) -> bytes:
+    packed: bytes = msgpack.packb(records, unicode_errors="backslashreplace")
+    return packed
+
+
+def _unpacked(data: bytes) -> tuple[Record, ...]:
+    records: tuple[Record, ...] = msgpack.unpackb(data, use_list=False)
+    return records

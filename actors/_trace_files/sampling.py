@@ -1,0 +1,72 @@
+"""Picks the records of a sampled trace.
+
+It has a share of the requests and of the messages between actors, and all that is rare: starts,
+failures, decisions, faults and stalls. Whether a call is slow or fails is known only at its end.
+Then its records are added, so these stand later in the file than their times say.
+"""
+
+from typing import Final
+
+from actors._fields import CAUSE_ID, CHAIN_ID, KIND, MESSAGE_ID, SEQ, Record
+
+REMEMBERED: Final = 20_000  # ids and records, at least
+
+_OF_MESSAGES: Final = frozenset({"send", "deliver", "handle", "timer", "reply"})
+_OF_ROUNDS: Final = frozenset({"note", "wait"})
+_MASK: Final = (1 << 64) - 1
+_GOLDEN: Final = 0x9E3779B97F4A7C15  # Fibonacci hashing (Knuth, TAOCP 3, 6.4)
+
+
+def sampled(chain: int, share: float) -> bool:
+    """Whether a chain belongs to the sample. All nodes agree, as it depends on the id alone.
+
+    The id 0 always belongs to it.
+    """
+    return not chain or ((chain * _GOLDEN) & _MASK) < share * (1 << 64)
+
+
+class _RecentNumbers:
+    """A set that forgets its older half when it is full."""
+
+    def __init__(self) -> None:
+        self._newer = set[int]()
+        self._older = set[int]()
+
+    def __contains__(self, number: int) -> bool:
+        return number in self._newer or number in self._older
+
+    def add(self, number: int) -> None:
+        if len(self._newer) >= REMEMBERED:
+            self._older = self._newer
+            self._newer = set()
+        self._newer.add(number)
+
+
+class TraceSample:
+    """The sample of one file; `share` is 0 to 1."""
+
+    def __init__(self, share: float) -> None:
+        self._share: Final = share
+        self._rounds: Final = _RecentNumbers()
+        self._taken: Final = _RecentNumbers()
+
+    def takes(self, record: Record) -> bool:
+        """Whether a new record is written at once."""
+        if not record[CHAIN_ID] and record[KIND] in _OF_ROUNDS and record[CAUSE_ID]:
+            return record[CAUSE_ID] in self._rounds and self._takes_once(record)
+        if not record[CHAIN_ID] and record[KIND] not in _OF_MESSAGES:
+            return self._takes_once(record)
+        if not sampled(record[CHAIN_ID] or record[MESSAGE_ID], self._share):
+            return False
+        self._rounds.add(record[MESSAGE_ID] or record[CAUSE_ID])
+        return True
+
+    def takes_late(self, record: Record) -> bool:
+        """Whether a record of a slow or failed call has yet to be written."""
+        is_written = record[CHAIN_ID] and sampled(record[CHAIN_ID], self._share)
+        return not is_written and self._takes_once(record)
+
+    def _takes_once(self, record: Record) -> bool:
+        is_new = record[SEQ] not in self._taken
+        self._taken.add(record[SEQ])
+        return is_new
