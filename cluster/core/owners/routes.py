@@ -64,6 +64,8 @@ class Route:
     mixes: bool = False
     """Whether keys may share a round with those of other owners: all copies vote, and stay where
     they are. An owner says only once in an answer whether its copies vote."""
+    unreachable: tuple[NodeId, ...] = ()
+    """Owners that cannot be reached now."""
 
 
 class Routes:
@@ -346,6 +348,7 @@ class Routes:
             warming=warming,
             votes=votes,
             mixes=votes and not warming,
+            unreachable=tuple(node for node in owners if node not in (self.node_id, *others)),
         )
 
     def _make_joint(

@@ -185,6 +185,12 @@ class Proposal:
         return len(self.accepted if self.record else self.told)
 
     @property
+    def awaited(self) -> list[NodeId]:
+        """The owners that have not given that answer."""
+        answers = self.accepted if self.record else self.told
+        return [node for node in self.owners if node not in answers]
+
+    @property
     def is_chosen(self) -> bool:
         """Whether a quorum has accepted the record."""
         return self.accepted.is_quorum(self._need, self.joint)

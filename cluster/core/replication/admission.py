@@ -99,6 +99,8 @@ def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:
     joint = route.joints[request.level]
     if joint is not None:
         needed = f"{joint.description()}, and too few of them can be reached"
+    if route.unreachable:
+        needed += f" (not {', '.join(route.unreachable)})"
     return (
         f"{request.verb} at {request.level_name} needs {needed}{recovering(route.warming)}: "
         f"{nothing}try again later"

@@ -6,6 +6,7 @@ errors by key.
 """
 
 from collections.abc import Sequence
+from itertools import chain
 from typing import Final
 
 from cluster.client.machine.in_flight.refusals import RefusedKey
@@ -35,6 +36,7 @@ def no_answer(part: NodePart, why: str, failures: str) -> Timeout:
     operation = part.operation
     unknown = "" if operation.moves_freely else f"; {_UNKNOWN}"
     had_it = f"while node {part.link.node_id} had it and gave no answer"
+    had_it += _silent(operation, but=part.link.node_id)
     if type(failures) is NotAccepted:
         had_it += f" ({failures})"
     return Timeout(f"{_shown(operation, part.all_indices())}: {why} {had_it}{unknown}")
@@ -56,7 +58,8 @@ def refused_repeat(part: NodePart, said: str) -> Timeout:
 
 def may_be_done(operation: BatchOperation, indices: Sequence[int], why: str) -> Timeout:
     """The error if owners got a write directly, and no coordinator can tell its outcome."""
-    return Timeout(f"{_shown(operation, indices)}: owners were asked, then {why}; {_UNKNOWN}")
+    asked = f"owners were asked{_silent(operation)}"
+    return Timeout(f"{_shown(operation, indices)}: {asked}, then {why}; {_UNKNOWN}")
 
 
 def error_of(operation: BatchOperation, refusal: RefusedKey) -> ClusterError:
@@ -83,6 +86,7 @@ def nowhere_to_ask(
         return Timeout(f"{what}: {why}; node {operation.silent_node} gave no answer before")
     if isinstance(operation, ControlOperation) and operation.node is not None:
         return Unavailable(f"{what}: {why}, and no node {operation.node!r:.80} was connected")
+    why += _silent(operation)
     if not failures:
         return Unavailable(f"{what}: {why} before it could be sent: too many calls at once")
     return _unreachable(f"{what}: {why} before a node could be asked; {failures}", failures)
@@ -108,9 +112,13 @@ def known_absent(
     return Unavailable(f"{_shown(operation, indices)}: {why}; nothing was done")
 
 
-def too_silent(operation: BatchOperation, indices: Sequence[int], silent_s: float) -> ClusterError:
+def too_silent(
+    operation: BatchOperation, indices: Sequence[int], silent_s: float, nodes: Sequence[str] = ()
+) -> ClusterError:
     """The error if the nodes that are needed have not answered earlier calls, either."""
     why = f"too few nodes have answered anything for {silent_s:.1f} s"
+    if nodes:
+        why += f" ({', '.join(nodes)} did not)"
     if indices[0] in operation.tried:
         return may_be_done(operation, indices, why)
     return Unavailable(f"{_shown(operation, indices)}: {why}; nothing was done")
@@ -137,6 +145,18 @@ def too_many(in_flight: int) -> Overloaded:
 def no_budget() -> Overloaded:
     """The error of a retry for which this client has no budget."""
     return Overloaded("this client has made many retries lately: nothing was sent")
+
+
+def _silent(operation: BatchOperation, but: str = "") -> str:
+    """The part of an error text that names the nodes that were asked and have not answered."""
+    awaited = set()
+    for _, kind, name, node, request, _ in chain.from_iterable(operation.steps):
+        if kind == "attempt":
+            awaited.add((node, request))
+        elif name != "lost":
+            awaited.discard((node, request))
+    nodes = sorted({node for node, _ in awaited} - {but})
+    return f" ({', '.join(nodes)} did not answer)" if nodes else ""
 
 
 def _shown(operation: BatchOperation, indices: Sequence[int]) -> str:
