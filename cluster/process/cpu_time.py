@@ -47,13 +47,13 @@ class BusyTime:
         self._root: Final = root
         self._read_cpu_s: Final = cpu_s
         self._cpu_s = cpu_s()
-        self._waited_s = _waited_s(root) or 0.0
+        self._waited_s = core_wait_s(root) or 0.0
         self._busy_s = 0.0
 
     def seconds(self) -> float:
         """Return the busy time since this object was made."""
         cpu_s = self._read_cpu_s()
-        waited_s = _waited_s(self._root) or self._waited_s
+        waited_s = core_wait_s(self._root) or self._waited_s
         used_s = cpu_s - self._cpu_s
         wanted_s = used_s + waited_s - self._waited_s
         self._busy_s += max(wanted_s, used_s / quota_cores(self._root))
@@ -62,7 +62,7 @@ class BusyTime:
         return self._busy_s
 
 
-def _waited_s(root: Path) -> float | None:
+def core_wait_s(root: Path = ROOT) -> float | None:
     """How long the main thread has waited for a core; None without Linux or a free descriptor."""
     try:
         waited_ns = (root / "proc/self/schedstat").read_text().split()[1]

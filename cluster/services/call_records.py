@@ -10,9 +10,10 @@ from cluster.core.values import Level
 from cluster.services.node_context import NodeContext
 
 KEY_BYTES_MAX: Final = 100
+_LINK_FIELDS: Final = {"attempt": "message_id", "note": "bytes"}
 
 
-def note_call(node: NodeContext, actor: str, call: Call, now: float) -> None:
+def note_call(node: NodeContext, actor: str, call: Call, now: float, client: str = "") -> None:
     """Record a call at a node, and offer it to the list of slow requests."""
     record_call(node.trace, actor, call, now)
     if call.took_s > SLOW_S or call.outcome != OK:
@@ -25,6 +26,7 @@ def note_call(node: NodeContext, actor: str, call: Call, now: float) -> None:
             chain=call.chain,
             keys=(call.key,) if call.key else (),
             key_count=call.key_count,
+            client=client,
         )
         node.actor("replicator").tell(slow)
 
@@ -50,7 +52,7 @@ def _records(call: Call) -> Iterator[tuple[float, str, str, dict[str, Any]]]:
     if key := call.key[:KEY_BYTES_MAX].decode(errors="backslashreplace"):
         yield call.started, "note", "Key", {"outcome": key}
     for at, kind, name, node, request, took_s in call.kept_steps():
-        link = "message_id" if kind == "attempt" else "cause"
+        link = _LINK_FIELDS.get(kind, "cause")
         yield at, kind, name, {link: request, "outcome": node, "took": took_s}
     end = {"outcome": call.outcome, "took": call.took_s, "bytes": call.key_count}
     yield call.ended, "call", call.name, end

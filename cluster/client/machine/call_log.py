@@ -10,7 +10,7 @@ Any thread may call this module. A race can only cost a report, or allow one mor
 import heapq
 import re
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from itertools import count
@@ -21,8 +21,8 @@ from weakref import ref
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.trace_context import current_context, end_span, start_span
 from cluster.core.messages.operations import chain_of
-from cluster.core.telemetry.calls import OK, SLOW_S, STEPS_MAX, Call, Step
-from cluster.errors import ClusterError
+from cluster.core.telemetry.calls import LARGE_BYTES, OK, SLOW_S, STEPS_MAX, Call, Step
+from cluster.errors import ChainId, ClusterError
 
 PERIOD_S: Final = 10.0
 SLOWEST: Final = 5
@@ -30,6 +30,8 @@ OTHERS_MAX: Final = 50
 """In each period a client reports calls that are among the `SLOWEST` so far, and so many others."""
 REPORT_AFTER_S: Final = 0.5
 """How long a report waits for late answers and further reports."""
+STALLS_MAX: Final = 16
+"""The last stalls of the program that are remembered for calls that are still open."""
 CANCELLED: Final = "cancelled"
 
 _WHOLE: Final["ContextVar[ref[WholeCall] | None]"] = ContextVar("hypercache_call", default=None)
@@ -123,6 +125,8 @@ class CallLog:
         self.unreported = 0
         self.session_id = session_id
         self._numbers: Final = count(-1, -1)  # those of requests count up
+        self._stalls: Final = deque[Step](maxlen=STALLS_MAX)
+        self._ticked_at = inf
         self._last: Call | None = None
         self._is_last_known = False
         """Whether the last call has its final chain."""
@@ -133,7 +137,17 @@ class CallLog:
         call = self._last
         if call is not None and not self._is_last_known:
             self.end(call, is_wanted=True)
-        return 0 if call is None else call.chain
+        return ChainId(0 if call is None else call.chain)
+
+    def ticked(self, due_at: float, now: float) -> None:
+        """Note a tick of the client. If it is late, the program has kept it from running."""
+        was_planned = due_at >= self._ticked_at  # an earlier time only asks for a tick at once
+        self._ticked_at = now
+        if was_planned and now - due_at >= SLOW_S:
+            stall = now, "note", "Stall", "", 0, now - due_at
+            self._stalls.append(stall)
+            for call in self.pending.copy():  # their answers were read before this tick
+                _add_stalls(call, [stall])
 
     def completed(self, operations: Sequence[BatchOperation], now: float) -> None:
         """End operations that have their outcomes, or whose callers have left."""
@@ -142,6 +156,8 @@ class CallLog:
             if each.origin is None:
                 continue
             (name, started, whole, span), each.origin = each.origin, None
+            if now - started > fast_s:
+                _add_size(each, now)
             if whole is not None:
                 call = whole.call
                 if name and not call.key_count:
@@ -171,6 +187,7 @@ class CallLog:
         self._last, self._is_last_known = call, is_known
         if not is_known:
             return
+        _add_stalls(call, self._stalls.copy())
         if is_slow:
             heapq.heapreplace(self._slowest, call.took_s)
         else:
@@ -187,6 +204,24 @@ class CallLog:
             if self.due_at == inf:
                 self.due_at = call.ended + REPORT_AFTER_S
                 self.on_due()
+
+
+def _add_stalls(call: Call, stalls: Iterable[Step]) -> None:
+    """Add the stalls that have held up a call."""
+    for stall in stalls:
+        until, *_, took_s = stall
+        if min(until, call.ended) - max(until - took_s, call.started) >= SLOW_S:
+            call.steps.append([stall])
+
+
+def _add_size(operation: BatchOperation, now: float) -> None:
+    """Note the bytes of the values that an operation has sent and got, if they are many."""
+    size_bytes = sum(map(len, getattr(operation, "bodies", ())))
+    for each in operation.outcomes:
+        if type(each) is bytes:
+            size_bytes += len(each)
+    if size_bytes >= LARGE_BYTES:
+        operation.steps += ([(now, "note", "Size", "", size_bytes, 0.0)],)
 
 
 def _outcome_of(error: BaseException | None) -> str:

@@ -94,6 +94,7 @@ class ChangesSaved:
         state: the state in that turn.
         ceiling: the highest ceiling; see `Moment`.
         failure: why the disk fails; empty while it works.
+        disk_s: how long the disk has taken for all accesses so far.
     """
 
     turn: int = 0
@@ -101,3 +102,4 @@ class ChangesSaved:
     state: SavedState = attrs.field(factory=SavedState)
     ceiling: int = 0
     failure: str = ""
+    disk_s: float = attrs.field(default=0.0, eq=False)

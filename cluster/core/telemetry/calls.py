@@ -11,11 +11,16 @@ import attrs
 OK: Final = "ok"
 SLOW_S: Final = 0.01
 """Calls that take longer count as slow."""
+LARGE_BYTES: Final = 200_000
+"""A slow call whose values have so many bytes gets a note `Size`."""
 STEPS_MAX: Final = 128
 """Steps that are kept of a call: half of them from its start, and half from its end."""
 
 Step: TypeAlias = tuple[float, str, str, str, int, float]
-"""Time, kind (`attempt`, `answer`, `wait`), type, node, chain of the request, length of a wait."""
+"""Time, kind (`attempt`, `answer`, `wait`), type, node, chain of the request, length of a wait.
+
+The kind `note` has the types `Stall`, with its length, and `Size`, with bytes in place of a chain.
+"""
 
 
 @attrs.define(eq=False)
@@ -49,7 +54,7 @@ class Call:
     @property
     def first_request(self) -> int:
         """The chain of its first request; 0: it has sent none."""
-        return next((step[4] for some in self.steps for step in some), 0)
+        return next((step[4] for some in self.steps for step in some if step[1] != "note"), 0)
 
     def kept_steps(self) -> list[Step]:
         """Return at most `STEPS_MAX` steps, in order of time."""

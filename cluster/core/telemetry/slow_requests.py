@@ -8,7 +8,7 @@ costs two comparisons, which the caller makes itself.
 from collections import deque
 from collections.abc import Sequence
 from heapq import heappush, heapreplace
-from typing import Final
+from typing import Final, Protocol
 
 import attrs
 
@@ -34,7 +34,7 @@ class SlowRequest:
         keys: its first keys.
         key_count: how many keys it has.
         database: of a Redis command; None for other requests.
-        client: the address of a Redis client, and its name after a blank.
+        client: the address of the client, if known; that of Redis has its name after a blank.
     """
 
     took_s: float
@@ -53,6 +53,16 @@ class SlowRequest:
         return all(key.startswith(prefixes or b"") for key in self.keys or [b""])
 
 
+class TraceKeeper(Protocol):
+    """Keeps the trace records of the requests that are listed."""
+
+    def pin(self, chain: int) -> None:
+        """Keep the records of a request."""
+
+    def unpin(self, chain: int) -> None:
+        """Undo one `pin`."""
+
+
 class SlowRequests:
     """The slowest requests of one node; see the module.
 
@@ -61,17 +71,21 @@ class SlowRequests:
         until_ms: wall clock at which the next minute begins: then every request is to be added.
     """
 
-    __slots__ = ("_minutes", "_number", "floor_s", "until_ms")
+    __slots__ = ("_keeper", "_minutes", "_number", "floor_s", "until_ms")
 
-    def __init__(self) -> None:
-        self._minutes: Final[deque[list[tuple[float, int, SlowRequest]]]] = deque(maxlen=MINUTES)
+    def __init__(self, keeper: TraceKeeper | None = None) -> None:
+        self._keeper: Final = keeper
+        self._minutes: Final[deque[list[tuple[float, int, SlowRequest]]]] = deque()
         self._number = 0
         self.floor_s = 0.0
         self.until_ms = 0
 
     def add(self, request: SlowRequest) -> None:
         """Keep a request if it is one of the slowest of its minute."""
+        dropped = []
         if request.at_ms >= self.until_ms:
+            if len(self._minutes) == MINUTES:
+                dropped = self._minutes.popleft()
             self._minutes.append([])
             self.until_ms = request.at_ms + MINUTE_MS
             self.floor_s = 0.0
@@ -81,7 +95,13 @@ class SlowRequests:
         if len(kept) < KEPT_MAX:
             heappush(kept, row)
         elif request.took_s > kept[0][0]:
-            heapreplace(kept, row)
+            dropped = [heapreplace(kept, row)]
+        else:
+            return
+        if self._keeper is not None:
+            self._keeper.pin(request.chain)
+            for *_, each in dropped:
+                self._keeper.unpin(each.chain)
         if len(kept) == KEPT_MAX:
             self.floor_s = kept[0][0]
 

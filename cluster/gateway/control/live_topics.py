@@ -24,7 +24,7 @@ from cluster.gateway.control.ordered.queues import reported_by
 from cluster.gateway.control.ordered.reading import OrderedTopics
 from cluster.gateway.control.topics import NUMBER_MAX, ROWS_DEFAULT, ROWS_MAX, Topic
 from cluster.services.asking import ask
-from cluster.services.messages.front_door import GetClients, GetHotKeys
+from cluster.services.messages.front_door import GetClientAddresses, GetClients, GetHotKeys
 from cluster.services.messages.history import GetHistory
 from cluster.services.messages.replicator import FindLargeKeys, GetSlowRequests, LargeKeys
 from cluster.services.node_context import NodeContext
@@ -99,6 +99,9 @@ class LiveTopics:
         if "resp" not in self._node.absent:
             found = [*found, *await ask(self._node, "resp", GetSlowRequests(), timeout_s)]
             found.sort(key=lambda each: -each.took_s)
+        chains = tuple(each.chain for each in found)
+        addresses = await ask(self._node, "front_door", GetClientAddresses(chains), timeout_s)
+        is_admin = Scope.ADMIN in given.asker.scopes
         sees = _sees(given)
         rows = [
             {
@@ -111,7 +114,7 @@ class LiveTopics:
                 "keys": [text_or_b64(key) for key in each.keys],
                 "key_count": each.key_count,
                 "database": each.database,
-                "client": each.client if Scope.ADMIN in given.asker.scopes else "",
+                "client": (each.client or addresses.get(each.chain, "")) if is_admin else "",
             }
             for each in found
             if all(map(sees, each.keys or [b""]))

@@ -1,6 +1,6 @@
-"""The control topic `sequence`: one request on its way through all nodes, as a sequence diagram.
+"""The control topics `trace` and `sequence`: one request at this node, and on its whole way.
 
-Every node remembers the trace records of the last requests: on a busy node, of less than a second.
+Every node remembers the trace records of the last requests, and those of slow and failed ones.
 This node gathers those of one request from all members, and draws them like `python -m actors
 --sequence` draws trace files. The request is one that a client has made, or a read of a key that
 this node makes for the purpose.
@@ -11,15 +11,24 @@ from typing import Any, Final, TypeAlias
 
 import trio
 
-from actors.calls import CallRecords, CallStructure, call_diagram, explain
-from actors.tracing import FIELDS, Record
+from actors.calls import (
+    CallRecords,
+    CallStructure,
+    call_diagram,
+    explain,
+    holds_between,
+    memory_as_source,
+    records_of,
+)
+from actors.tracing import FIELDS, Record, TraceLog, TraceRecord
 from cluster.client import connect
 from cluster.client.values import PassOn
 from cluster.diagnosis.answers import ALIVE
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, InvalidValue
 from cluster.gateway.arguments import Arguments
+from cluster.gateway.bodies import trace_row
 from cluster.gateway.control.forwarding import AnswerTopic, ask_member
-from cluster.gateway.control.topics import Topic
+from cluster.gateway.control.topics import NUMBER_MAX, Topic
 from cluster.services.node_context import NodeContext
 
 ANSWER_TIMEOUT_S: Final = 2.0
@@ -29,10 +38,40 @@ _IDS: Final = ("message_id", "cause_id", "chain_id")
 _Row: TypeAlias = Mapping[str, Any]
 LINKS_MAX: Final = 32
 """Most chains of one call for which the nodes are asked."""
+ROUNDS_MAX: Final = 8
+"""The same for its rounds."""
+TRACE_RECORDS_MAX: Final = 2000
+"""Most records of a trace in one answer; the newest are kept."""
+
+
+def trace_body(trace: TraceLog, given: Arguments) -> dict[str, Any]:
+    """Return the answer to the topic `trace`."""
+    ids = given.ids("chain")
+    source = memory_as_source(trace, ids)
+    calls = records_of(source, ids)
+    chain = next((each for each in ids if calls[each].entries), ids[0])
+    holds = calls[chain].holds
+    if given.has("since_ms", "until_ms"):
+        since_ms = given.whole("since_ms", 0, 0, NUMBER_MAX)
+        until_ms = given.whole("until_ms", NUMBER_MAX, 0, NUMBER_MAX)
+        holds = sorted({*holds, *holds_between(source, since_ms / 1000, until_ms / 1000)})
+    parts: dict[str, list[TraceRecord]] = {"records": [], "answers": [], "related": []}
+    for record in (TraceRecord(*each[2]) for each in calls[chain].entries):
+        other = "answers" if record.kind == "note" and not record.chain_id else "related"
+        if record.type != "Key":
+            parts["records" if record.chain_id == chain else other].append(record)
+    parts["holds"] = [TraceRecord(*each[2]) for each in holds]
+    return {
+        "chain": f"{chain:x}",
+        "node": trace.node,
+        "anchor_s": trace.anchor_s,
+        **{name: [*map(trace_row, some[-TRACE_RECORDS_MAX:])] for name, some in parts.items()},
+        "left_off": max(0, len(parts["records"]) - TRACE_RECORDS_MAX),
+    }
 
 
 class SequenceTopic:
-    """Answers this topic at one node.
+    """Answers `sequence` at one node.
 
     Args:
         node: this node.
@@ -55,38 +94,14 @@ class SequenceTopic:
             chain = f"{await self._read(given.key(), members, timeout_s):x}"
         else:
             chain = f"{given.ids('chain')[0]:x}"
-        traces: list[Mapping[str, Any]] = []
-        silent = {each["id"] for each in members if each["state"] != ALIVE}
-
-        async def gather(node_id: str, address: str, chain: str) -> None:
-            try:
-                if node_id == self._node.node_id:
-                    body = await self._answer("trace", {"chain": chain}, timeout_s)
-                else:
-                    limit_s = min(timeout_s / 2, ANSWER_TIMEOUT_S)
-                    found = {"chain": chain}
-                    body = await ask_member(self._node, node_id, address, "trace", found, limit_s)
-            except ClusterError:
-                silent.add(node_id)
-            else:
-                traces.append(body)
-
-        chains = [chain]
-        for asked in chains:  # grows by the requests that carried the call
-            async with trio.open_nursery() as nursery:
-                for each in members:
-                    if each["id"] not in silent:
-                        nursery.start_soon(gather, each["id"], each["address"], asked)
-            rows = [row for body in traces for row in body["records"]]
-            links = {row["message_id"] for row in rows if row["kind"] in {"call", "attempt"}}
-            chains += sorted(links - {"0", *chains})[: LINKS_MAX - len(chains)]
-        call = call_of(int(chain, 16), traces)
+        search = _TraceSearch(self._node, self._answer, members, timeout_s)
+        call = await search.find(chain)
         why = explain(call) if call.end else ""
         return {
             "chain": chain,
             "mermaid": [*call_diagram(call)],
             "why": why,
-            "silent": sorted(silent),
+            "silent": sorted(search.silent),
         }
 
     async def _read(
@@ -107,6 +122,64 @@ class SequenceTopic:
             await cache.get(key)
             await trio.sleep(STRAGGLERS_S)
             return cache.last_chain
+
+
+class _TraceSearch:
+    """Gathers the records of one call; `silent` has the members that did not answer."""
+
+    def __init__(
+        self, node: NodeContext, answer: AnswerTopic, members: Sequence[_Row], timeout_s: float
+    ) -> None:
+        self._node: Final = node
+        self._answer: Final = answer
+        self._timeout_s: Final = timeout_s
+        self._addresses: Final = {each["id"]: each["address"] for each in members}
+        self._traces: Final[list[_Row]] = []
+        self.silent: Final = {each["id"] for each in members if each["state"] != ALIVE}
+
+    async def find(self, chain: str) -> CallStructure:
+        """Return the call with all that the members have of it."""
+        chains = [chain]
+        for asked in chains:  # grows by the requests that carried the call
+            async with trio.open_nursery() as nursery:
+                for member in self._addresses:
+                    nursery.start_soon(self._ask, member, {"chain": asked})
+            rows = [row for body in self._traces for row in body["records"]]
+            links = {row["message_id"] for row in rows if row["kind"] in {"call", "attempt"}}
+            chains += sorted(links - {"0", *chains})[: LINKS_MAX - len(chains)]
+        await self._ask_owners(call_of(int(chain, 16), self._traces))
+        return call_of(int(chain, 16), self._traces)
+
+    async def _ask_owners(self, call: CallStructure) -> None:
+        """Ask by round and time: an owner may have kept a wait or a stall, but not the request."""
+        if call.end is None:
+            return
+        span: dict[str, str | int] = {
+            "since_ms": int(call.end.begin_s * 1000),
+            "until_ms": int(call.end.end_s * 1000),
+        }
+        one_each = {each.peer: each for each in call.exchanges}.values()
+        unrecorded = [each for each in call.exchanges if each.work is None][:ROUNDS_MAX]
+        async with trio.open_nursery() as nursery:
+            for each in dict.fromkeys([*one_each, *unrecorded]):
+                nursery.start_soon(self._ask, each.peer, {"chain": f"{each.id:x}", **span})
+
+    async def _ask(self, member: str, arguments: Mapping[str, str | int]) -> None:
+        if member in self.silent or member not in self._addresses:
+            return
+        limit_s = min(self._timeout_s / 2, ANSWER_TIMEOUT_S)
+        try:
+            if member == self._node.node_id:
+                body = await self._answer("trace", arguments, self._timeout_s)
+            else:
+                address = self._addresses[member]
+                body = await ask_member(self._node, member, address, "trace", arguments, limit_s)
+        except InvalidValue:
+            return  # nodes up to release 0.3.0 take no time; they have sent all that they have
+        except ClusterError:
+            self.silent.add(member)
+        else:
+            self._traces.append(body)
 
 
 def call_of(chain: int, traces: Sequence[_Row]) -> CallStructure:

@@ -105,7 +105,11 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "config": (_whole("described", "1: a row for each option, with flag and help", 0, 1),),
     "drain": (_FORCE,),
     "hints_drained": (Parameter("node", "wait only for the hints for this peer"),),
-    "trace": (Parameter("chain", "hexadecimal id of the request", required=True),),
+    "trace": (
+        Parameter("chain", "hexadecimal id of the request", required=True),
+        _whole("since_ms", "also the holds from this time of the wall clock on", 0, NUMBER_MAX),
+        _whole("until_ms", "the end of that time", 0, NUMBER_MAX),
+    ),
     "events": (Parameter("after", "only events with a greater number", "integer"),),
     "report": (_whole("after", "only samples with a greater number", 0, NUMBER_MAX),),
     "overview": (Parameter("history_of", "a member: `history` is about it alone"),),

@@ -10,6 +10,7 @@ the others. Requests for data also count towards the requests that their identit
 import re
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 import trio
@@ -78,7 +79,7 @@ from cluster.gateway.http.principal import is_known, keys_of, permission_for, pr
 from cluster.gateway.http.request import arguments_of, query_of, standing_clock
 from cluster.gateway.http.value_bodies import BYTES, JSON, MSGPACK, TEXT
 from cluster.net.throttled_log import ThrottledLog
-from cluster.services.call_records import note_call
+from cluster.services.call_records import note_call, record_call
 from cluster.services.node_context import NodeContext
 from cluster.services.ring.ring_agreement import DECIDE_S
 
@@ -87,6 +88,8 @@ REQUESTS_MAX: Final = 32
 PROBES: Final = ("/readyz", "/metrics")
 """Endpoints for monitoring. They have as many places of their own, so that other requests cannot
 block them."""
+CONSOLE_PATHS: Final = "/v1/browse/"
+"""Where the console reads keys. Its calls are not listed among the slow requests of clients."""
 DATA_REQUESTS_MAX: Final = 64
 """Most requests for data handled at a time, each with a value of up to `--value-max`."""
 WAIT_S: Final = 1.0
@@ -451,10 +454,17 @@ def _as_call(page: Page, name: str, node: NodeContext) -> Page:
     """The page as one call in traces, with all requests that it makes."""
     actor, now = f"/{node.node_id}/http", node.environment.now
 
+    def end(request: Request, call: Call) -> None:
+        if CONSOLE_PATHS in name:
+            record_call(node.trace, actor, call, call.ended)
+            return
+        principal: Principal | None = getattr(request.state, "principal", None)
+        note_call(node, actor, call, call.ended, "" if principal is None else principal.remote)
+
     async def as_call(request: Request) -> ASGIApp:
         call = Call(name, now(), chain=node.new_id())
         request.state.chain = call.chain
-        whole = WholeCall(call, now, lambda _: note_call(node, actor, call, call.ended))
+        whole = WholeCall(call, now, partial(end, request))
         with whole:
             try:
                 response = await page(request)

@@ -1,5 +1,7 @@
-"""Records the calls that clients report, up to a limit for the whole node."""
+"""Records the calls that clients report, up to a limit for the whole node, and their addresses."""
 
+from collections import deque
+from collections.abc import Iterable
 from math import inf
 from typing import Final
 
@@ -13,7 +15,10 @@ PER_SECOND_MAX: Final = 200
 TEXT_MAX: Final = 64
 KEY_MAX: Final = 1024
 SECONDS_MAX: Final = 1e8
+LEFT_MAX: Final = 1_000
+"""Clients that have left, and whose addresses are still known."""
 _KINDS: Final = ("attempt", "answer", "wait")
+_NOTES: Final = ("Stall", "Size")
 
 
 class CallReports:
@@ -39,7 +44,7 @@ class CallReports:
         steps = [
             (now - _seconds(ago_s), kind, name[:TEXT_MAX], node[:TEXT_MAX], link, _seconds(took_s))
             for ago_s, kind, name, node, link, took_s in report.steps[:STEPS_MAX]
-            if kind in _KINDS  # later releases may have more
+            if kind in _KINDS or (kind == "note" and name in _NOTES)  # later releases may have more
         ]
         ended, chain = now - _seconds(report.ago_s), chain_of(session_id, report.chain)
         call = Call(
@@ -47,6 +52,29 @@ class CallReports:
             report.key_count, report.level, [steps], chain, report.outcome[:TEXT_MAX],
         )  # fmt: skip
         note_call(self._node, f"client-{chain >> 32:x}", call, now)
+
+
+class ClientAddresses:
+    """The addresses of clients, for the list of slow requests; a chain begins with its session."""
+
+    def __init__(self) -> None:
+        self._connected: Final[dict[int, tuple[int, str]]] = {}
+        self._left: Final = deque[tuple[int, str]](maxlen=LEFT_MAX)
+
+    def connected(self, connection: int, session_id: int, address: str) -> None:
+        """Note a new connection."""
+        self._connected[connection] = chain_of(session_id, 0) >> 32, address
+
+    def left(self, connection: int, *, has_asked: bool) -> None:
+        """Note the end of a connection, and whether it has carried requests for keys."""
+        client = self._connected.pop(connection)
+        if has_asked:
+            self._left.append(client)
+
+    def of_chains(self, chains: Iterable[int]) -> dict[int, str]:
+        """Return the latest known address for each of these calls."""
+        known = dict([*self._left, *self._connected.values()])
+        return {chain: known[chain >> 32] for chain in chains if chain >> 32 in known}
 
 
 def _seconds(given: float) -> float:

@@ -43,7 +43,7 @@ from cluster.errors import ClusterError, ConnectionLost
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.access.turns import CLIENTS_FULL
-from cluster.gateway.websocket.call_reports import CallReports
+from cluster.gateway.websocket.call_reports import CallReports, ClientAddresses
 from cluster.gateway.websocket.client_writer import (
     REPLIES_BYTES,
     ClientWriter,
@@ -66,6 +66,7 @@ from cluster.services.messages.front_door import (
     ConnectedClient,
     DisconnectClients,
     Drain,
+    GetClientAddresses,
     GetClients,
     GetHotKeys,
     KeysUsed,
@@ -210,6 +211,7 @@ class FrontDoor(Behaviour[Any]):
         )
         self._connected: Final[dict[int, tuple[Principal, InFlight, float]]] = {}
         """By number: the clients, their requests in flight, and when they connected."""
+        self._addresses: Final = ClientAddresses()
         self._bound: Final = trio.Event()
         self._failure: OSError | None = None
         self._has_ring: Final = trio.Event()
@@ -284,6 +286,8 @@ class FrontDoor(Behaviour[Any]):
             hot_keys.note(message.keys, ctx.now(), 1, is_write=message.is_write)
         elif isinstance(message, GetClients):
             ctx.reply(self._connected_clients(ctx.now()))
+        elif isinstance(message, GetClientAddresses):
+            ctx.reply(self._addresses.of_chains(message.chains))
 
     # ------------------------------------------------------------------ listening
 
@@ -489,6 +493,7 @@ class FrontDoor(Behaviour[Any]):
         )
         reader_context = self._reader_context
         self._connected[number] = principal, flight, ctx.now()
+        self._addresses.connected(number, hello.boot, principal.remote)
         grown = (ctx.incarnation << CONNECTION_BITS) + number
         reader = ClientReader(
             reader_context,
@@ -507,6 +512,7 @@ class FrontDoor(Behaviour[Any]):
             yield session, reader
         finally:
             del self._connected[number]
+            self._addresses.left(number, has_asked=reader.heard_at > -math.inf)
             unread.close()
             self._clients.connection_ended(number)
             session.tell_control(HangUp())

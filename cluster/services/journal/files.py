@@ -8,6 +8,7 @@ import errno
 import fcntl
 import os
 import re
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -35,6 +36,9 @@ def old_ending(boot: int) -> str:
 
 class JournalFiles(Protocol):
     """The segments of one journal. All methods raise `OSError` if the disk fails."""
+
+    disk_s: float
+    """How long the disk has taken so far, without the waits for a thread and the event loop."""
 
     async def sizes(self) -> list[tuple[int, int]]:
         """Return the numbers of the segments, ascending, with their bytes."""
@@ -74,6 +78,7 @@ class Directory:
     def __init__(self, path: str) -> None:
         """Create the directory if there is none, and lock it."""
         self._path: Final = Path(path)
+        self.disk_s = 0.0
         try:
             missing = [each for each in (self._path, *self._path.parents) if not each.exists()]
             self._path.mkdir(parents=True, exist_ok=True)
@@ -100,7 +105,7 @@ class Directory:
 
     async def sizes(self) -> list[tuple[int, int]]:
         """Return the numbers of the segments, ascending, with their bytes."""
-        return await _in_thread(self._sizes)
+        return await self._in_thread(self._sizes)
 
     def _sizes(self) -> list[tuple[int, int]]:
         found = ((_SEGMENT.fullmatch(name), size) for name, size in self._files())
@@ -115,24 +120,26 @@ class Directory:
 
     async def set_aside_bytes(self) -> int:
         """Return the size of all files that end with `OLD`."""
-        return await _in_thread(lambda: sum(n for name, n in self._files() if name.endswith(OLD)))
+        return await self._in_thread(
+            lambda: sum(n for name, n in self._files() if name.endswith(OLD))
+        )
 
     async def truncate(self, number: int, size: int) -> None:
         """Cut a segment off after this many bytes."""
-        await _in_thread(partial(os.truncate, self._at(number), size))
+        await self._in_thread(partial(os.truncate, self._at(number), size))
 
     async def read(self, number: int) -> Stored:
         """Open a segment, whose parts are read when they are looked at."""
-        return await _in_thread(partial(PagedFile, self._at(number)))
+        return await self._in_thread(partial(PagedFile, self._at(number)))
 
     async def create(self, number: int, content: bytes) -> None:
         """Begin a segment; one of this number is replaced."""
-        await _in_thread(partial(self._write, number, content, os.O_CREAT | os.O_TRUNC))
-        await _in_thread(self._sync_names)
+        await self._in_thread(partial(self._write, number, content, os.O_CREAT | os.O_TRUNC))
+        await self._in_thread(self._sync_names)
 
     async def append(self, number: int, content: bytes) -> None:
         """Add to a segment."""
-        await _in_thread(partial(self._write, number, content, os.O_APPEND))
+        await self._in_thread(partial(self._write, number, content, os.O_APPEND))
 
     def _write(self, number: int, content: bytes, how: int) -> None:
         with _opened(self._at(number), os.O_WRONLY | how) as file:
@@ -142,7 +149,7 @@ class Directory:
 
     async def sync(self, number: int) -> None:
         """Return once all of a segment is on the disk."""
-        await _in_thread(partial(self._sync, self._at(number)))
+        await self._in_thread(partial(self._sync, self._at(number)))
 
     def _sync(self, path: Path) -> None:
         with _opened(path, os.O_RDONLY) as file:
@@ -153,26 +160,32 @@ class Directory:
 
     async def delete(self, number: int) -> None:
         """Delete a segment; returns once that is on the disk."""
-        await _in_thread(partial(self._at(number).unlink, missing_ok=True))
-        await _in_thread(self._sync_names)
+        await self._in_thread(partial(self._at(number).unlink, missing_ok=True))
+        await self._in_thread(self._sync_names)
 
     async def set_aside(self, number: int, why: str) -> None:
         """Rename a segment so that it ends with `.` and `why`, and is not read again."""
         path = self._at(number)
-        await _in_thread(partial(path.rename, path.with_name(f"{path.name}.{why}")))
-        await _in_thread(self._sync_names)
+        await self._in_thread(partial(path.rename, path.with_name(f"{path.name}.{why}")))
+        await self._in_thread(self._sync_names)
 
     def _at(self, number: int) -> Path:
         return self._path / f"journal-{number:010}"
 
+    async def _in_thread(self, work: Callable[[], T]) -> T:
+        """Access the disk in a thread, which is abandoned if the caller is cancelled.
 
-async def _in_thread(work: Callable[[], T]) -> T:
-    """Access the disk in a thread, which is abandoned if the caller is cancelled.
+        So a disk that hangs does not keep the process from ending. Late writes of such a thread do
+        no harm: the next segment records how much of this one counts.
+        """
+        return await trio.to_thread.run_sync(self._timed, work, abandon_on_cancel=True)
 
-    So a disk that hangs does not keep the process from ending. Late writes of such a thread do no
-    harm: the next segment records how much of this one counts.
-    """
-    return await trio.to_thread.run_sync(work, abandon_on_cancel=True)
+    def _timed(self, work: Callable[[], T]) -> T:
+        began = time.perf_counter()  # not the environment's clock: this only measures a duration
+        try:
+            return work()
+        finally:
+            self.disk_s += time.perf_counter() - began
 
 
 @contextlib.contextmanager

@@ -164,6 +164,10 @@ class Journal(Behaviour[Any]):
         self._written: Final = registry.counter(
             "hypercache_dist_journal_written_bytes_total", "Bytes written to the journal."
         ).labels()
+        self._sync_s: Final = registry.histogram(
+            "hypercache_dist_journal_sync_seconds",
+            "How long the disk took for a sync of the journal.",
+        ).labels()
         self._failed: Final = registry.counter(
             "hypercache_dist_journal_failures_total",
             "How often the disk of the journal has failed.",
@@ -248,7 +252,7 @@ class Journal(Behaviour[Any]):
     def _report(self, **changes: Any) -> None:
         """Report what is on the disk: to the replicator, and to the ring keeper if it matters."""
         before = self._upkeep.saved
-        saved = self._upkeep.saved = attrs.evolve(before, **changes)
+        saved = self._upkeep.saved = attrs.evolve(before, disk_s=self._files.disk_s, **changes)
         if self._inherited is not None:
             self._inherited.note_saved(saved)
             return
@@ -367,7 +371,9 @@ class Journal(Behaviour[Any]):
     async def _commit(self, contents: list[bytes]) -> None:
         """Write frames, and wait until the whole segment is on the disk."""
         await self._append(contents)
+        before_s = self._files.disk_s
         await self._files.sync(self._number)
+        self._sync_s.observe(self._files.disk_s - before_s)
         self._upkeep.last_bytes, self._before_bytes = self._upkeep.sizes[self._number], None
 
     async def _append(self, contents: list[bytes]) -> None:

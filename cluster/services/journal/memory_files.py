@@ -48,6 +48,7 @@ class MemoryFiles:
         """Start empty."""
         self.crashes: Final = crashes
         self.latency_s: Final = latency_s
+        self.disk_s = 0.0
         self._files: Final[dict[int, _File]] = {}
         self._before: Final[dict[int, _File | None]] = {}
         """Names that have changed and are not synced, with the files that they had; None: none."""
@@ -119,6 +120,7 @@ class MemoryFiles:
         while trio.current_time() < began + self.delay_s:
             with trio.move_on_at(began + self.delay_s):
                 await self._changed.wait()
+        self.disk_s += trio.current_time() - began
         if self.failure and (needs_room or self.failure != errno.ENOSPC):
             raise OSError(self.failure, os.strerror(self.failure))
 

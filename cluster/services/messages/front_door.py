@@ -101,6 +101,13 @@ class GetClients(Request[list[ConnectedClient]]):
     """Asks the front door, or the port for Redis clients, for its clients, the latest first."""
 
 
+@attrs.frozen
+class GetClientAddresses(Request[dict[int, str]]):
+    """Asks the front door where the requests with these chains came from, as far as it knows."""
+
+    chains: tuple[int, ...]
+
+
 @attrs.define  # made for every frame: frozen ones cost three times as much
 class Replies:
     """Replies for one client session, written in this order."""

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 import attrs
 
-from actors import Ref
+from actors import Ref, TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import ClientRequest, ReplicaWrite, Settled, chain_of
 from cluster.core.replication.context import CoordinatorContext, Effects, NodeReply, NodeRequest
@@ -28,6 +28,8 @@ from cluster.services.messages.journal import SaveNow
 
 HELD_MAX_S: Final = 60.0
 """How long replies are held: as long as a request may take."""
+TRACED_S: Final = 0.001
+"""The time that saving takes outside the disk is traced from this length on."""
 STUCK_S: Final = 1.0
 """A disk for which a reply has waited so long counts as stuck."""
 
@@ -41,12 +43,28 @@ class ReplyBatch:
         at: when they were made, in seconds on the node's clock.
         answers: for peers, by node.
         replies: for clients, by session.
+        disk_s: `ChangesSaved.disk_s` when they were made.
     """
 
     turn: int
     at: float
     answers: dict[str, list[Any]]
     replies: dict[int, list[Any]]
+    disk_s: float
+
+    def trace_wait(self, trace: TraceLog, actor: str, took_s: float, disk_s: float) -> None:
+        """Record their wait: the part that the disk took, and the rest.
+
+        `disk_s` is that of the report which ends the wait.
+        """
+        on_disk_s = min(took_s, disk_s - self.disk_s)
+        rest_s = took_s - on_disk_s
+        for chain, cause in self.requests():
+            if rest_s >= TRACED_S:
+                trace.add(
+                    "wait", actor, "journal", chain=chain, cause=cause, took=rest_s, ago=on_disk_s
+                )
+            trace.add("wait", actor, "disk", chain=chain, cause=cause, took=on_disk_s)
 
     def requests(self) -> Iterator[tuple[int, int]]:
         """Return chain and id of what is answered; the round of a peer has no chain."""
@@ -100,7 +118,7 @@ class HeldReplies:
         self.save(turn)
         while self._held and now - self._held[0].at > HELD_MAX_S:
             self._held.popleft()
-        self._held.append(ReplyBatch(turn, now, answers, replies))
+        self._held.append(ReplyBatch(turn, now, answers, replies, self._ledger.saved.disk_s))
         return True
 
     def save(self, turn: int) -> None:

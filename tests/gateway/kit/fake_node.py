@@ -18,7 +18,12 @@ from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.environment import SimulatedEnvironment
 from cluster.gateway.access.identity_file import Identities
 from cluster.gateway.control.api import ControlApi
-from cluster.services.messages.front_door import ConnectedClient, GetClients, GetHotKeys
+from cluster.services.messages.front_door import (
+    ConnectedClient,
+    GetClientAddresses,
+    GetClients,
+    GetHotKeys,
+)
 from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
 from cluster.services.messages.ordered import GetQueues, ListDatabases
 from cluster.services.messages.peers import GetUnreachable, MembersChanged, MemberStatus
@@ -165,6 +170,8 @@ class FrontDoor(Behaviour):
         match message:
             case GetHotKeys():
                 ctx.reply([HotKey(b"own:k", 5.0, 1.0), HotKey(b"\xff", 2.0, 0.0)])
+            case GetClientAddresses():
+                ctx.reply({})
             case GetClients():
                 ctx.reply([ConnectedClient("10.0.0.7:4711", "web", 61.25, 2)])
 

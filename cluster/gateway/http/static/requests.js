@@ -116,7 +116,7 @@ const SLOW = [
   { label: "Time", number: true, of: (row) => clock(row.at_ms) },
   { label: "Coordinator", means: "The node that the client asked. It asks the replicas of the keys.", of: (row) => row.node },
   { label: "Consistency", means: "How many replicas had to answer: ONE, a majority (QUORUM), or ALL. LINEARIZABLE: a majority that agrees on the order of changes.", of: (row) => row.level || UNKNOWN },
-  { label: "Client", means: "Address and name of a Redis client.", of: (row) => row.client || UNKNOWN },
+  { label: "Client", means: "Its address, and the name of a Redis client.", of: (row) => row.client || UNKNOWN },
   { label: "Outcome", of: (row) => element("span", { class: row.outcome === "ok" ? "" : "state bad" }, row.outcome) },
   { label: "Keys", wide: true, of: keysOf },
 ];
@@ -133,10 +133,8 @@ export function keyLink(name) {
   return database ? element("span", {}, link, element("span", { class: "quiet" }, ` in database ${database}`)) : link;
 }
 
-/** A new read of its key can stand in for a forgotten request, but not for a Redis command. */
-function requestLink({ chain, op, keys, database = null }) {
-  const key = keys.length && database === null ? `/${encodeURIComponent(keyBase64(keys[0]))}` : "";
-  return element("a", { href: `#/request/${chain}${key}` }, op);
+function requestLink({ chain, op }) {
+  return element("a", { href: `#/request/${chain}` }, op);
 }
 
 function keysOf(row) {

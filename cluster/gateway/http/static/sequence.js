@@ -19,7 +19,7 @@ const TERMS = [
 ];
 
 export class SequencePage {
-  /** `chain` is the id of a request; without it, or if it is forgotten, `key` is read again. */
+  /** `chain` is the id of a request; without it, `key` is read. */
   constructor(chain = "", key = "") {
     this.drawing = element("div", { class: "sequence card", tabindex: "0", role: "region", "aria-label": "Sequence diagram" });
     this.steps = element("ol", { class: "for-readers" });
@@ -36,19 +36,10 @@ export class SequencePage {
   update() {}
 
   async load(chain, key) {
-    let body = chain ? await get("/actors/sequence", { chain }) : { mermaid: [], silent: [] };
-    let told = "";
-    // Without its end, only fragments of a call are left.
-    if (!body.why && key) {
-      body = await get("/actors/sequence", { key_b64: key });
-      if (chain) {
-        fill(this.title, `A read of ${keyText(keyFrom(key))}`);
-        told = `The trace of request ${chain} is gone: nodes keep only the newest ones. This is a read of the same key, made just now. `;
-      }
-    }
+    const body = await get("/actors/sequence", chain ? { chain } : { key_b64: key });
     const { participants, steps } = parse(body.mermaid);
-    fill(this.silent, told + (body.silent.length ? `${body.silent.join(", ")} did not answer.` : ""));
-    fill(this.why, body.why ? `This call ${body.why}.` : "");
+    fill(this.silent, body.silent.length ? `${body.silent.join(", ")} did not answer.` : "");
+    fill(this.why, body.why ? `This call ${body.why}.` : steps.length ? "The end of this call is not recorded." : "");
     if (!steps.length) {
       fill(this.drawing, "The nodes have forgotten the trace of this request. Start them with --trace to keep traces in files.");
       return;
