@@ -76,10 +76,7 @@ def _xgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     if action == "delconsumer":
         return notes.remove(name, rest[0])
     if action == "createconsumer":
-        if notes.has_consumer(name, rest[0]):
-            return 0
-        notes.put(StreamConsumer(name, rest[0], keys.wall_ms))
-        return 1
+        return int(notes.add_consumer(name, rest[0], keys.wall_ms))
     signs = {b"$": stream.last_id} | ({b"-": 0, b"+": ID_MAX} if action == "setid" else {})
     last_id = signs[rest[0]] if rest[0] in signs else id_in(rest[0])
     if action == "create" and notes.group(name):

@@ -163,12 +163,17 @@ class StreamNotes:
         prefix = self._key(_CONSUMER, *group)
         return self._rows.count(prefix, layout.after(prefix))
 
+    def add_consumer(self, group: bytes, name: bytes, wall_ms: int) -> bool:
+        """Create a consumer unless it exists; returns whether it is new."""
+        is_new = not self.has_consumer(group, name)
+        if is_new:
+            self.put(StreamConsumer(group, name, wall_ms))
+        return is_new
+
     def note_visit(self, group: bytes, name: bytes, wall_ms: int) -> None:
         """Note that a consumer has asked for entries in vain. Only a new one changes a row."""
-        if self.has_consumer(group, name):
+        if not self.add_consumer(group, name, wall_ms):
             self._rows.visits.note(self._key(_CONSUMER, group, name), wall_ms)
-        else:
-            self.put(StreamConsumer(group, name, wall_ms))
 
     def pending_counts(self, group: bytes) -> dict[bytes, int]:
         """How many entries are pending at each consumer that has any, by its name."""
