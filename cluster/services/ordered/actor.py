@@ -206,12 +206,17 @@ class OrderedActor(Behaviour[Any]):
         return OrderedDatabases(flows)
 
     def _record(self, kind: str, name: str, chain: int, link: int, node: str, took: float) -> None:
-        trace = self._node.trace
         sent, cause = (link, 0) if kind == "attempt" else (0, link)
-        trace.append((
-            trace.next_seq(), trace.clock(), kind, self._path, 0, sent, cause, chain, name, 0, 0.0,
-            took, node, 0,
-        ))  # fmt: skip
+        self._node.trace.add(
+            kind,
+            self._path,
+            name,
+            chain=chain,
+            message_id=sent,
+            cause=cause,
+            outcome=node,
+            took=took,
+        )
 
     def _emit_commit(self, parent: bytes, started: float) -> None:
         if (spans := self._node.spans) is not None:
