@@ -25,7 +25,9 @@ from chaos.clients.redis.link import RedisLink
 from chaos.clients.redis.stream import MemoryPort
 from cluster.assembly.node import Node
 from cluster.client import Cache, connect
+from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.config import Config
+from cluster.config.redis_ports import PortKind
 from cluster.core.messages.swim import SwimMessage
 from cluster.core.telemetry.calls import Call
 from cluster.core.telemetry.metrics import Histogram
@@ -39,6 +41,7 @@ from cluster.environment import (
 from cluster.errors import NodeFailed
 from cluster.gateway.redis.parsing import check_parser
 from cluster.net.addresses import parse_address
+from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.network import MemoryNetwork
 from cluster.services.journal.loading import LoadedJournal, load_journal, set_journal_aside
 from cluster.services.journal.memory_files import MemoryFiles
@@ -275,7 +278,9 @@ class SimulatedCluster:
             http=None,
             **options,
         )
-        world = self._environment(f"{name}/{number}", host, skew_ms)
+        world = self._environment(
+            f"{name}/{number}", host, skew_ms, frame_max=config.frame_max_bytes
+        )
         began_s = self.clock.current_time()
         life = Life(self._make(config, world, above, await self._load(config)), host, began_s)
         self._record(life)
@@ -284,11 +289,17 @@ class SimulatedCluster:
         return life
 
     def _environment(
-        self, stream: str, host: str, skew_ms: int = 0, *, has_sites: bool = True
+        self,
+        stream: str,
+        host: str,
+        skew_ms: int = 0,
+        *,
+        has_sites: bool = True,
+        frame_max: int = FRAME_BYTES_MAX,
     ) -> SimulatedEnvironment:
         return SimulatedEnvironment(
             random_stream(self.seed, stream).getrandbits(64),
-            self.network.transport(host),
+            self.network.transport(host, ConnectionLimits(frame_bytes_max=frame_max)),
             self.clock,
             WALL_START_MS,
             skew_ms,
@@ -521,10 +532,13 @@ class SimulatedCluster:
 
     @asynccontextmanager
     async def redis_link(
-        self, host: str, nodes: Callable[[], Sequence[str]]
+        self,
+        host: str,
+        nodes: Callable[[], Sequence[str]],
+        ports: Sequence[PortKind] = (PortKind.ALL,),
     ) -> AsyncIterator[RedisLink]:
         """Give a Redis client a host of its own. The nodes need the option `resp`."""
-        link = RedisLink(self.network.transport(host), nodes, random_stream(self.seed, host))
+        link = RedisLink(self.network.transport(host), nodes, random_stream(self.seed, host), ports)
         try:
             yield link
         finally:

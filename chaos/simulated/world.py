@@ -39,6 +39,7 @@ from chaos.world.names import EVERYONE, Selection
 from cluster.client import Cache
 from cluster.client.entry import Stamp
 from cluster.config import Config
+from cluster.config.redis_ports import PortKind
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.values import Level, quorum
@@ -135,7 +136,8 @@ class SimulatedWorld(World):
         super().__init__(seed, tuple(cluster.names), nursery)
         self.may_evict = bool(options.get("memory_max_bytes"))
         self.has_disks = options.get("data_dir") is not None
-        self.has_redis = options.get("resp") is not None
+        self._redis_ports: Final = [kind for kind in PortKind if options.get(kind) is not None]
+        self.has_redis = PortKind.ALL in self._redis_ports
         self.begins_readonly = options.get("read_consistency") == Level.ONE
         self.sync_interval_s = options.get("sync_interval_s", self.sync_interval_s)
         defaults = Config()
@@ -292,7 +294,7 @@ class SimulatedWorld(World):
         """Return the connection of a Redis client, which knows all nodes."""
         if not self.has_redis:
             return super().redis_link(name)
-        return self.cluster.redis_link(name, lambda: self.nodes)
+        return self.cluster.redis_link(name, lambda: self.nodes, self._redis_ports)
 
     # ------------------------------------------------------------------ faults
 

@@ -19,8 +19,11 @@ from chaos.clients.redis.link import Command, ErrorReply, RedisLink
 from chaos.history.operations import OperationOutcome
 from chaos.history.transactions import RecordedTransaction
 from chaos.history.violation import REDIS_ANSWERS, Violation
+from cluster.config.redis_ports import PortKind
 from cluster.errors import ClusterError, Timeout, Unavailable
 
+FIRST_ORDERED: Final = 16
+"""The database that is number 0 at the port of `--resp-ordered`."""
 PING_S: Final = 2.0
 """How often a client that waits for ever sends something, so that a broken connection ends."""
 
@@ -53,7 +56,7 @@ class Sending:
 
 
 class OrderedClient:
-    """One connection after the other to a database.
+    """One connection after the other to a database, each at any port that the nodes have.
 
     Attributes:
         name: its name in the history.
@@ -108,12 +111,18 @@ class OrderedClient:
         Raises:
             ClusterError: that has failed.
         """
-        await self.link.open(node)
+        await self.link.open(node, self.link.ports)
         if self._selected != self.link.count:
             self._popped = None
             self._served.clear()
-            await self._prepare(["SELECT", self.keys.database])
+            await self._prepare(self._greeting())
             self._selected = self.link.count
+
+    def _greeting(self) -> Command:
+        """The first command of a connection. Like libraries, it does not select database 0."""
+        first = FIRST_ORDERED if self.link.port is PortKind.ORDERED else 0
+        number = self.keys.database - first
+        return ["SELECT", number] if number else ["CLIENT", "SETINFO", "LIB-NAME", "chaos"]
 
     async def _prepare(self, command: Command) -> None:
         (answer,) = await self.link.ask([command], self.timeout_s)

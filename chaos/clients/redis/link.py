@@ -14,7 +14,8 @@ import attrs
 import trio
 
 from chaos.checkers.ordered.queues import HUNG_UP
-from chaos.clients.redis.stream import FRAME_BYTES_MAX, RESP_PORT, MemoryPort, MemoryStream
+from chaos.clients.redis.stream import FRAME_BYTES_MAX, RESP_PORTS, MemoryPort, MemoryStream
+from cluster.config.redis_ports import PortKind
 from cluster.core.messages.operations import chain_of
 from cluster.errors import ConnectionLost, Unavailable
 from cluster.net.interface import Transport
@@ -45,16 +46,24 @@ class RedisLink:
         transport: of the client's host.
         nodes: returns the names of all nodes.
         rng: chooses the node, and where bytes are cut.
+        ports: those that the nodes have open.
 
     Attributes:
         count: how many connections it has opened.
         node: the one that it has dialled last.
+        port: the port of that node.
         chain: of its last command in the traces.
     """
 
     def __init__(
-        self, transport: Transport, nodes: Callable[[], Sequence[str]], rng: random.Random
+        self,
+        transport: Transport,
+        nodes: Callable[[], Sequence[str]],
+        rng: random.Random,
+        ports: Sequence[PortKind] = (PortKind.ALL,),
     ) -> None:
+        self.ports: Final = ports
+        self.port = PortKind.ALL
         self._transport: Final = transport
         self._nodes: Final = nodes
         self._rng: Final = rng
@@ -68,10 +77,10 @@ class RedisLink:
 
     def second(self) -> "RedisLink":
         """Return a further link of the same host, which the caller has to close."""
-        return RedisLink(self._transport, self._nodes, self._rng)
+        return RedisLink(self._transport, self._nodes, self._rng, self.ports)
 
-    async def open(self, node: str = "") -> None:
-        """Connect to this node or a random one, unless it is connected.
+    async def open(self, node: str = "", ports: Sequence[PortKind] = (PortKind.ALL,)) -> None:
+        """Connect to this node or a random one, at one of these ports, unless it is connected.
 
         Raises:
             Unavailable: the chosen node does not accept the connection.
@@ -79,8 +88,9 @@ class RedisLink:
         if self._stream is not None:
             return
         self.node = node or self._rng.choice(self._nodes())
+        self.port = self._rng.choice(ports) if ports[1:] else ports[0]
         try:
-            dial = self._transport.dial(f"{self.node}:{RESP_PORT}", timeout_s=DIAL_S)
+            dial = self._transport.dial(f"{self.node}:{RESP_PORTS[self.port]}", timeout_s=DIAL_S)
             end = await self._stack.enter_async_context(dial)
         except ConnectionLost as lost:
             await trio.sleep(AGAIN_S)

@@ -53,7 +53,8 @@ def catches_up(kinds: Collection[str]) -> bool:
 
 
 def ordered_loads(rng: random.Random, options: dict[str, Any], *, is_full: bool) -> list[Any]:
-    """Draw the clients of one database or two. Set the limits that they need in `options`."""
+    """Draw the clients of one database or two. Set the options that they need."""
+    options["resp_ordered"] = "0.0.0.0:6380"
     if is_full:
         options["memory_max_bytes"] = rng.choice((150_000, 300_000, 600_000))
         options["value_max_bytes"] = 4096

@@ -6,7 +6,8 @@ from unittest.mock import Mock, patch
 
 import trio
 
-from chaos.clients.redis.stream import FRAME_BYTES_MAX, RESP_PORT, MemoryStream
+from chaos.clients.redis.stream import FRAME_BYTES_MAX, RESP_PORT, RESP_PORTS, MemoryStream
+from cluster.config.redis_ports import PortKind
 from cluster.core.redis.answers import Problem, decoded, encoded
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.identity_file import Identities
@@ -18,6 +19,7 @@ from cluster.services.replicator.copy_reader import CopyReader
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 VALUE_MAX = 1 << 20
+ORDERED_PORT = {"resp_ordered": "0.0.0.0:6380"}
 
 
 @asynccontextmanager
@@ -54,13 +56,14 @@ def services_of(cluster, name="n1"):
     return node.system.cell(node._wiring.actor("resp").path).current._behaviour._services
 
 
-async def talker(cluster, name="n1"):
+async def talker(cluster, name="n1", port=PortKind.ALL):
     """Connect a new host to the port of a node."""
     cluster.hosts += 1
     host = f"talker{cluster.hosts}"
+    address = f"{name}:{RESP_PORTS[port]}"
 
     async def hold(task_status):
-        async with cluster.network.transport(host).dial(f"{name}:{RESP_PORT}", timeout_s=5) as end:
+        async with cluster.network.transport(host).dial(address, timeout_s=5) as end:
             task_status.started(MemoryStream(end, Uncut()))
             await trio.sleep_forever()
 
