@@ -88,6 +88,15 @@ def hypercache_redis_url(hypercache_node: "local.ThreadNode") -> str:
 
 
 @pytest.fixture
+def hypercache_ordered_redis_url(hypercache_node: "local.ThreadNode") -> str:
+    """The same for applications with queues or scripts: every database is ordered there."""
+    from cluster.gateway.redis.parsing import check_parser  # noqa: PLC0415 - see above
+
+    check_parser("--resp-ordered")
+    return hypercache_node.ordered_redis_url
+
+
+@pytest.fixture
 def hypercache_cluster(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadCluster"]:
     """An empty HyperCache cluster of three `nodes`, with `drop`, `delay` and `partition`."""
     with _local().nodes(3, **_usual() | {"chaos": True} | hypercache_options) as cluster:
@@ -106,4 +115,5 @@ def _local() -> Any:
 
 
 def _usual() -> dict[str, Any]:
-    return {"virtual_nodes": PARTITIONS, "resp": find_spec("hiredis") is not None}
+    has_parser = find_spec("hiredis") is not None
+    return {"virtual_nodes": PARTITIONS, "resp": has_parser, "resp_ordered": has_parser}

@@ -8,17 +8,17 @@ from typing import Final
 from cluster.errors import ConfigError
 
 FREE_PORT: Final = "127.0.0.1:0"
-_PORTS: Final = ("http", "resp")
+OPTIONAL_PORTS: Final = ("http", "resp", "resp_ordered")
 
 
 def texts_of(options: Mapping[str, object]) -> dict[str, list[str]]:
     """Return what each option would have on a command line; a switch has no text.
 
-    None leaves an option out, as does False for a switch. True gives `http` or `resp` a free port.
+    None leaves an option out, as does False for a switch. For a port, True picks a free one.
     """
     texts: dict[str, list[str]] = {}
     for name, value in options.items():
-        if name in _PORTS and isinstance(value, bool):
+        if name in OPTIONAL_PORTS and isinstance(value, bool):
             texts[name] = [FREE_PORT if value else "off"]
         elif value is True:
             texts[name] = []
@@ -49,12 +49,12 @@ def _text(name: str, value: object) -> str:
     raise ConfigError(f"{name}: takes text or a number, not {type(value).__name__}")
 
 
-def redis_url(address: str, *, is_encrypted: bool, token: str = "") -> str:
-    """Return the URL of a node's port for Redis.
+def redis_url(option: str, address: str, *, is_encrypted: bool, token: str = "") -> str:
+    """Return the URL of the port for Redis that an option opens.
 
     Raises:
-        ConfigError: it has none.
+        ConfigError: the address is empty.
     """
     if not address:
-        raise ConfigError("this node does not serve clients of Redis: start it with resp=True")
+        raise ConfigError(f"this node has no such port for Redis: start it with {option}=True")
     return f"redis{'s' * is_encrypted}://{f':{token}@' if token else ''}{address}/0"

@@ -38,11 +38,12 @@ class ThreadNode:
         address: `host:port` for `connect`. All addresses stay the same after `stop` and `start`.
         http_address: of the management port; empty if that is off.
         resp_address: for clients of Redis; empty if they are not served.
+        resp_ordered_address: the same for the port at which every database is ordered.
     """
 
     def __init__(self, config: Config, log: bool) -> None:
         self.id: Final = config.node_id
-        self.address = self.http_address = self.resp_address = ""
+        self.address = self.http_address = self.resp_address = self.resp_ordered_address = ""
         self._config = config
         self._log: Final = log
         self._process: Final = os.getpid()
@@ -56,7 +57,13 @@ class ThreadNode:
     @property
     def redis_url(self) -> str:
         """The URL for clients of Redis; raises `ConfigError` without the option `resp`."""
-        return redis_url(self.resp_address, is_encrypted=self._config.tls_cert is not None)
+        return redis_url("resp", self.resp_address, is_encrypted=self._config.tls_cert is not None)
+
+    @property
+    def ordered_redis_url(self) -> str:
+        """The URL at which every database is ordered; it needs the option `resp_ordered`."""
+        is_encrypted = self._config.tls_cert is not None
+        return redis_url("resp_ordered", self.resp_ordered_address, is_encrypted=is_encrypted)
 
     @property
     def running(self) -> bool:
@@ -82,7 +89,7 @@ class ThreadNode:
         try:
             self._end()
         finally:
-            addresses = (self.address, self.http_address, self.resp_address)
+            addresses = (self.address, self.http_address, *self._config.resp_addresses.values())
             self._kept_ports = [kept_port(each) for each in addresses if each]
 
     def close(self) -> None:
@@ -108,13 +115,18 @@ class ThreadNode:
         with ExitStack() as unless_started:
             unless_started.callback(self._end)
             thread.start()
-            self.address, self.http_address, self.resp_address = thread.wait_listening()
+            addresses = thread.wait_listening()
             unless_started.pop_all()
+        self.address = addresses["bind"]
+        self.http_address = addresses["http"]
+        self.resp_address = addresses.get("resp", "")
+        self.resp_ordered_address = addresses.get("resp_ordered", "")
         self._config = attrs.evolve(
             self._config,
             bind=self.address,
             http=self.http_address or None,
             resp=self.resp_address or None,
+            resp_ordered=self.resp_ordered_address or None,
         )
 
     def _wait_serving(self) -> None:
@@ -268,7 +280,8 @@ def node(*, log: bool = False, **options: object) -> ThreadNode:
     Args:
         log: whether the node writes its log, to the sinks of loguru: by default standard error.
         options: those of `hypercache node`, as in `memory_max="64MiB"` or `data_dir=path`.
-            `resp=True` and `http=True` open these ports. Environment variables are not read.
+            `resp=True`, `resp_ordered=True` and `http=True` open these ports. Environment
+            variables are not read.
 
     Raises:
         ConfigError: an option is unknown or wrong, or a file or directory cannot be used.

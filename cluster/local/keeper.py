@@ -23,7 +23,7 @@ from cluster.client.drivers import host
 from cluster.core.identity.proofs import TOKEN_PREFIX, digest_of
 from cluster.errors import ConfigError
 from cluster.local import directory as files
-from cluster.local.flags import FREE_PORT, flags_of
+from cluster.local.flags import FREE_PORT, OPTIONAL_PORTS, flags_of
 from cluster.local.standby import part_from_user
 from cluster.net.addresses import parse_address
 from cluster.process.starting import kept_port
@@ -49,7 +49,7 @@ LOG_BYTES_MAX: Final = 8 << 20
 
 _SECRET_BYTES: Final = 32
 _EXIT_USAGE: Final = 2
-_PORTS: Final = {"bind": "ws", "http": "http", "resp": "resp"}
+_PORTS: Final = {"bind": "ws"} | {option: option for option in OPTIONAL_PORTS}
 """The options for ports, with their names in the node's `listening` line."""
 _LOG_PREFIX: Final = re.compile(r"^(hypercache: |\S+ \S+ [A-Z]+ +\S+ \S+: )")
 

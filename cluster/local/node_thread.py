@@ -34,7 +34,7 @@ class NodeThread(threading.Thread):
         self._config: Final = config
         self._log: Final = log
         self._faults: Final = faults
-        self._addresses = ("", "", "")
+        self._addresses: dict[str, str] = {}
         self._listens: Final = threading.Event()
         self._serves: Final = threading.Event()
         """Both are also set when the thread ends."""
@@ -43,8 +43,8 @@ class NodeThread(threading.Thread):
         self._is_to_end = False
         self._told_to_end: Final = trio.Event()
 
-    def wait_listening(self) -> tuple[str, str, str]:
-        """Return the addresses for clients, HTTP and Redis, or raise why there are none."""
+    def wait_listening(self) -> dict[str, str]:
+        """Return the addresses of the ports by their options, or raise why there are none."""
         self._wait(self._listens, "listen")
         return self._addresses
 
@@ -122,7 +122,8 @@ class NodeThread(threading.Thread):
 
         async def announce() -> None:
             await node.bound.wait()
-            self._addresses = node.address, node.http_address, node.resp_addresses.get("resp", "")
+            self._addresses = {"bind": node.address, "http": node.http_address}
+            self._addresses.update(node.resp_addresses.items())
             self._listens.set()
             await node.serving.wait()
             self._serves.set()

@@ -22,7 +22,7 @@ from cluster.client.methods.error_log import warn
 from cluster.errors import ConfigError, NodeFailed
 from cluster.local import directory as files
 from cluster.local import standby
-from cluster.local.flags import redis_url, texts_of
+from cluster.local.flags import OPTIONAL_PORTS, redis_url, texts_of
 from cluster.parsing.option_table import release
 from cluster.process.starting import node_environment
 
@@ -82,8 +82,17 @@ class SharedNode:
     @property
     def redis_url(self) -> str:
         """The URL for clients of Redis; raises `ConfigError` without the option `resp`."""
-        address = self._addresses().get("resp", "")
-        return redis_url(address, is_encrypted="tls_cert" in self._options, token=self.token)
+        return self._redis_url("resp")
+
+    @property
+    def ordered_redis_url(self) -> str:
+        """The URL at which every database is ordered; it needs the option `resp_ordered`."""
+        return self._redis_url("resp_ordered")
+
+    def _redis_url(self, option: str) -> str:
+        address = self._addresses().get(option, "")
+        is_encrypted = "tls_cert" in self._options
+        return redis_url(option, address, is_encrypted=is_encrypted, token=self.token)
 
     def start(self) -> Self:
         """Make this process a user, and wait until the node serves; it is started if need be.
@@ -169,7 +178,7 @@ class SharedNode:
 
     def _start_standby(self, running: dict[str, list[str]]) -> None:
         """Start `standby`. Its node will have the ports of the running one, which others use."""
-        ports = {name: running[name] for name in ("bind", "http", "resp") if name in running}
+        ports = {name: running[name] for name in ("bind", *OPTIONAL_PORTS) if name in running}
         script = [_python(), "-PS", standby.__file__, str(self.directory / files.NODE_LOCK)]
         reading, writing = os.pipe()
         self._held.append((writing, os.fstat(writing)))

@@ -195,3 +195,13 @@ def test_a_program_ends_by_itself(before, code, last_line):
     done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=False)
     assert done.returncode == code
     assert done.stderr.strip().endswith(last_line) if last_line else done.stderr == ""
+
+
+def test_the_ordered_port_alone_stays_over_a_restart():
+    with local.node(resp_ordered=True, virtual_nodes=256, request_timeout="30s") as node:
+        url = node.ordered_redis_url
+        node.stop()
+        node.start()
+        with redis.Redis.from_url(url) as client:
+            client.rpush("jobs", "a")
+            assert client.brpop("jobs") == (b"jobs", b"a")

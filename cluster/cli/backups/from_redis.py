@@ -14,6 +14,7 @@ from cluster.cli.backups.redis_values import body_from, piece_from
 from cluster.cli.backups.retrying import Retry
 from cluster.cli.terminal.progress import Show
 from cluster.cli.terminal.quoting import quoted_key
+from cluster.config.redis_ports import PortKind
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.ordered.names import DATABASES as ORDERED
 from cluster.core.redis.cell import MEMBERS_MAX
@@ -32,7 +33,7 @@ _TYPES: Final = {
 }
 """The commands that give the size and the value of each type."""
 _OF_QUEUES: Final = (b"_kombu.binding.", b"rq:queue", b"dramatiq:", b"huey.redis.", b"bull:")
-_NEEDS_ORDER: Final = "needs an ordered database: import with --database 16"
+_NEEDS_ORDER: Final = "needs an ordered database: import with --database 16, or --ordered"
 MEMBER_BYTES: Final = 1024
 """Guessed size of a member, by which the values are divided that Redis has to hold ready."""
 SCORE_BYTES_MAX: Final = 32
@@ -54,6 +55,7 @@ class RedisCopy:
     Attributes:
         advice: lines for the end.
         is_stale: whether the server is a replica without a link to its master.
+        has_unordered: whether a target was one of the databases 0 to 15.
     """
 
     def __init__(self, link: RedisSource, importer: Importer, show: Show, retry: Retry) -> None:
@@ -64,10 +66,13 @@ class RedisCopy:
         self._database = self._target = 0
         self._may_fields_expire = True
         self._has_expiretime = self.is_stale = False
+        self.has_unordered = False
         self.advice: Final = set[str]()
 
-    async def run(self, only: int | None, target: int | None) -> None:
+    async def run(self, only: int | None, target: int | None, port: PortKind) -> None:
         """Copy one database, or all; into a target, or each into that of its own number.
+
+        The numbers are those that clients of this kind of port will select.
 
         Raises:
             ClusterError: Redis or the cluster does not answer, or refuses.
@@ -80,11 +85,15 @@ class RedisCopy:
         self._has_expiretime = isinstance(answer, int)
         total, seen = sum(sizes.values()), 0
         for database, size in sizes.items():
-            self._target = database if target is None else target
-            if self._target > ORDERED[-1]:
-                why = f"nodes have databases 0 to {ORDERED[-1]}; name one with --database"
+            number = database if target is None else target
+            if number >= len(port.databases):
+                last = len(port.databases) - 1
+                why = f"nodes have databases 0 to {last}; name one with --database"
                 self._importer.leave_out(f"database {database} with {size} keys", why, size)
                 continue
+            self._target = port.databases[number]
+            if self._target not in ORDERED:
+                self.has_unordered = True
             _required(await self._select(database), "SELECT")
             cursor = None
             while cursor != b"0":

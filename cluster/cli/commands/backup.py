@@ -35,6 +35,7 @@ from cluster.cli.shell import Shell
 from cluster.cli.terminal.output import write
 from cluster.cli.terminal.progress import Show, shown_progress
 from cluster.cli.terminal.quoting import unquoted
+from cluster.config.redis_ports import PortKind
 from cluster.core.journal.frames import Stored
 from cluster.core.ordered.names import DATABASES
 from cluster.core.values import CoreError
@@ -99,6 +100,11 @@ def add_commands(commands: Commands) -> None:
         type=checked(between(whole, "0", str(DATABASES[-1]))),
         metavar="N",
         help="store the keys of one database of Redis in this one; task queues need 16 to 31",
+    )
+    load.add_argument(
+        "--ordered",
+        action="store_true",
+        help="store the databases of Redis where clients of --resp-ordered find them: n in 16 + n",
     )
     load.add_argument(
         "--from-byte",
@@ -257,8 +263,9 @@ async def _write_keys(
 async def _import(shell: Shell, arguments: argparse.Namespace) -> int:
     if is_url(arguments.file):
         return await _import_redis(shell, arguments)
-    if arguments.database is not None:
-        raise ConfigError("import: --database needs a redis:// URL; a file names its databases")
+    if arguments.ordered or arguments.database is not None:
+        flag = "--ordered" if arguments.ordered else "--database"
+        raise ConfigError(f"import: {flag} needs a redis:// URL; a file names its databases")
     try:
         with _read(shell, arguments.file) as (data, is_lines):
             return await _import_file(shell, arguments, data, is_lines=is_lines)
@@ -294,16 +301,23 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
     url = parse_url(arguments.file)
     if arguments.from_byte:
         raise ConfigError("import: --from-byte needs a file")
+    port = PortKind.ORDERED if arguments.ordered else PortKind.ALL
+    if (arguments.database or 0) >= len(port.databases):
+        raise ConfigError(f"import: with --ordered, --database is 0 to {len(port.databases) - 1}")
     async with _connected(shell) as cache, linked(url) as link:
+        status = await cache.control("status")
         importer = _importer(shell, cache, arguments)
         with _progress(shell, "import") as show:
             copy = RedisCopy(link, importer, show, retrying(shell.output.remark))
-            ended = await _until_interrupted(partial(copy.run, url.database, arguments.database))
+            work = partial(copy.run, url.database, arguments.database, port)
+            ended = await _until_interrupted(work)
     if isinstance(ended, ClusterError) and not importer.done.written:
         raise ended
     if ended is not None:
         return _stopped(shell, importer, ended, "run it again for the rest")
     code = _imported(shell, importer)
+    if copy.has_unordered and status.get(PortKind.ORDERED):
+        copy.advice.add("clients of --resp-ordered do not see these keys: for them, add --ordered")
     for line in sorted(copy.advice):
         shell.output.remark(line)
     return NOT_FOUND if copy.is_stale else code

@@ -16,6 +16,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from importlib.util import find_spec
+from itertools import zip_longest
 from pathlib import Path
 from typing import Any, Final
 
@@ -30,6 +31,7 @@ from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.client.control.link import ask_node
 from cluster.config import load
+from cluster.config.redis_ports import PortKind
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.redis.parsing import check_parser
 from cluster.launch import LaunchError, LocalCluster, NodeProcess, launch_cluster
@@ -48,6 +50,9 @@ HTTP_OFFSET: Final = 1000
 """How much higher the HTTP port of a node is than its websocket port."""
 RESP_OFFSET: Final = 2000
 """How much higher the port for Redis clients is than a node's websocket port."""
+ORDERED_OFFSET: Final = 3000
+"""The same for the port at which every database is ordered."""
+PORT_MAX: Final = 65_535
 UNSAVED: Final = (
     "the disk did not take the last changes; they are lost unless other nodes have them"
 )
@@ -64,6 +69,7 @@ INSTEAD: Final = {
     "--seed": "the nodes are the seeds of each other",
     "--bootstrap-expect": "use --nodes",
     "--resp": "use --base-port",
+    "--resp-ordered": "use --base-port",
     "--data-dir": "use --keep",
     "--tls-cert": "use --tls",
     "--tls-key": "use --tls",
@@ -85,7 +91,7 @@ def add_commands(commands: Commands) -> None:
     )
     dev.add_argument(
         "--base-port",
-        type=checked(between(whole, "0", str(65_535 - RESP_OFFSET - NODES_MAX))),
+        type=checked(between(whole, "0", str(PORT_MAX - RESP_OFFSET - NODES_MAX))),
         metavar="PORT",
         default=BASE_PORT,
         help=f"port of the first node, the others follow; HTTP {HTTP_OFFSET} above; "
@@ -129,6 +135,7 @@ async def run(arguments: argparse.Namespace) -> int:
     """
     binds = pick_binds(arguments.nodes, arguments.base_port)
     resp, no_resp = pick_resp(arguments.nodes, arguments.base_port, is_required=arguments.resp)
+    ordered, no_ordered = pick_resp(arguments.nodes, arguments.base_port, PortKind.ORDERED)
     check_options(arguments.options)
     kept = check_kept(arguments.keep, arguments.nodes)
     log_dir = None if arguments.log_dir is None else Path(arguments.log_dir)
@@ -152,11 +159,11 @@ async def run(arguments: argparse.Namespace) -> int:
                     options=options,
                     binds=binds,
                     log_dir=log_dir,
-                    own_options=[("--resp", address) for address in resp],
+                    own_options=[_redis_ports(*each) for each in zip_longest(resp, ordered)],
                 )
                 async with launched as local:
                     nodes = local.nodes
-                    _introduce(local, files, kept, no_resp)
+                    _introduce(local, files, kept, no_resp, no_ordered)
                     await _watch(local, options, files, restarts=arguments.restart)
             except ClusterError as error:
                 sys.stderr.write(f"hypercache: {error}\n")
@@ -189,6 +196,12 @@ def check_kept(directory: str | None, nodes: int) -> str | None:
 def _disks(directory: str | None) -> tuple[str, ...]:
     """Return the options of the nodes for keeping their data."""
     return () if directory is None else ("--data-dir", str(Path(directory) / "{node}"))
+
+
+def _redis_ports(resp: str | None, ordered: str | None) -> list[str]:
+    """Return the options that open the ports of one node for clients of Redis."""
+    addresses = {PortKind.ALL: resp, PortKind.ORDERED: ordered}
+    return [word for kind, at in addresses.items() if at for word in (kind.flag, at)]
 
 
 def _encryption(files: TlsFiles) -> tuple[str, ...]:
@@ -227,16 +240,18 @@ def pick_binds(nodes: int, base_port: int) -> list[tuple[str, str]]:
     return [(f"{HOST}:{port}", f"{HOST}:{port + HTTP_OFFSET}") for port in ports]
 
 
-def pick_resp(nodes: int, base_port: int, *, is_required: bool) -> tuple[list[str], str]:
+def pick_resp(
+    nodes: int, base_port: int, kind: PortKind = PortKind.ALL, *, is_required: bool = False
+) -> tuple[list[str], str]:
     """Choose the address of each node for clients of Redis; or none, and say why.
 
     Raises:
         ConfigError: they are required, but a port is taken or the extra `redis` is not installed.
     """
-    first = base_port + RESP_OFFSET
+    first = base_port + (RESP_OFFSET if kind is PortKind.ALL else ORDERED_OFFSET)
     ports = range(first, first + nodes) if base_port else [0] * nodes
     try:
-        check_parser()
+        check_parser(kind.flag)
         for port in ports:
             _check_free(port)
     except ConfigError as error:
@@ -247,6 +262,8 @@ def pick_resp(nodes: int, base_port: int, *, is_required: bool) -> tuple[list[st
 
 
 def _check_free(port: int) -> None:
+    if port > PORT_MAX:
+        raise ConfigError(f"--base-port: there is no port {port}; choose a lower --base-port")
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -289,12 +306,14 @@ def start_line(node: NodeProcess, options: Sequence[str]) -> str:
     """Return the command that restarts a node at its addresses, with the options of all nodes."""
     seeds = [word for seed in node.seeds for word in ("--seed", seed)]
     words = ["node", "--node-id", node.id, "--bind", node.ws, "--http", node.http or "off"]
-    words += ["--resp", node.resp] if node.resp else []
+    words += _redis_ports(node.resp, node.resp_ordered)
     own = [word.replace("{node}", node.id) for word in options]
     return f"{_program()} {shlex.join([*words, *seeds, *own])}"
 
 
-def _introduce(local: LocalCluster, files: TlsFiles, kept: str | None, no_resp: str) -> None:
+def _introduce(
+    local: LocalCluster, files: TlsFiles, kept: str | None, no_resp: str, no_ordered: str
+) -> None:
     first, program = local.nodes[0], _program()
     target = "" if first.ws == f"{HOST}:{BASE_PORT}" else f" --target {first.ws}"
     scheme = "https" if files.ca else "http"
@@ -302,13 +321,16 @@ def _introduce(local: LocalCluster, files: TlsFiles, kept: str | None, no_resp: 
     seeds = " ".join(node.ws for node in local.nodes)
     if files.ca:
         target += f" --tls-ca {files.ca}"
+    resp = no_resp or _for_redis([node.resp for node in local.nodes], files)
+    ordered = no_ordered or _for_redis([node.resp_ordered for node in local.nodes], files)
     lines = [
         f"The cluster is ready: {names}. Talk to it from another terminal:",
         f"  {program} set{target} greeting hello",
         f"  {program} get{target} greeting",
         f"  {program} status{target}",
         f"Python client: {seeds} (from cluster.client.blocking import connect)",
-        f"Clients of Redis: {no_resp or _for_redis(local.nodes, files)}",
+        f"Clients of Redis: {resp}",
+        f"Applications with queues or scripts (all databases ordered): {ordered}",
         f"Console, in a browser: {scheme}://{first.http}/",
         f"Logs: {local.log_dir}. Ctrl-C ends it"
         + (f"; {kept} keeps its data." if kept else ", and its data with it."),
@@ -318,11 +340,11 @@ def _introduce(local: LocalCluster, files: TlsFiles, kept: str | None, no_resp: 
     sys.stdout.flush()
 
 
-def _for_redis(nodes: Sequence[NodeProcess], files: TlsFiles) -> str:
+def _for_redis(addresses: Sequence[str], files: TlsFiles) -> str:
     """Return where clients of Redis connect."""
     scheme = "rediss" if files.ca else "redis"
     lack = "" if find_spec("lupa") else " (scripts need the extra `lua`: pip install lupa)"
-    return " ".join(f"{scheme}://{node.resp}" for node in nodes) + lack
+    return " ".join(f"{scheme}://{address}" for address in addresses) + lack
 
 
 async def _watch(

@@ -73,6 +73,13 @@ export function keyFrom(base64) {
   }
 }
 
+const FIRST_ORDERED = 16;
+
+/** The number of a database; for an ordered one also the number that applications select. */
+export function databaseText(database) {
+  return database < FIRST_ORDERED ? `${database}` : `${database} (${database - FIRST_ORDERED} at the ordered port)`;
+}
+
 /** A key as the node sends it: text, or bytes in base64. */
 export function keyText(key) {
   if (typeof key === "string") return visible(key, /[\n\t]/g);

@@ -2,7 +2,7 @@
 
 import { post } from "./api.js";
 import { element, fill } from "./dom.js";
-import { bytes, counted, keyBase64, keyText, number, span } from "./format.js";
+import { bytes, counted, databaseText, keyBase64, keyText, number, span } from "./format.js";
 
 const SEPARATOR = ":";
 const ROWS = 200; // of a folder, until the user asks for more
@@ -114,7 +114,7 @@ export class KeyTree {
     this.before = this.rows;
     this.rows = new Map();
     if (roots.length === 1 && !roots[0].database) this.drawChildren(roots[0], 0);
-    else roots.forEach((each, at) => this.drawFolder(each, `Database ${each.database}`, 0, !at));
+    else roots.forEach((each, at) => this.drawFolder(each, `Database ${databaseText(each.database)}`, 0, !at));
     for (const [id, row] of this.before) {
       if (this.rows.get(id) === row) continue;
       this.watcher.unobserve(row);

@@ -2,7 +2,7 @@
 
 import { get, post } from "./api.js";
 import { element, fill } from "./dom.js";
-import { bytes, counted, keyBase64, keyText, span, visible } from "./format.js";
+import { bytes, counted, databaseText, keyBase64, keyText, span, visible } from "./format.js";
 import { typeLabel } from "./keys-tree.js";
 import { confirmed, field } from "./parts.js";
 
@@ -171,7 +171,7 @@ function facts({ type, bytes: size, members, ttl, written_ms: written }, databas
     members === null ? bytes(size) : `${counted(members, "member")}, ${bytes(size)}`,
     ttl === null ? "never expires" : `expires in ${span(ttl)}, at ${when(Date.now() + 1000 * ttl)}`,
     ...(written ? [`written ${when(written)}`] : []),
-    ...(database ? [`database ${database}`] : []),
+    ...(database ? [`database ${databaseText(database)}`] : []),
   ];
   return element("p", { class: "key-facts" }, typeLabel(type), ...texts.map((each) => element("span", {}, each)));
 }

@@ -2,7 +2,7 @@
 
 import { get, token } from "./api.js";
 import { element, fill } from "./dom.js";
-import { counted, keyBase64, keyFrom, number } from "./format.js";
+import { counted, databaseText, keyBase64, keyFrom, number } from "./format.js";
 import { KeyTree } from "./keys-tree.js";
 import { failure, KeyView } from "./keys-value.js";
 import { field } from "./parts.js";
@@ -128,7 +128,7 @@ class KeyBrowser {
   /** Offers the databases that the node has. */
   offer(count) {
     if (this.database.length > count) return;
-    this.database.append(...Array.from({ length: count }, (_, at) => element("option", { value: at }, `${at}`)));
+    this.database.append(...Array.from({ length: count }, (_, at) => element("option", { value: at }, databaseText(at))));
     this.database.value = this.place.searched;
   }
 }
