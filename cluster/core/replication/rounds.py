@@ -31,6 +31,10 @@ SPREADING: Final = ExponentialBackoff(0.01, 0.16)
 """Pauses before a resend to an owner that refused because its ring is different: one of the two
 nodes learns the other's ring in a moment."""
 
+USUAL_BYTES: Final = 1 << 20
+TRAVEL_BYTES_PER_S: Final = 16 << 20
+"""A larger round gets time for its further bytes. A resend would only queue up behind them."""
+
 RESEND_MAX_S: Final = 1.6
 """Longest pause between two resends."""
 
@@ -144,7 +148,7 @@ class Rounds:
         turned_away, round_.turned_away = round_.turned_away, ()
         late = []
         for node in filter(round_.awaits, nodes):
-            is_overdue = now >= round_.opened_at + known.wait_s(node)
+            is_overdue = now >= round_.opened_at + known.wait_s(node) + _travel_s(round_)
             if is_overdue:  # a quick refusal must not raise the timeout of other rounds
                 known.asked_again(node, now)
             if is_overdue or node in turned_away:
@@ -160,7 +164,7 @@ class Rounds:
         if round_ is not None and not round_.is_repeated:
             took_s = self._context.now - round_.opened_at
             if took_s > self._slow_s or self._resend_timeouts.any:
-                self._resend_timeouts.answered(sender, took_s)
+                self._resend_timeouts.answered(sender, max(0.0, took_s - _travel_s(round_)))
         if round_ is None:
             counters.answers_late += 1
             self.peer_latency.answered_late(sender, reply.round_id, context.now)
@@ -268,6 +272,10 @@ class Rounds:
                 self._context.counters.answers_void += 1
                 if self._context.routes.is_reachable(node):
                     self.ask_again(round_, (node,))
+
+
+def _travel_s(round_: Round) -> float:
+    return max(0, round_.size_bytes - USUAL_BYTES) / TRAVEL_BYTES_PER_S
 
 
 class RoundHandler(ABC, Generic[RoundT]):

@@ -45,7 +45,8 @@ from cluster.core.values import Level
 
 COUNT_MAX: Final = 2_000
 BYTES_MAX: Final = 16 << 20
-"""Most writes that may wait, and most bytes in them."""
+VALUES_MAX: Final = 3
+"""Most writes that may wait, and most bytes in them, or values of the largest size if more."""
 
 FILLS_SHARE: Final = 2
 """A write that takes more than 1/`FILLS_SHARE` of the limit by itself does not wait."""
@@ -139,7 +140,8 @@ class Backlog:
         if not self._waiting and memory_limit.taken_bytes + self._begun + grows <= begins_max:
             self._begun += grows
             return False
-        if len(self._waiting) >= COUNT_MAX or self._bytes + size > BYTES_MAX:
+        bytes_max = max(BYTES_MAX, VALUES_MAX * context.settings.value_max)
+        if len(self._waiting) >= COUNT_MAX or self._bytes + size > bytes_max:
             return False
         lead_s = min(LEAD_S, (request.deadline - context.now) / LEAD_SHARE)
         number = next(self._numbers)

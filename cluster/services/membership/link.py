@@ -165,7 +165,7 @@ class Link(Behaviour[Any]):
         self._is_told = False
         """Whether it is logged that the link fails."""
         self._dials = False
-        self._outbox: Final = Outbox(options.codec, options.traffic, self._tell_dropped)
+        self._outbox = Outbox(options.codec, options.traffic, self._tell_dropped)
 
     async def started(self, ctx: Context[Any]) -> None:
         """Dial at once; a connection of an earlier incarnation ended with it."""
@@ -300,8 +300,21 @@ class Link(Behaviour[Any]):
         self._reason, self._is_told = "", False
         self._connection = message.connection
         welcome = message.welcome
+        self._outbox = Outbox(self._codec_for(welcome), self._options.traffic, self._tell_dropped)
         up = LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, tuple(welcome.roots))
         self._tell_peers(ctx, up)
+
+    def _codec_for(self, peer: Welcome) -> Codec:
+        """Return a codec within the peer's limit: for a larger frame, it would close the link."""
+        codec = self._options.codec
+        if peer.frame_max >= codec.limits.frame_bytes_max:
+            return codec
+        text = (
+            f"{peer.node_id} takes frames of only {peer.frame_max} bytes, and gets no larger "
+            "messages: give all nodes the same --value-max and --frame-max"
+        )
+        self._options.node.log("warning", text, peer=self._address)
+        return Codec(codec.name, attrs.evolve(codec.limits, frame_bytes_max=peer.frame_max))
 
     def _tell_peers(
         self, ctx: Context[Any], message: LinkUp | LinkDown | LinkFails | LinkIsSelf | NodeIdTaken

@@ -1,0 +1,67 @@
+"""`--value-max` alone allows values beyond the usual frame."""
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.config import load
+from cluster.core.telemetry.history import total_of
+from tests.cluster.kit.memory_cluster import ALL, memory_cluster
+
+MIB = 1 << 20
+
+
+def total(cluster, name, label="", node="n1"):
+    return total_of(cluster[node].node.registry, name, label)
+
+
+@pytest.mark.parametrize(("value", "frame_mib"), [("1KiB", 4), ("2MiB", 4), ("16MiB", 32)])
+def test_frames_follow_values(value, frame_mib):
+    assert load(["--value-max", value], {}).frame_max_bytes == frame_mib * MIB
+
+
+@pytest.mark.slow
+@virtual()
+@pytest.mark.parametrize("method", ["set", "add"])
+async def test_a_value_is_not_resent_while_it_travels(method):
+    value = bytes(6 * MIB)
+    async with (
+        memory_cluster(3, value_max_bytes=len(value), no_anti_entropy=True) as cluster,
+        cluster.only("n1") as cache,
+    ):
+        cluster.network.faults.slow_link(cluster.names, cluster.names, 20 * MIB)
+        await getattr(cache, method)("k", value)
+        await trio.sleep(3)
+        assert total(cluster, "frame_bytes_total", "out") // len(value) == 2
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_node_with_the_old_limit_keeps_its_links_and_gets_the_value_later():
+    value = bytes(100_000)
+    async with memory_cluster(3) as cluster:
+        await cluster.stop("n3")
+        await cluster.start("n3", seeds=["n1"], value_max_bytes=1000, frame_max_bytes=65_536)
+        await trio.sleep(5)
+        before = total(cluster, "member_transitions_total")
+        async with cluster.only("n1") as cache:
+            await cache.set("large", value)
+            await cache.set("small", 1, consistency=ALL)
+            await trio.sleep(10)
+        assert total(cluster, "member_transitions_total") == before
+        assert cluster.logged("n1 warning", "n3", "--value-max")
+        await cluster.stop("n3")
+        await cluster.start("n3", seeds=["n1"])
+        await trio.sleep(5)
+        assert (await cluster.ask("n3", "status"))["bytes"] > len(value)
+
+
+@pytest.mark.nightly
+@virtual()
+async def test_a_full_cache_makes_room_for_the_largest_values():
+    value = bytes(16 * MIB)
+    options = {"value_max_bytes": len(value), "memory_max_bytes": 16 * len(value)}
+    async with memory_cluster(1, **options) as cluster, cluster.client() as cache:
+        for number in range(22):
+            await cache.set(f"k{number}", value)
+        assert total(cluster, "evicted_total")
