@@ -38,7 +38,7 @@ from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.local_requests import LocalRequests
 from cluster.gateway.redis.records.own_copy import LocalReads
 from cluster.gateway.redis.records.store import RecordStore
-from cluster.gateway.redis.reports import Reports, settings_of
+from cluster.gateway.redis.reports.server import Reports, settings_of
 from cluster.gateway.redis.scripts import Scripts
 from cluster.gateway.redis.transactions.execution import Transactions
 from cluster.gateway.websocket.front_door import FrontDoor, FrontDoorOptions

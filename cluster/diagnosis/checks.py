@@ -8,8 +8,10 @@ from cluster.core.ring.waiting import waiting_advice, waiting_text
 from cluster.diagnosis.answers import ALIVE, Answer, ring_text
 from cluster.diagnosis.data_checks import check_data, lacks_ring, ring_advice, start_advice
 from cluster.diagnosis.findings import Finding, Survey, judged, named, nodes_that
+from cluster.diagnosis.host_checks import check_hosts
 from cluster.diagnosis.load_checks import check_load
 from cluster.diagnosis.node_answers import NodeAnswers
+from cluster.diagnosis.redis_checks import check_redis
 from cluster.diagnosis.traffic_checks import check_traffic
 
 SLOW_S: Final = 0.2
@@ -33,6 +35,8 @@ def diagnose(survey: Survey) -> Iterator[Finding]:
     nodes = [NodeAnswers.of(survey, each) for each in answered]
     yield from check_load(nodes)
     yield from check_traffic(nodes)
+    yield from check_redis(nodes)
+    yield from check_hosts(survey)
     yield _rings(answered)
     yield _change(survey.rings)
     yield _seeds(answered, survey.statuses)

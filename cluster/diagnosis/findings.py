@@ -1,7 +1,7 @@
 """Data of `hypercache doctor`: the answers of the nodes, and the findings of its checks."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 import attrs
 
@@ -58,6 +58,8 @@ class Survey:
     """The answer of one of them to `databases`, if it holds records of ordered ones."""
     samples: Mapping[str, Sequence[Sample]] = attrs.field(factory=dict)
     """By node id: the samples of its last ten minutes, oldest first."""
+    partitions: Mapping[str, Any] | None = None
+    """The answer of one of them to `partitions`, if owners `may_share_hosts`."""
 
 
 def named(nodes: Iterable[str], between: str = "; ") -> str:

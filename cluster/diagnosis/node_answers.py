@@ -31,6 +31,8 @@ METRICS: Final = (
     "tombstones",
     "scripts_without_lua_total",
     "resp_transactions_total",
+    "resp_refused_total",
+    "resp_refused_timestamp_seconds",
     "ordered_unprotected_pops_total",
     "resident_memory_bytes",
     "container_memory_bytes",
@@ -103,25 +105,23 @@ class NodeAnswers:
 
     def metric(self, name: str, **labels: str) -> float:
         """Return the sum of the series with these labels; 0 if the node has no such metric."""
-        series = self._series(name)
-        some = (each for each in series if all(each["labels"][k] == v for k, v in labels.items()))
-        return float(sum(each["value"] for each in some))
+        return float(sum(each["value"] for each in self._series(name, **labels)))
 
     def in_an_hour(self, name: str) -> float:
         """Return the average growth of a counter per hour; for a younger node, its value so far."""
         return self.metric(name) / max(1.0, self.uptime_s / HOUR_S)
 
-    def by_label(self, name: str, label: str) -> Mapping[str, float]:
-        """Return the values of a metric by those of one label."""
-        return {each["labels"][label]: float(each["value"]) for each in self._series(name)}
+    def by_label(self, name: str, label: str, **labels: str) -> Mapping[str, float]:
+        """Return the values of a metric by those of one label, for the series with these others."""
+        series = self._series(name, **labels)
+        return {each["labels"][label]: float(each["value"]) for each in series}
 
     def percentile(self, name: str, which: str) -> float:
         """Return `p50`, `p95` or `p99` of a histogram without labels; 0 if it has no values."""
         return float(next((each[which] for each in self._series(name)), None) or 0.0)
 
-    def _series(self, name: str) -> Sequence[Mapping[str, Any]]:
-        """Return the series of a metric; a node that lacks it has none."""
+    def _series(self, name: str, **labels: str) -> Sequence[Mapping[str, Any]]:
+        """Return the series of a metric with these labels; a node that lacks it has none."""
         assert name in METRICS, "nodes report the listed ones"
         family = self.stats.get("metrics", {}).get(f"hypercache_dist_{name}", {"series": ()})
-        series: Sequence[Mapping[str, Any]] = family["series"]
-        return series
+        return [x for x in family["series"] if all(x["labels"][k] == v for k, v in labels.items())]

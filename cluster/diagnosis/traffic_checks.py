@@ -49,15 +49,15 @@ def _warning(
 def _failures(nodes: Sequence[NodeAnswers]) -> Finding:
     """Check how many requests did not reach their level."""
     seen = [
-        f"{each.id}: {failed:.0f} of {asked:.0f} ended as Unavailable or Timeout since its start "
-        f"{age_text(each.uptime_s)} ago"
+        f"{each.id}: {failed:.0f} of {asked:.0f} attempts ended as Unavailable or Timeout since "
+        f"its start {age_text(each.uptime_s)} ago"
         for each in nodes
         if (failed := each.metric("quorum_failures_total"))
         > FAILED_SHARE_MAX * (asked := each.metric("operations_total"))
     ]
     advice = (
-        "if the number grows, look for nodes that are down or slow; otherwise this was an earlier "
-        "outage"
+        "do not add these up: a client tries one call at several nodes; if a number grows, look "
+        "for nodes that are down or slow; otherwise this was an earlier outage"
     )
     well = "among those that nodes coordinate"
     return _warning("requests succeed", seen, advice, well, "Requests have failed")

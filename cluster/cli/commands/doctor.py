@@ -5,6 +5,7 @@ It asks the questions. The checks are pure functions of the answers, see `cluste
 """
 
 import argparse
+from collections.abc import Sequence
 
 import attrs
 import trio
@@ -17,13 +18,17 @@ from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.history import sample_of
 from cluster.diagnosis.answers import Answer, SurveyedMember, holder_of_ordered, span_text
 from cluster.diagnosis.checks import diagnose
-from cluster.diagnosis.findings import WORDS, Survey
+from cluster.diagnosis.findings import WORDS, Finding, Survey
+from cluster.diagnosis.host_checks import may_share_hosts
 
 
 def add_commands(commands: Commands) -> None:
     """Add the commands."""
-    commands.add(
+    doctor = commands.add(
         "doctor", _doctor, "check a cluster and say what to do", without_level=EACH_BY_ITSELF
+    )
+    doctor.add_argument(
+        "--all", action="store_true", help="in a terminal, also list the checks that have passed"
     )
     commands.add(
         "acknowledge-loss",
@@ -33,16 +38,13 @@ def add_commands(commands: Commands) -> None:
     )
 
 
-async def _doctor(shell: Shell, _: argparse.Namespace) -> int:
+async def _doctor(shell: Shell, arguments: argparse.Namespace) -> int:
     survey = await take_survey(shell)
     findings = sorted(diagnose(survey), key=lambda each: WORDS.index(each.word))
     if shell.output.as_json:
         shell.output.json({"findings": [attrs.asdict(each) for each in findings]})
     elif shell.output.for_people:
-        shell.output.table(
-            ["", "finding", "seen", "what to do"],
-            [(it.word, it.headline, it.seen, it.advice or None) for it in findings],
-        )
+        _show(shell, findings, lists_all=arguments.all)
     else:  # scripts count columns, so new ones come last
         shell.output.table(
             ["", "check", "seen", "what to do", "finding"],
@@ -51,6 +53,18 @@ async def _doctor(shell: Shell, _: argparse.Namespace) -> int:
     if not any(answer.body for answer in survey.statuses):
         return UNAVAILABLE
     return DONE if all(each.ok for each in findings) else NOT_FOUND
+
+
+def _show(shell: Shell, findings: Sequence[Finding], *, lists_all: bool) -> None:
+    """Print the findings for people; the checks that have passed are usually one line."""
+    shown = [each for each in findings if lists_all or each.word != "ok"]
+    if shown:
+        shell.output.table(
+            ["", "finding", "seen", "what to do"],
+            [(it.word, it.headline, it.seen, it.advice or None) for it in shown],
+        )
+    if passed := len(findings) - len(shown):
+        shell.output.line(f"ok: {passed} of {len(findings)} checks have passed; --all lists them")
 
 
 async def _acknowledge_loss(shell: Shell, _: argparse.Namespace) -> int:
@@ -105,4 +119,8 @@ async def take_survey(shell: Shell) -> Survey:
         for each in await ask_all(shell, there, "report")
         if each.body is not None
     }
-    return Survey(unreachable, statuses, members, rings, stats, databases, samples)
+    partitions = None
+    with_ring = [each.member for each in rings if each.body and each.body["digest"]]
+    if with_ring and may_share_hosts(statuses):
+        partitions = (await ask_all(shell, with_ring[:1], "partitions"))[0].body
+    return Survey(unreachable, statuses, members, rings, stats, databases, samples, partitions)

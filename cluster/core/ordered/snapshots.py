@@ -33,6 +33,9 @@ KEYS_AHEAD: Final = 32
 """Keys whose first members are loaded together: they lie anywhere in the tree."""
 NEIGHBOURS_FIRST: Final = 4
 """Pages that are loaded together at first."""
+EXPIRY_SAMPLES: Final = 8
+"""Keys from which the mean time to live is estimated; each may cost a page."""
+_AFTER_EXPIRIES: Final = layout.after(layout.EXPIRY)
 SIZES_BYTES: Final = 4 << 20
 """`sizes` ends when it has loaded this much."""
 
@@ -80,11 +83,23 @@ class Snapshot:
         """The number of keys, with those that have expired and are not deleted yet."""
         return _loading(lambda: layout.counter(self._rows, layout.KEY_COUNT))
 
-    def times_to_live(self) -> Loading[list[int]]:
-        """The milliseconds that are left to each key that expires."""
-        rows = yield from _loading(lambda: [*layout.below(self._rows, layout.EXPIRY)])
-        ends = (int.from_bytes(key[len(layout.EXPIRY) : -layout.DIGEST_BYTES]) for key, _ in rows)
-        return [max(0, each - self._wall_ms) for each in ends]
+    def expiries(self) -> Loading[tuple[int, int]]:
+        """How many keys expire, and the mean milliseconds left to evenly spaced ones of them."""
+        count = yield from _loading(lambda: self._rows.count(layout.EXPIRY, _AFTER_EXPIRIES))
+        samples = min(count, EXPIRY_SAMPLES)
+        total_ms = 0
+        for number in range(samples):
+            place = int((number + 0.5) * count / samples)
+            total_ms += yield from _loading(partial(self._left_ms, place))
+        return count, total_ms // max(1, samples)
+
+    def _left_ms(self, place: int) -> int:
+        """The time left to the key at a place in the order of expiry."""
+        start = self._rows.near(layout.EXPIRY, _AFTER_EXPIRIES, place)
+        skipped = place - self._rows.count(layout.EXPIRY, start)
+        key, _ = next(islice(self._rows.scan(start, _AFTER_EXPIRIES), skipped, None))
+        end_ms = int.from_bytes(key[len(layout.EXPIRY) : -layout.DIGEST_BYTES])
+        return max(0, end_ms - self._wall_ms)
 
     def verify(self, most: int) -> Loading[None]:
         """Need all pages above the leaves, and so many others: the same ones in later commits."""

@@ -281,6 +281,11 @@ class Channels:
             del self._numbers[oldest := next(iter(self._numbers))]
             self._replies.pop(oldest, None)
 
+    @property
+    def count(self) -> int:
+        """How many channels have listeners at this node."""
+        return len(self._by_name)
+
     def survey(self, pattern: bytes | None, names: Sequence[bytes]) -> "Subscriptions":
         """The subscriptions at this node; see `Publisher.survey`."""
         if pattern is not None:

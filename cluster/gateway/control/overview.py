@@ -27,6 +27,7 @@ from cluster.core.telemetry.load import RECENT, load_of
 from cluster.diagnosis.answers import ALIVE, Answer, SurveyedMember, holder_of_ordered, memory_of
 from cluster.diagnosis.checks import diagnose
 from cluster.diagnosis.findings import WORDS, Survey
+from cluster.diagnosis.host_checks import may_share_hosts
 from cluster.diagnosis.node_answers import NodeAnswers
 from cluster.errors import ClusterError, InvalidValue
 from cluster.gateway.arguments import Arguments
@@ -124,6 +125,9 @@ class Overview:
                 changed |= self._watched[each.member.id].learn(each.body["history"])
         ring = await self._answer("ring", {}, timeout_s)
         ordered = await self._ordered(_part(reports, "status"))
+        partitions = None
+        if ring["digest"] and may_share_hosts(reports):
+            partitions = await self._answer("partitions", {}, timeout_s)
         self._copies = copies_per_key(ring)
         self._combine(changed)
         last = self._events[-1]["number"] if self._events else 0
@@ -145,7 +149,7 @@ class Overview:
             "node": self._node.node_id,
             "at_ms": environment.wall_ms(),
             "interval_s": max(INTERVAL_S, INTERVAL_PER_NODE_S * len(members)),
-            "findings": findings_of(reports, ordered, samples),
+            "findings": findings_of(reports, ordered, samples, partitions),
             "databases": databases,
             "summary": summary,
             "nodes": rows,
@@ -264,7 +268,10 @@ def _part(reports: Sequence[Answer], topic: str) -> list[Answer]:
 
 
 def findings_of(
-    reports: Sequence[Answer], ordered: Answer | None, samples: Mapping[str, Sequence[Sample]]
+    reports: Sequence[Answer],
+    ordered: Answer | None,
+    samples: Mapping[str, Sequence[Sample]],
+    partitions: Mapping[str, Any] | None = None,
 ) -> list[dict[str, str]]:
     """The findings of all checks, the gravest first."""
     statuses = [
@@ -272,7 +279,7 @@ def findings_of(
         for each in reports
     ]
     members, rings, stats = (_part(reports, topic) for topic in ("members", "ring", "stats"))
-    found = diagnose(Survey({}, statuses, members, rings, stats, ordered, samples))
+    found = diagnose(Survey({}, statuses, members, rings, stats, ordered, samples, partitions))
     return [
         {name: getattr(each, name) for name in ("word", "headline", "check", "seen", "advice")}
         for each in sorted(found, key=lambda each: WORDS.index(each.word))

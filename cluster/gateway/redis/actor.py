@@ -140,10 +140,9 @@ class RedisActor(Behaviour[Any]):
         self._transactions: Final = transactions
         services.reports.clients = lambda: len(self._open)
         services.reports.listed = lambda: [client for client, _ in self._clients.values()]
-        services.reports.ordered_reads = services.ordered.reads
+        services.reports.activity.ordered_reads = services.ordered.reads
         services.reports.kill = self._kill
-        services.reports.connections = lambda: self._accepted
-        self._accepted = 0
+        self._activity: Final = services.reports.activity
         self._accepting: Final = trio.CancelScope()
         self._stop: Final = trio.Event()
         self._stopped: Final = trio.Event()
@@ -163,6 +162,7 @@ class RedisActor(Behaviour[Any]):
         ctx.start_task(self._local.own.run, self._services.store.read, name="own_copy")
         ctx.start_task(self._lone.run, name="lone_commands")
         ctx.start_task(self._lone.tick, name="ticks")
+        ctx.start_task(self._activity.run, name="activity")
         ctx.start_task(self._services.publisher.run, ctx.ref, name="channels")
         ctx.start_task(self._transactions.watches.run, name="watches")
         ctx.start_task(self._services.access_control.kept.watch_stalled, name="stalled")
@@ -264,8 +264,9 @@ class RedisActor(Behaviour[Any]):
 
     async def _accept(self, kind: PortKind, tcp: RespStream) -> None:
         """Serve one connection from its first byte to its last. Raises no `Exception`."""
-        self._accepted += 1
-        number, outcome = self._accepted, "done"
+        self._activity.connections += 1
+        number = self._activity.connections
+        outcome = "done"
         stranger = _Stranger(number, tcp, trio.current_time())
         try:
             if not self._admit(stranger):

@@ -288,6 +288,13 @@ class CommandBatch:
             job[0].answers[job[1]] if type(job) is tuple else answer_of(job) for job in self._jobs
         ]
 
+    def problems(self) -> Iterator[tuple[Call, Problem]]:
+        """The executed calls that have failed, each with its answer."""
+        for step in self._steps.values():
+            if Problem in map(type, step.answers):
+                pairs = zip(step.calls, step.answers, strict=False)
+                yield from ((call, each) for call, each in pairs if isinstance(each, Problem))
+
     def apart(self) -> Iterator[tuple["CommandBatch", int | None]]:
         """Drop all answers that can be made again.
 

@@ -23,6 +23,7 @@ from cluster.core.redis.table import (
     NEEDS_ORDER,
     READS,
     SCRIPT,
+    CommandPlan,
     RedisCommand,
     kind_of,
     plan_of,
@@ -131,6 +132,8 @@ class RespConnection:
         self._answers: Holding | None = None
         """Counts the answer that is being sent, if that cannot be made again."""
         self._log: Final = services.reports.log
+        self._activity: Final = services.reports.activity
+        self._refusals: Final = services.reports.refusals
         self.call: Final = RunningCall(client)
         kept = services.access_control.kept
         self.parser: Final = RequestParser(services.value_max, services.request_max, kept.budget)
@@ -146,6 +149,7 @@ class RespConnection:
             self._refusal,
             self._repeats,
             partial(services.reports.serves_as_master, client.port),
+            self._refusals,
         )
         self._transaction: Final = TransactionCommands(
             services, transactions, client, self.ordered, self._refusal, self._handle
@@ -192,6 +196,7 @@ class RespConnection:
     def feed(self, data: bytes, *, is_short: bool = False) -> Parsed:
         """Pass received bytes to `parser`."""
         self.parser.is_known = self._client.principal is not None
+        self._activity.input_bytes += len(data)
         return self.parser.feed(data, is_short=is_short)
 
     async def answer(self, requests: Sequence[Sequence[bytes]] = ()) -> None:
@@ -226,7 +231,7 @@ class RespConnection:
 
     async def take(self, requests: Sequence[Sequence[bytes]]) -> None:
         """Begin commands. The last ones on keys wait for further ones, or for `answer`."""
-        self._services.reports.commands += len(requests)
+        self._activity.commands += len(requests)
         self._log.add(self.call, requests)
         self._repeats.note_commands(requests)
         self.ordered.moves_on()
@@ -259,18 +264,23 @@ class RespConnection:
             return
         command = COMMANDS.get(name)
         if isinstance(words, TooLarge):
-            self._log.node.log("warning", f"resp: a command was refused: {words.problem}")
-            self._batch.refuse(self._transaction.refuse(words.name, words.problem))
+            self._refuse(words.name, [words.name.encode("latin-1")], words.problem)
         elif command is None:
-            self._batch.refuse(self._transaction.refuse(name, unknown(words)))
+            self._refuse(name, words, unknown(words))
         elif (problem := self._refusal(command, words)) and not self._fails_later(command, words):
-            self._batch.refuse(self._transaction.refuse(name, problem))
+            self._refuse(name, words, problem)
         elif self._transaction.is_open and name not in UNQUEUED:
             if len(self._batch):  # of commands that were refused
                 await self._flush()
-            self._say(self._transaction.add(command, words))
+            answer = self._transaction.add(command, words)
+            self._refusals.note(self._client, words, answer)
+            self._say(answer)
         else:
             await self._execute(command, words)
+
+    def _refuse(self, name: str, words: Sequence[bytes], problem: Problem) -> None:
+        self._refusals.note(self._client, words, problem)
+        self._batch.refuse(self._transaction.refuse(name, problem))
 
     def _fails_later(self, command: RedisCommand, words: Sequence[bytes]) -> bool:
         """Whether a transaction takes a command with a key without its value; EXEC refuses it."""
@@ -306,6 +316,7 @@ class RespConnection:
         if own is None:
             await self._tell_made(await self._answer_alone(command, words))
         elif (answer := await own(words)) is not SAID:
+            self._refusals.note(self._client, words, answer)
             self._say(answer)
         await self._send_after_failure()
 
@@ -317,6 +328,7 @@ class RespConnection:
             answer = await self._transaction.evaluate(command, words)
         else:
             answer = await self._handle(command.name, words[1:], self._services)
+        self._refusals.note(self._client, words, answer)
         if command.is_write:
             self._repeats.note_write(answer)
         return answer
@@ -333,6 +345,7 @@ class RespConnection:
                 room = AnswerRoom(self._queued_bytes_max, answers.grow)
                 new_batch = partial(self._new_batch, room=room)
                 answer = await run_large(new_batch, command, words, prefix)
+                self._refusals.note(self._client, words, answer)
                 if command.is_write:
                     self._repeats.note_write(answer)
                 await self._tell(answer)
@@ -417,6 +430,9 @@ class RespConnection:
 
     async def _run(self, batch: CommandBatch) -> None:
         answers = await batch.run()
+        if answers is not None and Problem in map(type, answers):
+            for call, problem in batch.problems():
+                self._refusals.note(self._client, call, problem)
         if batch.may_have_written:
             self._repeats.note_write()
         if answers is not None:
@@ -547,6 +563,7 @@ class RespConnection:
 
     async def send(self, data: bytes) -> None:
         """Send answers or messages; waits only if the client is slow."""
+        self._activity.output_bytes += len(data)
         stream = self._stream
         if data and not self._turn.locked() and stream.send_now(data):
             data = b""
@@ -719,12 +736,21 @@ class RespConnection:
         except Unauthorized as error:
             return problem_of(error)
         except Forbidden as error:
-            name = next((each for each in plan.channels if not principal.may((), [each])), None)
-            which = (
-                "" if name is None else f"; the channel {shown([name[:TEXT_CHARS_MAX]])} does not"
-            )
-            return Problem(problem_of(error) + which * principal.may(plan.scopes))
+            return Problem(problem_of(error) + self._why_forbidden(principal, plan))
         return None
+
+    def _why_forbidden(self, principal: Principal, plan: CommandPlan) -> str:
+        """The end of an error that lists the prefixes of an identity."""
+        if not principal.may(plan.scopes):
+            return ""
+        for name in plan.channels:
+            if not principal.may((), [name]):
+                return f"; the channel {shown([name[:TEXT_CHARS_MAX]])} does not"
+        client = self._client
+        if client.selected == client.database:
+            return ""
+        prefix = shown([prefix_of(client.database)])
+        return f"; at this port, the keys of database {client.selected} begin with {prefix}"
 
 
 def unknown(words: Sequence[bytes]) -> Problem:

@@ -25,11 +25,9 @@ from cluster.gateway.redis.lua.runner import run_script
 from cluster.gateway.redis.ordered import FLUSH_OTHERS, OrderedAccess
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.store import RecordStore
-from cluster.gateway.redis.reports import Reports
+from cluster.gateway.redis.reports.info import VERSION, InfoCommand
+from cluster.gateway.redis.reports.server import Reports
 from cluster.gateway.redis.scripts import Scripts
-
-VERSION: Final = b"7.2.0"
-"""The release of Redis that this port reports; from 7.4 on, clients expect `CLIENT TRACKING`."""
 
 TEXT_CHARS_MAX: Final = 128
 """How much of a client's words is repeated in an answer."""
@@ -402,9 +400,9 @@ async def _config(services: Services, client: RespClient, arguments: Sequence[by
 
 
 async def _info(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    keyspace = services.keyspace if client.may_read_all else None
-    wall_ms = services.wall_ms()
-    return await services.reports.info(arguments, VERSION, keyspace, wall_ms, client)
+    channels = services.publisher.channels
+    command = InfoCommand(services.reports, services.store, services.keyspace, channels, client)
+    return await command.answer(arguments)
 
 
 async def _slowlog(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:

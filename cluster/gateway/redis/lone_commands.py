@@ -152,6 +152,7 @@ class LoneCommands:
     def __init__(self, services: Services, poller: Poller) -> None:
         self._services: Final = services
         self._local: Final = services.store.local
+        self._activity: Final = services.reports.activity
         self._log: Final = services.reports.log
         self._poller: Final = poller
         self._served: Final[dict[RespStream, _Served]] = {}
@@ -269,6 +270,7 @@ class LoneCommands:
             if data is not None:
                 self._give_back(served, Leftover(is_end=True))
             return READ_WORK
+        self._activity.input_bytes += len(data)
         served.parsed = parsed = served.parser.feed(data)
         commands = parsed.commands
         is_whole = not (parsed.problem or parsed.has_more or served.parser.unfinished_bytes)
@@ -306,7 +308,7 @@ class LoneCommands:
         self._turns.note_refused(PORT, served.principal, 1, self._found_at)
         problem = problem_of(self._turns.refusal())
         data = encoded(problem if served.ordered is None else as_loading(problem))
-        self._services.reports.commands += 1
+        self._activity.commands += 1
         self._log.add(served.call, commands)
         served.call.fail("overloaded")
         self._send(served, None, data)
@@ -385,7 +387,7 @@ class LoneCommands:
         if not (answers := ordered.end_lone(call, is_followed=served.pipeline.has_more())):
             self._give_back(served, Leftover(parsed))
             return
-        self._services.reports.commands += len(parsed.commands)
+        self._activity.commands += len(parsed.commands)
         self._log.add(served.call, parsed.commands)
         served.call.note_errors(answers[:1])
         self._send(served, None, b"".join(answers))
@@ -398,12 +400,15 @@ class LoneCommands:
             served.call.steps += filter(None, [call.steps])
             self._give_back(served, Leftover(served.parsed))
             return
-        self._services.reports.commands += 1
+        self._activity.commands += 1
         if isinstance(outcome, ClusterError):
             self._leave_write(served, call)
         else:
             data = encoded(outcome[0], served.client.protocol)
-            served.call.note_errors([data])
+            if isinstance(outcome[0], Problem):
+                served.call.note_errors([data])
+                refusals = self._services.reports.refusals
+                refusals.note(served.client, served.parsed.commands[0], outcome[0])
             self._send(served, call, data)
 
     def _leave_write(self, served: _Served, call: LocalCall) -> None:
@@ -421,7 +426,7 @@ class LoneCommands:
             if data is None:
                 self._give_back(served, Leftover(parsed, call))
                 return
-        self._services.reports.commands += len(commands)
+        self._activity.commands += len(commands)
         if data is None:
             if not call.has_all:
                 self._leave_write(served, call)
@@ -439,7 +444,9 @@ class LoneCommands:
             self._log.end_lone(served.call, parsed.commands, call.steps)
         if not is_sent:
             self._give_back(served, Leftover(unsent=data))
-        elif stream.has_unsent or not served.pipeline.is_idle or self._is_stopping:
+            return
+        self._activity.output_bytes += len(data)
+        if stream.has_unsent or not served.pipeline.is_idle or self._is_stopping:
             self._give_back(served, Leftover())
         else:
             self._poller.add(stream)

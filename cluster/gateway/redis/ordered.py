@@ -61,6 +61,7 @@ from cluster.gateway.redis.records.repeats import (
     may_outlast_timeout,
 )
 from cluster.gateway.redis.records.store import problem_of
+from cluster.gateway.redis.reports.refusals import Refusals
 from cluster.gateway.redis.scripts import Scripts
 from cluster.services.asking import ask
 from cluster.services.messages.ordered import (
@@ -225,6 +226,7 @@ class OrderedCommands:
         refusal: returns why the client may not execute a command; None if it may.
         repeats: knows what its present pipeline has done.
         has_sentinels: returns whether the client may have come by sentinels.
+        refusals: looks at the answers of leaders.
 
     Attributes:
         waiting: the commands that have arrived together, until `run_waiting`.
@@ -240,7 +242,9 @@ class OrderedCommands:
         refusal: Callable[[RedisCommand, Words], Problem | None],
         repeats: RepeatGuard,
         has_sentinels: Callable[[], bool],
+        refusals: Refusals,
     ) -> None:
+        self._refusals: Final = refusals
         self._access: Final = access
         self._running: Final = running
         self._client: Final = running.client
@@ -378,9 +382,18 @@ class OrderedCommands:
             self._popped = ConfirmPop(request.database, pop.ticket)
             self._may_record_here = pop.kind is TransactionKind.PIPELINE
             self._takes_tasks |= pop.kind is TransactionKind.POP
+        if isinstance(call.outcome, TransactionOutcome):
+            self._note_refusals(request.transaction, call.outcome)
         self._running.blocked_s += request.blocked_s
         waited = call.steps[0][0], "wait", "blocked", "", 0, request.blocked_s
         return [[waited], call.steps] if request.blocked_s else [call.steps]
+
+    def _note_refusals(self, transaction: Transaction, outcome: TransactionOutcome) -> None:
+        is_discarded = (
+            outcome.ending not in _SUCCEEDED and transaction.kind is TransactionKind.WHOLE
+        )
+        commands = [[b"exec"]] if is_discarded else transaction.commands
+        self._refusals.note_written(self._client, commands, outcome.answers)
 
     async def prepared(self, command: RedisCommand, words: Words) -> Words:
         """A command as the leader gets it: a script with its source. Raises `CommandError`."""

@@ -25,7 +25,7 @@ from cluster.gateway.redis.ordered import OrderedAccess
 from cluster.gateway.redis.port import SocketPort, open_resp
 from cluster.gateway.redis.publisher import Publisher
 from cluster.gateway.redis.records.store import RecordStore
-from cluster.gateway.redis.reports import Reports
+from cluster.gateway.redis.reports.server import Reports
 from cluster.gateway.redis.scripts import Scripts
 from cluster.gateway.redis.transactions.execution import Transactions
 from cluster.net.tcp.bind import bound_address

@@ -37,8 +37,6 @@ CHECKED_MAX: Final = 64
 """Pages of a database that `check` looks for."""
 ATTEMPTS_MAX: Final = 5
 """Commits that one read tries."""
-EXPIRIES_MAX: Final = 1_000
-"""In a database with more keys, their expiry is not counted."""
 
 LOST: Final = "has lost pages"
 _ID_BYTES: Final = 8
@@ -89,8 +87,9 @@ class OrderedTopics:
     async def _databases(self, given: Arguments, timeout_s: float) -> Any:
         """The ordered databases that were used, each with its leader and its number of `keys`.
 
-        `expires` and `avg_ttl_ms` are there if it has few keys. One that cannot be read has only an
-        `error`, and `is_damaged` if it has lost pages. With `check`, some pages are looked for.
+        `expires` counts those that expire, and `avg_ttl_ms` is an estimate. One that cannot be read
+        has only an `error`, and `is_damaged` if it has lost pages. With `check`, some pages are
+        looked for.
         """
         checks, used = given.flag("check"), await self.used(timeout_s)
         rows: dict[int, dict[str, Any]] = {}
@@ -108,14 +107,9 @@ class OrderedTopics:
             if checks:
                 yield from snapshot.verify(CHECKED_MAX)
             keys = yield from snapshot.count()
-            row: dict[str, Any] = {"leader": snapshot.head.leader, "keys": keys}
-            if keys > EXPIRIES_MAX:
-                return row
-            left_ms = yield from snapshot.times_to_live()
-            return row | {
-                "expires": len(left_ms),
-                "avg_ttl_ms": sum(left_ms) // (len(left_ms) or 1),
-            }
+            expires, mean_ms = yield from snapshot.expiries()
+            leader = snapshot.head.leader
+            return {"leader": leader, "keys": keys, "expires": expires, "avg_ttl_ms": mean_ms}
 
         try:
             return {"database": database, **await self.at_last_commit(database, read, timeout_s)}

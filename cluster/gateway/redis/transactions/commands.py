@@ -328,7 +328,16 @@ class TransactionCommands:
         client.database = database
         names = [command.name for command, _ in queued.commands]
         self._shared.note(plan.scope(watched), answer, client.remote, names)
+        self._note_refusals(queued.commands, answer)
         return answer
+
+    def _note_refusals(self, queue: _Queue, answer: Answer) -> None:
+        refusals = self._services.reports.refusals
+        if not isinstance(answer, list):
+            refusals.note(self._client, [b"exec"], answer)
+        elif Problem in map(type, answer):
+            for (_, words), each in zip(queue, answer, strict=True):
+                refusals.note(self._client, words, each)
 
     async def evaluate(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         """EVAL or a similar command, outside of MULTI."""

@@ -11,19 +11,19 @@ from cluster.client.control.key_listing import KeyListing
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.core.redis.answers import NO_LIST
-from cluster.gateway.redis import reports
+from cluster.gateway.redis.reports import info, server
 from tests.gateway.kit.identities import rules
 from tests.gateway.redis.talk import redis_cluster, talker
 
 
 def test_settings_are_the_options_of_the_node():
     names = ("appendonly", "appendfsync", "maxmemory", "maxmemory-policy")
-    plain = reports.settings_of(Config(), 9)
+    plain = server.settings_of(Config(), 9)
     assert [*map(plain.get, names)] == ["no", None, "0", "allkeys-lfu"]
     config = Config(data_dir="d", eviction="none", memory_max_bytes=64 << 20)
-    durable = reports.settings_of(config, 9)
+    durable = server.settings_of(config, 9)
     assert [*map(durable.get, names)] == ["yes", "everysec", "67108864", "noeviction"]
-    assert "appendfsync" not in reports.settings_of(Config(data_dir="d", fsync_interval_s=5), 9)
+    assert "appendfsync" not in server.settings_of(Config(data_dir="d", fsync_interval_s=5), 9)
 
 
 @virtual()
@@ -38,7 +38,7 @@ async def test_the_keys_of_each_database(monkeypatch):
         assert second.startswith(b"db12:keys=3,expires=1,avg_ttl=")
         assert 99_000 < int(second.rpartition(b"=")[2]) <= 100_000
         assert first in await say("INFO")
-        monkeypatch.setattr(reports, "FEW_KEYS", 3)
+        monkeypatch.setattr(info, "FEW_KEYS", 3)
         assert b"Keyspace" not in await say("INFO")
         assert await say("INFO keyspace") == b"# Keyspace\r\ndb0:keys=1\r\ndb12:keys=3\r\n"
 
@@ -96,7 +96,7 @@ async def test_a_node_names_itself_as_the_master_while_it_is_ready():
             return self
 
     store = Store(ready=True, members=3, partitions=8, partitions_without_quorum=4)
-    own = reports.Reports(
+    own = server.Reports(
         store, Mock(), trio.current_time, master=("web", {PortKind.ALL: "10.0.0.7:6379"})
     )
     ask = partial(own.sentinel, remote="client:1", kind=PortKind.ALL)

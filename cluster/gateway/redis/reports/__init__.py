@@ -1,0 +1,1 @@
+"""What the Redis ports tell about themselves: to programs that ask, and to operators."""
