@@ -210,7 +210,12 @@ class Node:
         config, trace = self.config, self.system.trace
         try:
             async with recording(
-                config.trace, trace, config.trace_sample, self.registry, threads=self._threads
+                config.trace,
+                trace,
+                config.trace_sample,
+                self.registry,
+                threads=self._threads,
+                bytes_max=config.trace_max_bytes,
             ):
                 await self.system.run(task_status=task_status)
         except (StartFailed, RestartLimit) as error:

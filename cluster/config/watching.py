@@ -2,7 +2,7 @@
 
 import attrs
 
-from cluster.parsing.option_table import option, switch
+from cluster.parsing.option_table import option, size, switch
 from cluster.parsing.values import between, http_url, new_path, number, one_of
 
 
@@ -27,7 +27,13 @@ class WatchingOptions:
         "1.0",
         "share of request chains written to --trace",
     )
-    """0 to 1. They are chosen by a hash of the chain id, so that all nodes choose the same."""
+    """0 to 1. They are chosen by a hash of the chain id, so that all nodes choose the same. Slow
+    and failed calls are always written."""
+
+    trace_max_bytes: int = size(
+        "trace-max", "1MiB", "1024GiB", "4GiB", "room for --trace; the oldest records are dropped"
+    )
+    """The file is renamed when it has a quarter of this size, and three such files are kept."""
 
     otlp: str | None = option(
         "otlp",

@@ -64,6 +64,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "hint-bytes-max": "1MiB", "tombstone-bytes-max": "1MiB",
         "hint-node-count-max": "4", "hint-node-bytes-max": "512KiB",
         "read-consistency": "one", "write-consistency": "ALL",
+        "trace-max": "1GiB",
         "trace": "/t", "trace-sample": "0.5", "otlp": "http://c.example:4318", "otlp-sample": "1",
         "watch-steps": "true", "chaos": "true", "auth-file": "/a", "insecure": "true",
             "no-hedging": "true", "no-read-repair": "true",

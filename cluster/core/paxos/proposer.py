@@ -43,7 +43,7 @@ from cluster.core.replication.admission import SeekRoom, why_unavailable
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.replication.reads import ReadCoordinator
 from cluster.core.replication.request import SET, UPKEEP, PendingRequest, RequestPart
-from cluster.core.replication.rounds import Rounds, refusals
+from cluster.core.replication.rounds import Rounds, unanswered
 from cluster.core.replication.writes import WriteCoordinator
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
@@ -687,8 +687,9 @@ class Proposer:
                 self._fail(None, step, FailureCode.UNAVAILABLE, _NOT_BEGUN)
             return
         codes = proposal.refusal_codes
-        refused = refusals({node: codes[node] for node in proposal.owners if node in codes})
-        text = f"{proposal.answers} of {len(proposal.owners)} owners answered in time{refused}; "
+        refused = {node: codes[node] for node in proposal.owners if node in codes}
+        owners = unanswered(proposal.awaited, refused)
+        text = f"{proposal.answers} of {len(proposal.owners)} owners answered in time{owners}; "
         if step.act is Act.GET:
             self._fail(proposal, step, FailureCode.TIMEOUT, text + "try again")
         elif proposal.may_have_happened(step):

@@ -388,7 +388,15 @@ def why_late(round_: RequestRound, request: PendingRequest, position: int = 0) -
     needed = f"{answered} of {round_.need} needed owners answered in time"
     if round_.joint is not None:
         needed = f"it needs {round_.joint.description()}, and {answered} answered in time"
-    return f"{request.op} at {request.level_name}: {needed}{refusals(round_.refused)}"
+    silent = [node for node in round_.owners_at(position) if round_.awaits(node)]
+    owners = unanswered(silent, round_.refused)
+    return f"{request.op} at {request.level_name}: {needed}{owners}"
+
+
+def unanswered(awaited: Iterable[NodeId], refused: Mapping[NodeId, int]) -> str:
+    """The part of an error text that names the owners that refused, or did not answer."""
+    silent = ", ".join(node for node in awaited if node not in refused)
+    return (f" ({silent} did not answer)" if silent else "") + refusals(refused)
 
 
 def refusals(refused: Mapping[NodeId, int]) -> str:

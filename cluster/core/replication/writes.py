@@ -38,7 +38,7 @@ from cluster.core.replication.context import (
 )
 from cluster.core.replication.quorum import ACK, Refusals, WriteRound, locate
 from cluster.core.replication.request import DELETE, DELIVER, SET, PendingRequest, RequestPart
-from cluster.core.replication.rounds import RequestHandler, Rounds, refusals, why_late
+from cluster.core.replication.rounds import RequestHandler, Rounds, unanswered, why_late
 from cluster.core.replication.shares import TOGETHER_S
 from cluster.core.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.reserved_keys import ROOM_PREFIX, reserved_prefix
@@ -132,6 +132,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """
         context = self._context
         ends = context.memory_limit is not None and request.op == DELETE
+        request.size_bytes = request.size_bytes or sum(map(len, filter(None, records)))
         found = self._admitted(request, groups, records, begun=begun)
         alike = kind, ends, origin, reserved_prefix(request.keys[0])
         for route, indices, is_mixed in (
@@ -637,11 +638,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if is_guess and not round_.contested.isdisjoint(late):
             awaited = [node for node in round_.owners_at(late[0]) if round_.awaits(node)]
             refused = {node: round_.refused[node] for node in awaited if node in round_.refused}
-            silent = ", ".join(node for node in awaited if node not in refused)
             text = (
                 f"{request.op} at {request.level_name}: another client wrote the key at the same "
                 "moment, and it is not known which write was first"
-                f"{f' ({silent} did not answer)' if silent else ''}{refusals(refused)}"
+                f"{unanswered(awaited, refused)}"
             )
         text += "; it may or may not have taken effect: read it back or do it again"
         request.fail([part.indices[at - part.start] for at in late], FailureCode.TIMEOUT, text)

@@ -15,8 +15,6 @@ import attrs
 import trio
 
 from actors import ActorSystem, AskFailed, Request
-from actors.calls import records_of, with_silences
-from actors.tracing import TraceRecord
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.core.identity.identity import UNRESTRICTED, Identity
@@ -38,7 +36,6 @@ from cluster.gateway.bodies import (
     members_body,
     silent_rows,
     stats_body,
-    trace_row,
 )
 from cluster.gateway.control.channels import Channels
 from cluster.gateway.control.drain_topic import DrainTopic
@@ -52,7 +49,7 @@ from cluster.gateway.control.overview import Overview
 from cluster.gateway.control.record_topics import RecordTopics
 from cluster.gateway.control.ring_bodies import ring_head
 from cluster.gateway.control.ring_topics import RingTopics
-from cluster.gateway.control.sequence import SequenceTopic
+from cluster.gateway.control.sequence import SequenceTopic, trace_body
 from cluster.gateway.control.topics import ARGUMENTS, Topic
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls.certificates import Certificates
@@ -87,8 +84,6 @@ SYNC_WAIT_SHARE: Final = 0.8
 """Share of its timeout after which `sync` answers with the results so far."""
 LATE_S: Final = 1.0
 """How long after its timeout `control` may report why a topic has failed."""
-TRACE_RECORDS_MAX: Final = 2000
-"""Most records of a trace in one answer; the newest are kept."""
 
 
 def _trouble(disk: Mapping[str, Any], interval_s: float) -> str:
@@ -516,29 +511,7 @@ class ControlApi(ControlAccess):
         belong to no chain. `related` has linked requests, waits and faults, and `holds` the times
         in which this node did no work. Keys are left out.
         """
-        ids, trace = given.ids("chain"), self._system.trace
-        chain = next(filter(trace.chain, ids), ids[0])
-        ring = [*with_silences((trace.anchor_s + it[1], trace.node, it) for it in trace.raw())]
-        call = records_of(lambda: ring, [chain])[chain]
-        found: list[TraceRecord] = []
-        answers: list[TraceRecord] = []
-        related: list[TraceRecord] = []
-        for record in (TraceRecord(*each[2]) for each in call.entries):
-            is_answer = record.kind == "note" and not record.chain_id
-            if record.type != "Key":
-                (found if record.chain_id == chain else answers if is_answer else related).append(
-                    record
-                )
-        return {
-            "chain": f"{chain:x}",
-            "node": self._node.node_id,
-            "anchor_s": trace.anchor_s,
-            "records": [trace_row(each) for each in found[-TRACE_RECORDS_MAX:]],
-            "answers": [trace_row(each) for each in answers[-TRACE_RECORDS_MAX:]],
-            "related": [trace_row(each) for each in related[-TRACE_RECORDS_MAX:]],
-            "holds": [trace_row(TraceRecord(*each[2])) for each in call.holds[-TRACE_RECORDS_MAX:]],
-            "left_off": max(0, len(found) - TRACE_RECORDS_MAX),
-        }
+        return trace_body(self._system.trace, given)
 
     async def _events(self, given: Arguments, _timeout_s: float) -> Any:
         """The remembered events with a number above `after`, and the last number."""

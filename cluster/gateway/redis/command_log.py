@@ -135,7 +135,7 @@ class CommandLog:
         self._totals: Final = {x.word: _CommandTotals(x.name.upper()) for x in COMMANDS.values()}
         self._spelled: Final = self._totals | {x.name.encode(): x for x in self._totals.values()}
         self._unknown: Final = _CommandTotals("UNKNOWN")
-        self.slow: Final = SlowRequests()
+        self.slow: Final = SlowRequests(node.trace.kept)
         self._slowlog: Final = deque[tuple[int, SlowRequest]](maxlen=SLOWLOG_MAX)
         self._slow_ids: Final = count()
         self._second = self._listed = 0
