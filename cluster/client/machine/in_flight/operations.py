@@ -477,7 +477,9 @@ class OperationsInFlight:
         if left := sorted(set(indices).difference(vain)):
             self._place(operation, left if vain else indices)
         if vain and not operation.done:
-            error = too_silent(operation, vain, now - self._silent_since(operation, vain[0]))
+            silent_s = now - self._silent_since(operation, vain[0])
+            nodes = sorted(node for node, link in self._links.up.items() if link.is_awaited)
+            error = too_silent(operation, vain, silent_s, nodes)
             operation.set_same_outcome(vain, error)
             self.concluded(operation)
 
