@@ -38,6 +38,8 @@ def check_fields(name, document):
     """Fail unless a document, whose values are measured, has all stored fields and types."""
     fields = set(fields_of(document))
     stored = _stored_lines(f"{name}.fields", sorted(fields))
+    # A field that had no value in the release's run may have one in this run.
+    fields |= {f"{each.rpartition(' ')[0]} null" for each in fields}
     assert [each for each in stored if each not in fields] == []
 
 

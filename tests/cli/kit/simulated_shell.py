@@ -16,10 +16,10 @@ from tests.cli.kit.fake_shell import Ran
 class SimulatedShell:
     """Runs commands on a host of a simulated cluster."""
 
-    def __init__(self, cluster, token=None):
+    def __init__(self, cluster, token=None, host="shell"):
         self.cluster = cluster
         stream = f"shell at {trio.current_time()}"  # else all commands would have one session id
-        self.environment = cluster._environment(stream, "shell")
+        self.environment = cluster._environment(stream, host)
         self.token = token
         self.stdin = b""
 
