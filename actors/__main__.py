@@ -30,6 +30,7 @@ from actors._views import perfetto as perfetto_view
 from actors._views import sequence as sequence_view
 from actors._views import slow as slow_view
 from actors._views import stats as stats_view
+from actors._views import story as story_view
 from actors._views import tree as tree_view
 from actors._views.options import parse
 
@@ -67,6 +68,9 @@ def _lines(
         slowest = slow_view.gather(itertools.chain(*streams), args.slow)
         return slow_view.as_json_lines(slowest) if args.json else slow_view.tables(slowest)
     entries = merged(streams)
+    if args.story:
+        story = story_view.gather(entries, args.story, args.since, args.until)
+        return story_view.as_json_lines(story) if args.json else story_view.table(story)
     if args.tree:
         tree = tree_view.gather(entries, chain)
         return tree_view.as_json_lines(tree) if args.json else tree_view.text(tree)
@@ -130,7 +134,9 @@ def _show(args: argparse.Namespace) -> int:
     for message in dict.fromkeys(errors):
         _tell(f"error: {message}")
     if (args.failed or args.slow or args.chains) and any(it.header.is_sampled for it in readers):
-        _tell("warning: with --trace-sample below 1, calls and parts of calls are missing")
+        _tell(
+            "warning: with --trace-sample below 1, quick calls and quick parts of calls are missing"
+        )
     if not filled and _filters(args) and readers:
         _tell(f"nothing found of {_filters(args)}; these files are of {', '.join(sorted(nodes))}")
         return EXIT_BAD_FILE if errors else EXIT_NOTHING_FOUND

@@ -7,28 +7,17 @@ on the records of each file before the files are merged, so that only what is sh
 import heapq
 from collections import deque
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 import attrs
 
 from actors._errors import TraceFormatError
+from actors._fields import ACTOR, CHAIN_ID, KIND, MESSAGE_ID, TYPE
 from actors._trace import Record
 from actors._trace_files.reader import TraceReader
 
 Entry: TypeAlias = tuple[float, str, Record]
 """Wall-clock time by the anchor of the node, in seconds; the node; the record."""
-
-# Indices of the fields in a record, for code that needs only one or two of them.
-KIND: Final = 2
-ACTOR: Final = 3
-MESSAGE_ID: Final = 5
-CAUSE_ID: Final = 6
-CHAIN_ID: Final = 7
-TYPE: Final = 8
-QUEUE_LEN: Final = 9
-WAITED: Final = 10
-TOOK: Final = 11
-OUTCOME: Final = 12
 
 
 @attrs.frozen(kw_only=True)
@@ -37,7 +26,8 @@ class Filter:
 
     chain: int | None = None
     actor: str | None = None
-    """A path: this actor and all below it."""
+    """A path: this actor and all below it. Without a leading slash, it also stands for that path
+    below any other actor."""
     type: str | None = None
     node: str | None = None
     carriers: bool = False
@@ -61,10 +51,12 @@ class Filter:
     def _of_actor_and_type(self, records: Iterable[Record]) -> Iterator[Record]:
         path = None if self.actor is None else self.actor.rstrip("/")
         below = f"{path}/"
+        is_name = not below.startswith("/")
         for record in records:
             if self.type is not None and record[TYPE] != self.type:
                 continue
-            if path is None or record[ACTOR] == path or record[ACTOR].startswith(below):
+            actor = f"{record[ACTOR]}/"
+            if path is None or actor.startswith(below) or (is_name and f"/{below}" in actor):
                 yield record
 
 

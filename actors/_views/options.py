@@ -1,9 +1,12 @@
 """The command line of `python -m actors`."""
 
 import argparse
+import datetime as dt
+import math
 
 from actors._trace_files.ids import ids_of
 from actors._views.slow import COUNT, COUNT_MAX
+from actors._views.story import LINES
 
 
 def parse(argv: list[str] | None = None) -> argparse.Namespace:
@@ -19,6 +22,12 @@ def parse(argv: list[str] | None = None) -> argparse.Namespace:
     for shape in ("sequence", "perfetto"):
         if getattr(args, shape) and args.json:
             parser.error(f"--{shape} has a format of its own: leave --json out")
+    if not args.story and (math.isfinite(args.since) or math.isfinite(args.until)):
+        parser.error("--since and --until choose a part of a story: add --story")
+    if args.since > args.until:
+        parser.error("--since is later than --until")
+    if args.story and args.chain is not None:
+        parser.error("--story is about nodes: for one request, use --tree")
     return args
 
 
@@ -29,9 +38,14 @@ def _parser() -> argparse.ArgumentParser:
     add = parser.add_argument
     add("files", nargs="+", metavar="TRACE", help="trace files, one a node")
     add("--chain", metavar="ID", help="only this request, in any form that is shown")
-    add("--actor", metavar="PATH", help="only this actor and those below it")
+    add("--actor", metavar="PATH", help="only this actor and those below it; a name: at all nodes")
     add("--type", metavar="T", help="only messages of this type")
     add("--node", metavar="N", help="only this node")
+    add(
+        "--since", type=_wall_s, default=-math.inf, metavar="TIME",
+        help="begin the story then, as in 2026-05-17T03:10; without a zone it is UTC",
+    )  # fmt: skip
+    add("--until", type=_wall_s, default=math.inf, metavar="TIME", help="end the story then")
     add("--json", action="store_true", help="one JSON object a line")
     view = parser.add_mutually_exclusive_group().add_argument
     view("--tree", action="store_true", help="one request as a tree; needs --chain")
@@ -42,9 +56,21 @@ def _parser() -> argparse.ArgumentParser:
         help=f"the N slowest calls ({COUNT}), with --actor messages; put it after the files",
     )  # fmt: skip
     view("--failed", type=_count, nargs="?", const=COUNT, metavar="N", help="the last failed calls")
+    view(
+        "--story", type=_count, nargs="?", const=LINES, metavar="N",
+        help=f"what the actors have decided, in the last N lines ({LINES})",
+    )  # fmt: skip
     view("--perfetto", metavar="OUT.json", help="write a file for ui.perfetto.dev")
     view("--follow", action="store_true", help="the last records, and new ones until Ctrl-C")
     return parser
+
+
+def _wall_s(text: str) -> float:
+    try:
+        time = dt.datetime.fromisoformat(text)
+    except ValueError:
+        raise argparse.ArgumentTypeError(f"{text!r:.80} is no time like 2026-05-17T03:10") from None
+    return time.replace(tzinfo=time.tzinfo or dt.UTC).timestamp()
 
 
 def _count(text: str) -> int:

@@ -53,7 +53,7 @@ def context_of(actor, environment, *, log=None, events=None, boot=1, absent=OPTI
         actor=actor,
         absent=frozenset(absent),
         new_id=itertools.count(1).__next__,
-        trace=TraceLog("n1", prefix=1),
+        trace=TraceLog("n1", prefix=1, clock=environment.now),
         log=say,
         happened=lambda *event: happened.append(event),
     )

@@ -83,9 +83,18 @@ class HintCounts:
     replayed: Counter[NodeId] = attrs.field(factory=Counter)
     failed: Counter[NodeId] = attrs.field(factory=Counter)
     """Failed batches."""
-    dropped: Counter[str] = attrs.field(factory=Counter)
+    dropped_for: Counter[tuple[NodeId, str]] = attrs.field(factory=Counter)
+    """By peer and reason. The peer is empty if a crash has lost the hints of all."""
     marked: int = 0
     """Partitions that were marked; each time counts."""
+
+    @property
+    def dropped(self) -> Counter[str]:
+        """The dropped hints of all peers, by reason."""
+        by_reason = Counter[str]()
+        for (_, reason), count in self.dropped_for.items():
+            by_reason[reason] += count
+        return by_reason
 
 
 @attrs.define
@@ -161,7 +170,7 @@ class HintedHandoff:
         for node in nodes:
             self._mark(node, range(self._partitions))
         if count:
-            self._dropped(CRASHED, count)
+            self._dropped("", CRASHED, count)
 
     def set_view(self, view: RingView) -> None:
         """Use a new ring, and drop the hints that can no longer be replayed.
@@ -226,7 +235,7 @@ class HintedHandoff:
             partition = partition_of(key, self._shift)
             owners = self._owners(partition)
             if owners and node not in owners:  # no longer, or not yet in the known ring
-                self._dropped(MOVED, 1)
+                self._dropped(node, MOVED, 1)
                 self._mark(node, (partition,))
                 continue
             if owners and self._node_id not in owners:
@@ -234,7 +243,7 @@ class HintedHandoff:
                 continue
             limit = self._store.add(node, partition, key, record, now)
             if limit:
-                self._dropped(limit, 1)
+                self._dropped(node, limit, 1)
                 self._mark(node, (partition,))
         if self._store.count > before:
             self._output.counts.queued[node] += self._store.count - before
@@ -247,12 +256,12 @@ class HintedHandoff:
         if keepers:
             self._output.handed_over.append((keepers, node, keys))
         else:
-            self._dropped(NO_OWNER, len(keys))
+            self._dropped(node, NO_OWNER, len(keys))
 
     def refuse(self, node: NodeId, keys: Sequence[bytes]) -> None:
         """Mark the partitions of missed writes that did not fit into the mailbox."""
         self._mark(node, [partition_of(key, self._shift) for key in keys])
-        self._dropped(MAILBOX, len(keys))
+        self._dropped(node, MAILBOX, len(keys))
 
     def on_delivered(
         self, token: int, *, failure: int, took_s: float, keys: int, now: float
@@ -277,7 +286,7 @@ class HintedHandoff:
         if failure:
             self._output.counts.failed[node] += 1
             if failure in _FOR_GOOD:
-                self._dropped(REFUSED, self._store.done(node, taken))
+                self._dropped(node, REFUSED, self._store.done(node, taken))
                 self._mark(node, taken.hints)
             if pace is not None:
                 pace.failed(now)
@@ -293,7 +302,7 @@ class HintedHandoff:
         done = self._store.done(node, taken)
         if gone:
             gone = min(gone, done)
-            self._dropped(GONE, gone)
+            self._dropped(node, GONE, gone)
             self._mark(node, taken.hints)
         if done > gone:
             self._output.counts.replayed[node] += done - gone
@@ -370,7 +379,7 @@ class HintedHandoff:
 
     def _drop(self, node: NodeId, partition: int, reason: str, *, marks: bool) -> int:
         count = self._store.drop(node, partition)
-        self._dropped(reason, count)
+        self._dropped(node, reason, count)
         if marks:
             self._mark(node, (partition,))
         self._look_if_drained(node)
@@ -382,8 +391,8 @@ class HintedHandoff:
             self._output.marks.setdefault(node, {}).update(marks)
             self._output.counts.marked += len(marks)
 
-    def _dropped(self, reason: str, count: int) -> None:
-        self._output.counts.dropped[reason] += count
+    def _dropped(self, node: NodeId, reason: str, count: int) -> None:
+        self._output.counts.dropped_for[node, reason] += count
 
     def _look_if_drained(self, node: NodeId) -> None:
         if node not in self._store:

@@ -29,6 +29,7 @@ from cluster.core.values import COUNTER_BITS
 from cluster.services.anti_entropy.forced_syncs import UNREACHABLE, ForcedSync, ForcedSyncs
 from cluster.services.anti_entropy.metrics import AntiEntropyMetrics
 from cluster.services.anti_entropy.repair_actions import RepairActions
+from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.messages.anti_entropy import (
     Burst,
     DigestHeard,
@@ -109,6 +110,9 @@ class AntiEntropy(Behaviour[Any]):
         self._shared: dict[str, Geometry] = {}
         self._under_way: dict[str, _UnderWay] = {}
         self._syncs: Final = ForcedSyncs()
+        self._decisions: Final = DecisionSums(node.trace)
+        self._in_doubt: Final[set[str]] = set()
+        """Members that were lost, or whose copies differed, since they were last found equal."""
         self._wake_at: float | None = None
         self._limits = Limits()
         if environment.buggify("repair_does_little"):
@@ -124,12 +128,17 @@ class AntiEntropy(Behaviour[Any]):
             Missed: self._on_missed,
             UncertainWrites: self._on_doubtful,
             SyncNow: self._on_sync,
+            SumsDue: self._decisions.on_due,
         }
 
     async def started(self, ctx: Context[Any]) -> None:
         """Ask which peers are reachable, for the ring, and for the peers that have hints."""
         for source in self._node.present("peers", "ring_keeper", "hint_queue"):
             source.tell_control(Republish(ctx.ref))
+
+    async def stopping(self, ctx: Context[Any]) -> None:
+        """Record the last decisions."""
+        self._decisions.flush(ctx)
 
     async def receive(self, ctx: Context[Any], message: Any) -> None:
         """Pass a message to the schedule or to a session, and carry out their output."""
@@ -243,6 +252,7 @@ class AntiEntropy(Behaviour[Any]):
         under_way = self._under_way.pop(node)
         result = under_way.session.result
         self._metrics.ended(result)
+        self._record(ctx, node, under_way)
         checks_too = result.their_interval_ms == round(self._options.interval_s * 1000)
         root = result.root if checks_too else None
         self._schedule.ended(node, under_way.marked, ctx.now(), result.outcome, root)
@@ -286,6 +296,21 @@ class AntiEntropy(Behaviour[Any]):
             }
             self._node.spans.work("MerkleSync", now - result.took_s, now, told_of)
         self._report(row, under_way.syncs)
+
+    def _record(self, ctx: Context[Any], node: str, under_way: _UnderWay) -> None:
+        """Record the result of a session, unless it is routine: equal copies, as expected."""
+        result = under_way.session.result
+        add = self._decisions.add
+        if result.outcome in {"clean", "settled"}:
+            if under_way.marked or under_way.syncs or node in self._in_doubt:
+                add(ctx, "finds partitions equal to those of", node, len(result.equal))
+            self._in_doubt.discard(node)
+            return
+        self._in_doubt.add(node)
+        add(ctx, "pulls newer records from", node, result.pulled)
+        add(ctx, "pushes newer records to", node, result.pushed)
+        if result.outcome != "repaired":
+            add(ctx, f"ends comparisons early ({result.outcome}) with", node, 1)
 
     def _on_compared(self, ctx: Context[Any], heard: DigestHeard) -> None:
         sender, told = heard.sender, heard.message
@@ -342,6 +367,8 @@ class AntiEntropy(Behaviour[Any]):
     def _lose(self, ctx: Context[Any], node: str) -> None:
         self._links.pop(node, None)
         self._schedule.peer_down(node)
+        if (geometry := self._geometry(node)) and geometry.shared:
+            self._in_doubt.add(node)
         self._stop(ctx, node, "lost", f"{node} cannot be reached any more")
         self._report(SyncRow(node, UNREACHABLE), self._syncs.waiting_for(node))
 
@@ -353,6 +380,7 @@ class AntiEntropy(Behaviour[Any]):
         self._shared.clear()
         for node in list(self._under_way):
             self._stop(ctx, node, "stopped", "the ring has changed")
+        self._in_doubt.intersection_update(each.id for each in message.view.everyone())
 
     def _geometry(self, node: str) -> Geometry | None:
         """Return the partitions that this node and a peer both own; None without a ring."""
@@ -398,7 +426,9 @@ class AntiEntropy(Behaviour[Any]):
             before = self._schedule.marks
             wanted = [each for each in partitions if each in shared]
             self._schedule.mark(node, wanted, ctx.now())
-            self._metrics.marked.value += self._schedule.marks - before
+            added = self._schedule.marks - before
+            self._metrics.marked.value += added
+            self._decisions.add(ctx, "marks partitions to compare with", node, added)
 
     # ------------------------------------------------------------------ forced comparisons
 

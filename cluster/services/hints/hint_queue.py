@@ -18,6 +18,7 @@ from cluster.core.hints.pace import WINDOW_MAX
 from cluster.core.hints.store import HintLedger, HintLimits
 from cluster.core.messages.operations import DirectMissed, FailureCode, Origin
 from cluster.core.telemetry.spans import Attribute
+from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.hints.metrics import HintMetrics
 from cluster.services.messages.anti_entropy import MarkDirty
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, HintStatus, WaitDrained
@@ -78,6 +79,7 @@ class HintQueue(Behaviour[Any]):
         self._metrics: Final = HintMetrics(node.registry, self._hints, node.environment.now)
         self._node: Final = node
         self._ledger: Final = ledger
+        self._decisions: Final = DecisionSums(node.trace)
         self._told: HintsHeld | None = None
         self._waiting: list[tuple[str | None, Reply[None]]] = []
         self._armed_for: float | None = None
@@ -95,6 +97,7 @@ class HintQueue(Behaviour[Any]):
             GetHints: self._on_get,
             WaitDrained: self._on_wait,
             _Tick: self._on_tick,
+            SumsDue: self._decisions.on_due,
         }
 
     async def started(self, ctx: Context[Any]) -> None:
@@ -190,9 +193,27 @@ class HintQueue(Behaviour[Any]):
             text = f"hints are dropped ({reason}): see `hints_dropped`"
             self._node.log("warning", f"{text}; comparisons of copies will repair the difference")
         self._metrics.count(output.counts)
+        self._record(ctx, output)
         if output.drained and self._waiting:
             self._answer_drained()
         self._arm(ctx)
+
+    def _record(self, ctx: Context[Any], output: HintOutput) -> None:
+        add = self._decisions.add
+        for node, count in output.counts.queued.items():
+            add(ctx, "keeps hints for", node, count)
+        for _, node, keys in output.handed_over:
+            add(ctx, "passes to other owners the hints for", node, len(keys))
+        for node, count in output.counts.replayed.items():
+            add(ctx, "replays hints to", node, count)
+        for node, count in output.counts.failed.items():
+            add(ctx, "fails to deliver batches of hints to", node, count)
+        for (node, reason), count in output.counts.dropped_for.items():
+            add(ctx, f"drops hints ({reason}){' for' if node else ''}", node, count)
+
+    async def stopping(self, ctx: Context[Any]) -> None:
+        """Record the last replays, which are a part of a clean shutdown."""
+        self._decisions.flush(ctx)
 
     def _tell_marks(self, output: HintOutput) -> None:
         for comparer in self._node.present("anti_entropy"):

@@ -16,6 +16,7 @@ from cluster.core.membership.detector import Swim, SwimOutput
 from cluster.core.membership.members import MemberChange, ObservedState, SwimSettings
 from cluster.core.messages.swim import Ack, Ping, SwimMessage
 from cluster.core.values import NodeId
+from cluster.services.decisions import record_decision
 from cluster.services.membership.metrics import DetectorMetrics
 from cluster.services.messages.failure_detector import (
     ForgetMember,
@@ -46,6 +47,13 @@ _TEXTS: Final = {
     ObservedState.SUSPECT: "is suspected to be dead: no member reaches it",
     ObservedState.DEAD: "is dead: it did not refute the suspicion in time",
     ObservedState.LEFT: "has left: it was shut down cleanly",
+}
+_DECISIONS: Final = {
+    ObservedState.ALIVE: "declares alive",
+    ObservedState.UNREACHABLE: "hears only through others of",
+    ObservedState.SUSPECT: "suspects",
+    ObservedState.DEAD: "declares dead",
+    ObservedState.LEFT: "notes the clean shutdown of",
 }
 
 
@@ -187,6 +195,7 @@ class FailureDetector(Behaviour[Any]):
         text = f"{node} {_TEXTS[standing]}"
         self._node.log(_LEVELS.get(standing, "warning"), text, peer=node)
         self._node.happened("member", node, text)
+        record_decision(self._node.trace, ctx, _DECISIONS[standing], [node])
 
 
 def _told(verdict: MemberChange) -> MemberVerdict:

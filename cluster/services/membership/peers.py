@@ -16,6 +16,7 @@ from cluster.core.membership.peer_directory import MemberEntry, MembershipOutput
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
 from cluster.core.ring.roots import Introduction, Roots, merged
+from cluster.services.decisions import record_decision
 from cluster.services.membership.dial_failures import DialFailures
 from cluster.services.membership.link import Link, LinkOptions, weigh
 from cluster.services.messages.failure_detector import ForgetMember, LinkTo, MemberVerdict
@@ -374,6 +375,7 @@ class Peers(Behaviour[Any]):
         for node, boot in output.down:
             del self._up[node]
             self._node.log("warning", f"{node} cannot be reached", peer=node)
+            record_decision(self._node.trace, ctx, "cannot reach", [node])
             self._transitions.labels("unreachable").value += 1
             why = "its link is down, or it does not answer"
             has_left = any(each.id == node and each.state == "left" for each in self._statuses())
@@ -381,6 +383,8 @@ class Peers(Behaviour[Any]):
         for node, boot, address in output.up:
             self._up[node] = PeerUp(node, boot, self._links[address], *self._supports[node])
             self._node.log("info", f"{node} can be reached", peer=node)
+            if self._view is not None:  # else this node starts, and meets all others
+                record_decision(self._node.trace, ctx, "reaches", [node])
             self._transitions.labels("alive").value += 1
             self._publish(ctx, self._up[node])
         if output.up or output.down or self._view is None:

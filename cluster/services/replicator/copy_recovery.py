@@ -18,6 +18,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.transfer.loaded_copies import MAJORITY_WAIT_S
 from cluster.core.transfer.source import TransferRead, WarmBits
 from cluster.core.values import COUNTER_BITS
+from cluster.services.decisions import DecisionSums, SumsDue, record_decision
 from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.rebalancer import (
@@ -161,6 +162,7 @@ class CopyRecovery:
         self._wake_at: float | None = None
         self._is_late = False
         """Whether buggify is delaying reports to peers, once."""
+        self._decisions: Final = DecisionSums(node.trace)
         self.handlers: Final[dict[type, Callable[[Context[Any], Any], None]]] = {
             _News: self._on_due,
             _FreeDropped: self._on_free_dropped,
@@ -171,6 +173,7 @@ class CopyRecovery:
             GetRecovery: self._on_get_warmth,
             AcknowledgeLoss: self._on_acknowledge,
             _WaitOver: self._on_wait_over,
+            SumsDue: self._decisions.on_due,
         }
 
     # ------------------------------------------------------------------ the disk
@@ -227,7 +230,7 @@ class CopyRecovery:
         loss, self.recovery.loss = self.recovery.loss, None
         ctx.reply(loss)
 
-    def _log_fences(self) -> None:
+    def _log_fences(self, ctx: Context[Any]) -> None:
         disk = self.recovery.disk
         while disk is not None and disk.fenced:
             node = disk.fenced.pop()
@@ -237,6 +240,7 @@ class CopyRecovery:
             )
             self._node.log("warning", text, peer=node)
             self._node.happened("loss", node, text)
+            record_decision(self._node.trace, ctx, "goes on without the disk of", [node])
 
     # ------------------------------------------------------------------ the ring
 
@@ -244,7 +248,11 @@ class CopyRecovery:
         self, ctx: Context[Any], view: RingView, founding: Mapping[str, int], *, confirmed: bool
     ) -> None:
         """Work by this ring; for `confirmed`, see `RingChanged`."""
+        dropped_before = self.recovery.counters.copies_dropped
         self.recovery.enter_ring(view, founding, confirmed=confirmed)
+        if dropped := self.recovery.counters.copies_dropped - dropped_before:
+            what = "drops partitions that it no longer owns"
+            record_decision(self._node.trace, ctx, what, amount=dropped)
         self._view = view
         if confirmed and self._journal is not None and not self._is_waiting:
             self._is_waiting = True
@@ -320,7 +328,11 @@ class CopyRecovery:
         done = self.recovery.try_complete(pulled)
         if self._journal is not None and self.voting.copies != before:
             self._journal.complete_at = ctx.now()
-        self._log_fences()
+        self._log_fences(ctx)
+        self._decisions.add(ctx, "accepts pulled partitions as complete", "", len(done.whole))
+        self._decisions.add(ctx, "may have lost writes in partitions", "", len(done.lost))
+        if not (self.voting.recovering_bits or self.voting.unsynced):
+            self._decisions.flush(ctx)
         self._lost.value += len(done.lost)
         answer = PartitionsJudged(
             tuple(done.whole), tuple(done.lost), tuple(done.boots), tuple(done.put_off)
@@ -385,6 +397,7 @@ class CopyRecovery:
             "partitions are pulled again, so that those writes do not come back"
         )
         self._node.log("warning", text, peer=peer)
+        record_decision(self._node.trace, ctx, "discards copies in favour of those of", [peer])
         self._tell_puller(ctx)
         self._tell_progress()
         self._free_dropped(ctx)

@@ -20,6 +20,7 @@ from cluster.core.ring.ring_spec import RingMember, RingSpec
 from cluster.core.ring.ring_tracker import RingOutput, RingTracker
 from cluster.core.values import CoreError
 from cluster.services.background_work import run_in_slices
+from cluster.services.decisions import record_decision
 from cluster.services.messages.front_door import Bound
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp, SendTo
 from cluster.services.messages.republish import Republish
@@ -415,6 +416,7 @@ class RingKeeper(Behaviour[Any]):
                 self._conflicts[other] = output.conflict
                 self._node.log("error", output.conflict)
                 self._node.happened("ring", other, output.conflict)
+                record_decision(self._node.trace, ctx, "refuses the conflicting ring of", [other])
         self._answer(ctx, output, other)
 
     def _answer(self, ctx: Context[Any], output: RingOutput, other: str) -> None:
@@ -443,6 +445,7 @@ class RingKeeper(Behaviour[Any]):
             )
         self._node.log("info", text)
         self._node.happened("ring", "", text)
+        self._record(ctx, view)
         if not view.founded and self._expected not in (0, len(view.members)):
             self._node.log(
                 "warning",
@@ -453,6 +456,22 @@ class RingKeeper(Behaviour[Any]):
         told = self._as_told(state, view) if is_own else None
         self._agreement.enter(ctx, view.spec, told, founded=state.is_founder)
         self._tell_ring(ctx, state)
+
+    def _record(self, ctx: Context[Any], view: RingView) -> None:
+        """Record a new ring; of a change, only the members that differ."""
+        trace = self._node.trace
+        adopts = f"adopts ring {view.epoch}"
+        members = [each.id for each in view.members]
+        if not view.is_changing:
+            record_decision(trace, ctx, f"{adopts} of", members)
+            return
+        target = [each.id for each in view.target]
+        if added := [each for each in target if each not in members]:
+            record_decision(trace, ctx, f"{adopts}, a change that adds", added)
+        if removed := [each for each in members if each not in target]:
+            record_decision(trace, ctx, f"{adopts}, a change that removes", removed)
+        if not (added or removed):
+            record_decision(trace, ctx, f"{adopts}, a change that moves copies among", members)
 
     def _tell_ring(self, ctx: Context[Any], state: RingTracker) -> None:
         """Publish the current ring in this node, and whether the node is confirmed."""

@@ -16,6 +16,7 @@ from actors import Behaviour, Context, Ref
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.transfer.pace import MovePace
 from cluster.core.transfer.pulls import SOURCES_MAX, Pulled, Pulls
+from cluster.services.decisions import DecisionSums, SumsDue, record_decision
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import (
@@ -112,6 +113,7 @@ class Rebalancer(Behaviour[Any]):
         """Partitions with a possible loss of records that is not logged yet."""
         self._losses_told = 0
         """How many log lines there were about losses since copies were last complete."""
+        self._decisions: Final = DecisionSums(node.trace)
         self._total = 0
         self._began_at = 0.0
         node.registry.follow(self._pulls.counters, _COUNTERS)
@@ -135,12 +137,17 @@ class Rebalancer(Behaviour[Any]):
             PeersReset: self._on_peers_reset,
             _Wake: lambda _ctx, _message: None,
             _TellLoss: lambda _ctx, _message: self._tell_loss(),
+            SumsDue: self._decisions.on_due,
         }
 
     async def started(self, ctx: Context[Any]) -> None:
         """Ask which partitions to pull, and which peers are reachable."""
         self._node.actor("peers").tell_control(Republish(ctx.ref))
         self._node.actor("replicator").tell_control(SubscribeToPulls(ctx.ref))
+
+    async def stopping(self, ctx: Context[Any]) -> None:
+        """Record the last decisions."""
+        self._decisions.flush(ctx)
 
     def receive(self, ctx: Context[Any], message: Any) -> None:
         """Pass a message to the core; `settled` sends the requests that follow from it."""
@@ -174,6 +181,8 @@ class Rebalancer(Behaviour[Any]):
                     f"{len(message.moves)} partitions should move here, but --no-rebalance is "
                     "set: the ring change waits until this node is restarted without it",
                 )
+                what = "refuses to pull partitions (--no-rebalance)"
+                record_decision(self._node.trace, ctx, what, amount=len(message.moves))
         self._header = FrameHeader(0, view.epoch, view.digest)
         moves = message.moves if self._moves else ()
         pulled = self._pulls.set_wanted(
@@ -181,6 +190,7 @@ class Rebalancer(Behaviour[Any]):
         )
         if is_idle and self._pulls.unpulled_count:
             self._total, self._began_at = self._pulls.unpulled_count, ctx.now()
+            record_decision(self._node.trace, ctx, "begins to pull partitions", amount=self._total)
         self._report(ctx, pulled)
 
     def _report(self, ctx: Context[Any], pulled: Sequence[Pulled]) -> None:
@@ -210,6 +220,8 @@ class Rebalancer(Behaviour[Any]):
             )
             self._node.log("info", text)
             self._node.happened("warm", self._node.node_id, text)
+            self._decisions.flush(ctx)
+            record_decision(self._node.trace, ctx, "has all its partitions")
             if self._node.spans is not None:
                 told_of = {"hypercache.partitions": self._total, "hypercache.records": keys}
                 self._node.spans.work("Rebalance", self._began_at, ctx.now(), told_of)
@@ -241,6 +253,7 @@ class Rebalancer(Behaviour[Any]):
         page = self._pulls.on_reply(message.sender, message.reply, ctx.now())
         if page is None:
             return
+        self._decisions.add(ctx, "pulls records from", message.sender, len(page.keys))
         token = self._node.new_id()
         self._merging[token] = message.sender
         wanted = self._pulls.roots_wanted(message.sender)
@@ -261,6 +274,7 @@ class Rebalancer(Behaviour[Any]):
         if message.reason:
             text = f"a page of {node} could not be merged: {message.reason}"
             self._node.log("warning", text, peer=node)
+            self._decisions.add(ctx, "cannot merge pages of", node, 1)
         self._pulls.learn_roots(message.roots, message.sums)
         pulled = self._pulls.merged(node, ctx.now(), ok=not message.reason, is_idle=message.is_idle)
         self._report(ctx, pulled)

@@ -220,7 +220,7 @@ def test_it_can_misbehave_within_its_promises():
     world = World(sites=("hint_queue_small_batches", "hint_queue_replays_late"))
     world.deliver(missed(b"a", b"b", b"c"))
     world.deliver(PeerUp("n3", 7, world.ref("link")))
-    ((due, _),) = world.harness.world.timers.values()
+    due, _ = world.harness.world.timers["tick"]
     assert due == pytest.approx(0.2 + BUGGIFIED_LATE_S)
     world.harness.advance(due)
     world.harness.settle()

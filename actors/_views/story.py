@@ -1,0 +1,221 @@
+"""An incident in few lines: the decisions of actors, between the faults and stalls of their time.
+
+Equal decisions that follow each other closely share a line, whichever nodes have made them. Only
+the last lines are kept, so files can have any size.
+"""
+
+import datetime as dt
+import json
+import math
+from collections import deque
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from typing import Final
+
+import attrs
+
+from actors._fields import KIND, TYPE
+from actors._trace import Kind, TraceRecord
+from actors._trace_files.entries import Entry
+from actors._views.columns import aligned
+from actors._views.lines import WALL_FROM, printable, time_text
+
+LINES: Final = 50
+GAP_S: Final = 5.0
+"""A decision that is repeated after a longer pause begins a new line."""
+STALL_S: Final = 0.5
+"""Shorter stalls are left out: they slow calls down, but lead to no decision."""
+EPISODES_MAX: Final = 100_000
+NAMES_MAX: Final = 5
+HEADINGS: Final = ("since", "for s", "nodes", "actor", "decision")
+
+_STANDS_STILL: Final = "stands still"
+_KINDS: Final = frozenset({Kind.DECISION.value, Kind.FAULT.value, Kind.RESTART.value})
+
+
+@attrs.define(kw_only=True)
+class Episode:
+    """One line of a story. Its nodes are in the order in which they have first decided so."""
+
+    since_s: float
+    until_s: float
+    nodes: list[str]
+    actor: str
+    what: str
+    peers: list[str] = attrs.field(factory=list)
+    amount: int = 0
+
+    @property
+    def verdicts(self) -> list[tuple[str, str, str]]:
+        """Actor, node and peer of each verdict in it. A verdict is a decision without an amount."""
+        if self.amount:
+            return []
+        return [(self.actor, node, peer) for node in self.nodes for peer in self.peers or [""]]
+
+    def add(self, other: "Episode") -> None:
+        """Make another episode a part of this one."""
+        self.since_s = min(self.since_s, other.since_s)
+        self.until_s = max(self.until_s, other.until_s)
+        self.nodes += [each for each in other.nodes if each not in self.nodes]
+        self.peers += [each for each in other.peers if each not in self.peers]
+        self.amount += other.amount
+
+
+@attrs.frozen
+class Story:
+    """The last lines in order of time, and whether there were earlier ones."""
+
+    episodes: list[Episode]
+    is_cut: bool
+
+
+class _Lines:
+    """Joins close episodes that have the same key, and keeps the last `EPISODES_MAX` lines.
+
+    A line takes episodes that begin at most `GAP_S` after the time that `open_at` returns for it.
+    """
+
+    def __init__(
+        self, key: Callable[[Episode], Hashable], open_at: Callable[[Episode], float]
+    ) -> None:
+        self.kept: Final = deque[Episode]()
+        self.forgotten = 0
+        self._key: Final = key
+        self._open_at: Final = open_at
+        self._by_key: Final[dict[Hashable, int]] = {}
+        """The number of the latest line with each key, counted from the first one of all."""
+        self._by_verdict: Final[dict[tuple[str, str, str], int]] = {}
+        """The number of the line with the latest verdict of each actor and node on each peer."""
+
+    def add(self, episode: Episode) -> None:
+        """Add an episode to the latest line with its key, or as a new line."""
+        number = self._by_key.get(self._key(episode))
+        if number is not None and self._may_join(number, episode):
+            self.kept[number - self.forgotten].add(episode)
+        else:
+            number = self.forgotten + len(self.kept)
+            self._by_key[self._key(episode)] = number
+            self.kept.append(episode)
+        self._by_verdict.update(dict.fromkeys(episode.verdicts, number))
+        if len(self.kept) > EPISODES_MAX:
+            key = self._key(self.kept.popleft())
+            if self._by_key[key] == self.forgotten:
+                del self._by_key[key]
+            self.forgotten += 1
+
+    def _may_join(self, number: int, episode: Episode) -> bool:
+        """Whether an episode is close to a line, and would overtake no verdict by joining it."""
+        line = self.kept[number - self.forgotten]
+        if episode.what == _STANDS_STILL:  # a node may note one stall twice
+            return episode.since_s <= line.until_s
+        if episode.since_s > self._open_at(line) + GAP_S:
+            return False
+        return all(self._by_verdict.get(each, -1) < number for each in episode.verdicts)
+
+
+def gather(
+    entries: Iterable[Entry], count: int, since_s: float = -math.inf, until_s: float = math.inf
+) -> Story:
+    """Return the last `count` lines between two times; the entries come in order of time.
+
+    Nodes are joined first, and peers only where the same nodes have begun at the same time. So a
+    line holds for each of its nodes with each of its peers.
+    """
+    by_peers = _Lines(_key_of_peers, lambda line: line.until_s)
+    for episode in filter(None, map(_episode_of, entries)):
+        if episode.until_s >= since_s and episode.since_s <= until_s:
+            by_peers.add(episode)
+    by_nodes = _Lines(_key_of_nodes, lambda line: line.since_s)
+    for episode in sorted(by_peers.kept, key=lambda each: each.since_s):
+        by_nodes.add(episode)
+    lines = list(by_nodes.kept)
+    return Story(lines[-count:], is_cut=by_peers.forgotten > 0 or len(lines) > count)
+
+
+def _key_of_peers(episode: Episode) -> Hashable:
+    if episode.what == _STANDS_STILL:  # each node keeps the length of its own stall
+        return _key_of_nodes(episode)
+    return episode.actor, episode.what, tuple(episode.peers)
+
+
+def _key_of_nodes(episode: Episode) -> Hashable:
+    return episode.actor, episode.what, frozenset(episode.nodes)
+
+
+def _episode_of(entry: Entry) -> Episode | None:
+    """Return a record as a line of its own; None if it is no part of a story."""
+    wall_s, node, raw = entry
+    if raw[KIND] not in _KINDS and raw[TYPE] != "Stall":
+        return None
+    record = TraceRecord(*raw)
+    if record.chain_id:
+        return None  # it is in the tree of its call
+    at_s = wall_s if record.kind == Kind.RESTART else wall_s - record.waited
+    actor = record.actor.removeprefix(f"/{node}").removeprefix("/")
+    episode = Episode(since_s=at_s, until_s=at_s, nodes=[node], actor=actor, what=record.type)
+    if record.kind == Kind.DECISION:
+        peers = record.outcome.split(",") if record.outcome else []
+        return attrs.evolve(episode, peers=peers, amount=record.bytes)
+    if record.kind == Kind.RESTART:
+        return attrs.evolve(episode, what="restarts this actor", amount=1)
+    if record.kind == Kind.FAULT:
+        return _of_fault(record, episode)
+    if record.kind == Kind.NOTE and record.took >= STALL_S:
+        return attrs.evolve(episode, since_s=at_s - record.took, what=_STANDS_STILL)
+    return None
+
+
+def _of_fault(record: TraceRecord, episode: Episode) -> Episode:
+    """Return a fault as the line of the node that it has hit, or that has sent the message."""
+    verb, _, fault = record.outcome.partition(": ")
+    sender, _, receiver = record.actor.partition(">")
+    if receiver:
+        what = f"has background messages {verb} (fault: {fault})"
+        return attrs.evolve(episode, nodes=[sender], actor="", what=what, amount=1)
+    node, _, actor = record.actor.removeprefix("/").partition("/")
+    until_s = episode.since_s + record.took
+    what = f"is {verb} (fault: {fault})"
+    return attrs.evolve(episode, until_s=until_s, nodes=[node], actor=actor, what=what)
+
+
+def table(story: Story) -> Iterator[str]:
+    """Yield the lines for people, each day below its date."""
+    if not story.episodes:
+        yield "no decisions: nothing happened, or the files are of a release before 0.4.0"
+        return
+    if story.is_cut:
+        yield "... earlier lines are left out: see --story N and --until TIME"
+    heading, *lines = aligned([HEADINGS, *map(_row, story.episodes)], frozenset({0, 2, 3, 4}))
+    yield heading
+    last_day = ""
+    for episode, line in zip(story.episodes, lines, strict=True):
+        day = _day_text(episode.since_s)
+        if day != last_day:
+            yield day
+        last_day = day
+        yield line
+
+
+def _row(episode: Episode) -> tuple[str, ...]:
+    sentence = f"{episode.what} {_names_text(episode.peers)}".rstrip()
+    length_s = round(episode.until_s - episode.since_s, 1)
+    return (
+        time_text(episode.since_s)[:-3],
+        f"{length_s:.1f}" if length_s else "",
+        printable(_names_text(episode.nodes)),
+        printable(episode.actor or "-"),
+        printable(f"{sentence}: {episode.amount:,}" if episode.amount else sentence),
+    )
+
+
+def _names_text(names: Sequence[str]) -> str:
+    text = ",".join(names[:NAMES_MAX])
+    return text if len(names) <= NAMES_MAX else f"{text} and {len(names) - NAMES_MAX} more"
+
+
+def _day_text(wall_s: float) -> str:
+    return "" if wall_s < WALL_FROM else f"{dt.datetime.fromtimestamp(wall_s, dt.UTC):%Y-%m-%d} UTC"
+
+
+def as_json_lines(story: Story) -> Iterator[str]:
+    """Return one object for each line, with all its nodes and peers."""
+    return (json.dumps(attrs.asdict(each)) for each in story.episodes)

@@ -1,0 +1,83 @@
+"""Writes the decisions of subsystems into the trace; `python -m actors --story` shows them.
+
+A decision is a phrase whose subject is the node, and which the names of peers complete:
+"keeps hints for" n3. Its amount counts what the phrase names.
+"""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+import attrs
+
+from actors import Context
+from actors.tracing import Kind, TraceLog
+
+SUM_S: Final = 1.0
+"""How long a frequent decision is summed up for one record."""
+
+
+def record_decision(
+    trace: TraceLog, ctx: Context[Any], what: str, peers: Iterable[str] = (), amount: int = 0
+) -> None:
+    """Record a rare decision of an actor."""
+    trace.add(Kind.DECISION.value, ctx.path, what, outcome=",".join(peers), bytes=amount)
+
+
+@attrs.frozen
+class SumsDue:
+    """Tells an actor to call `DecisionSums.on_due`."""
+
+
+@attrs.define
+class _Sum:
+    """The repeats of a decision since its last record, and the time of the latest one."""
+
+    amount: int = 0
+    last_at: float = 0.0
+
+
+class DecisionSums:
+    """The frequent decisions of one actor, whose records must not grow with the load.
+
+    A new decision is recorded at once. Its repeats become one record in `SUM_S`.
+    """
+
+    def __init__(self, trace: TraceLog) -> None:
+        self._trace: Final = trace
+        self._sums: Final[dict[tuple[str, str], _Sum]] = {}
+        """By phrase and peer. The timer runs while this is not empty."""
+
+    def add(self, ctx: Context[Any], what: str, peer: str, amount: int) -> None:
+        """Record or count a decision, unless its amount is 0. An empty `peer` stands for none."""
+        if not amount:
+            return
+        if repeats := self._sums.get((what, peer)):
+            repeats.amount += amount
+            repeats.last_at = ctx.now()
+            return
+        if not self._sums:
+            ctx.set_timer("decisions", SUM_S, SumsDue())
+        self._sums[what, peer] = _Sum()
+        record_decision(self._trace, ctx, what, [peer], amount)
+
+    def on_due(self, ctx: Context[Any], _: SumsDue) -> None:
+        """Record the sums, and forget the decisions that were not repeated."""
+        for key in [key for key, repeats in self._sums.items() if not repeats.amount]:
+            del self._sums[key]
+        self.flush(ctx)
+        if self._sums:
+            ctx.set_timer("decisions", SUM_S, SumsDue())
+
+    def flush(self, ctx: Context[Any]) -> None:
+        """Record the sums now, as when the work that they count has ended."""
+        for (what, peer), repeats in self._sums.items():
+            if repeats.amount:
+                self._trace.add(
+                    Kind.DECISION.value,
+                    ctx.path,
+                    what,
+                    outcome=peer,
+                    bytes=repeats.amount,
+                    ago=ctx.now() - repeats.last_at,
+                )
+                repeats.amount = 0

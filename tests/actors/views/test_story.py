@@ -1,0 +1,146 @@
+"""The story of made-up traces: which decisions share a line, and which are shown."""
+
+import json
+import random
+from collections import Counter
+
+import pytest
+
+from actors._views import story
+from tests.actors.kit.trace_files import log, run, save
+
+MIDNIGHT_S = 1_700_006_400.0  # 2023-11-15
+
+
+def record(at_s, node, what, peer="", amount=0, *, kind="decision", actor="", chain=0, took=0.0):
+    path = actor or f"/{node}/hint_queue"
+    return node, (0, at_s, kind, path, 0, 0, 0, chain, what, 0, 0.0, took, peer, amount)
+
+
+@pytest.fixture
+def show(tmp_path, capsys):
+    """Return the lines of the story of some records, with single spaces."""
+
+    def lines(*records, flags=()):
+        logs = {node: log(node, anchor_s=MIDNIGHT_S) for node, _ in records}
+        for node, each in records:
+            logs[node].append(each)
+        files = [save(each, tmp_path) for each in logs.values()]
+        _, printed, _ = run(capsys, *files, "--story", *flags)
+        return [" ".join(line.split()) for line in printed]
+
+    return lines
+
+
+def test_equal_decisions_share_a_line_until_a_pause(show):
+    assert show(
+        record(-1, "n2", "keeps hints for", "n3", 1000),
+        record(1, "n1", "keeps hints for", "n3", 2),
+        record(4, "n2", "keeps hints for", "n3", 3),
+        record(10, "n2", "keeps hints for", "n3", 4),
+        record(11, "n2", "keeps hints for", "n4", 5),
+    )[1:] == [
+        "2023-11-14 UTC",
+        "23:59:59.000 5.0 n2,n1 hint_queue keeps hints for n3: 1,005",
+        "2023-11-15 UTC",
+        "00:00:10.000 1.0 n2 hint_queue keeps hints for n3,n4: 9",
+    ]
+
+
+def test_the_last_verdict_on_a_flapping_peer_stands_last(show):
+    verdicts = ["suspects", "trusts", "suspects"]
+    lines = show(*(record(at, "n1", what, "n3") for at, what in enumerate(verdicts)))
+    assert [line.split()[-2] for line in lines[2:]] == verdicts
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_lines_say_what_the_records_say(seed):
+    """No amount is lost, and the verdicts of each node on each peer keep their order."""
+    rng = random.Random(seed)
+    entries = []
+    verdicts = {}
+    amounts = Counter()
+    for at_s in range(80):
+        node, peer = rng.sample(["n1", "n2", "n3"], 2)
+        what = rng.choice(["suspects", "trusts", "keeps", "drops"])
+        amount = rng.randint(1, 9) if what in {"keeps", "drops"} else 0
+        entries.append((at_s / 2, *record(at_s / 2, node, what, peer, amount)))
+        amounts[what] += amount
+        if not amount:
+            verdicts.setdefault((node, peer), []).append(what)
+    lines = story.gather(entries, 1000).episodes
+    assert len(lines) < len(entries)
+    for what, amount in amounts.items():
+        assert sum(each.amount for each in lines if each.what == what) == amount
+    for (node, peer), said in verdicts.items():
+        about = [each for each in lines if node in each.nodes and peer in each.peers]
+        assert [each.what for each in about if not each.amount] == said
+
+
+def test_faults_restarts_and_long_stalls_are_shown_and_requests_are_not(show):
+    assert show(
+        record(1, "net", "", "killed: crash n3", kind="fault", actor="n3", took=2),
+        record(2, "net", "Ping", "dropped: cut", kind="fault", actor="n1>n2"),
+        record(3, "n1", "Stall", kind="note", actor="/n1", took=0.1),
+        record(6, "n1", "Stall", kind="note", actor="/n1", took=2),
+        record(6, "n2", "Stall", kind="note", actor="/n2", took=1),
+        record(6.1, "n1", "Stall", kind="note", actor="/n1", took=1),
+        record(7, "n1", "", kind="restart"),
+        record(8, "n1", "asks for a hint for", "n3", chain=7),
+    )[2:] == [
+        "00:00:01.000 2.0 n3 - is killed (fault: crash n3)",
+        "00:00:02.000 n1 - has background messages dropped (fault: cut): 1",
+        "00:00:04.000 2.1 n1 - stands still",
+        "00:00:05.000 1.0 n2 - stands still",
+        "00:00:07.000 n1 hint_queue restarts this actor: 1",
+    ]
+
+
+def test_times_and_a_count_choose_the_lines(show):
+    records = [record(60 * minute, "n1", f"step-{minute}") for minute in range(5)]
+    span = ["--since", "2023-11-15T00:01", "--until", "2023-11-15T01:03+01:00", "--json"]
+    chosen = [json.loads(line)["what"] for line in show(*records, flags=span)]
+    assert chosen == ["step-1", "step-2", "step-3"]
+    cut, _, _, last = show(*records, flags=["1"])
+    assert "left out" in cut
+    assert last.endswith("step-4")
+
+
+def test_memory_is_bounded(show, monkeypatch):
+    monkeypatch.setattr(story, "EPISODES_MAX", 2)
+    cut, _, _, *lines = show(*(record(10 * at, "n1", f"step-{at % 3}") for at in range(6)))
+    assert "left out" in cut
+    assert [line.split()[-1] for line in lines] == ["step-1", "step-2"]
+
+
+@pytest.mark.parametrize(
+    ("actor", "found"), [("peers", "abc"), ("peers/link-1", "c"), ("/n1/peers", "a"), ("eers", "")]
+)
+def test_a_name_finds_its_actor_at_all_nodes(show, actor, found):
+    lines = show(
+        record(1, "n1", "a", actor="/n1/peers"),
+        record(2, "n2", "b", actor="/n2/peers"),
+        record(3, "n2", "c", actor="/n2/peers/link-1"),
+        record(4, "n2", "d", actor="/n2/peers_too"),
+        flags=["--actor", actor],
+    )
+    assert "".join(line[-1] for line in lines[2:]) == found
+
+
+def test_many_names_are_counted_and_text_cannot_control_a_terminal(show):
+    *_, line = show(*(record(1, f"n{at}", "suspects", "\x1b[2J") for at in range(1, 9)))
+    assert line.endswith(r"n1,n2,n3,n4,n5 and 3 more hint_queue suspects \x1b[2J")
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--since 2023-11-15",
+        "--story --since yesterday",
+        "--story --since 2023-11-15 --until 2023-11-14",
+        "--story --chain 1",
+    ],
+)
+def test_flags_that_do_not_fit_are_refused(flags, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        run(capsys, "n1.trace", *flags.split())
