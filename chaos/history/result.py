@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import attrs
 
-from chaos.history.operations import History
+from chaos.history.operations import History, Operation
 from chaos.history.transactions import RecordedTransaction
 from chaos.history.violation import LIVENESS, NO_CRASH, Violation
 
@@ -100,6 +100,22 @@ class Flow:
 
 
 @attrs.frozen(kw_only=True)
+class OwnCall(Operation):
+    """A call of the application under test; `key` is the first of its `key_count` keys.
+
+    A report draws it. No checker judges it, since its values are unknown.
+    """
+
+    method: str
+    key_count: int
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the fields that are known of a call, as plain data."""
+        names = ("client", "method", "key", "key_count", "invoke_s", "complete_s", "level", "error")
+        return {name: getattr(self, name) for name in names} | {"chain": f"{self.chain:x}"}
+
+
+@attrs.frozen(kw_only=True)
 class Run:
     """One scenario, played once.
 
@@ -114,7 +130,8 @@ class Run:
         history: all operations of all clients.
         transactions: those of the clients of ordered databases.
         calls: the number of calls of Python clients for each outcome, in the history or not.
-        failed_calls: the last ones that have raised.
+        own_calls: the newest calls of the clients that have no operations in the history.
+        failed_calls: the last calls that have raised.
         events: faults, crashes, ring changes and phases, by their start.
         flows: the frames around the violations, and the last ones.
         members: (when, node, state) for every change of a node's state.
@@ -136,6 +153,7 @@ class Run:
     history: History = attrs.field(factory=History)
     transactions: tuple[RecordedTransaction, ...] = ()
     calls: dict[str, int] = attrs.field(factory=dict)
+    own_calls: tuple[OwnCall, ...] = ()
     failed_calls: tuple[FailedCall, ...] = ()
     events: tuple[RunEvent, ...] = ()
     flows: tuple[Flow, ...] = ()
@@ -174,6 +192,7 @@ class Run:
             "members": [list(each) for each in self.members],
             "history": [row | {"chain": f"{row['chain']:x}"} for row in self.history.as_json()],
             "transactions": [str(each) for each in self.transactions],
+            "own_calls": [each.as_json() for each in self.own_calls],
             "failed_calls": [
                 attrs.asdict(each) | {"chain": f"{each.chain:x}"} for each in self.failed_calls
             ],

@@ -129,8 +129,15 @@ function tracesMissing() {
     "This run kept no trace files; repeat it with traces and put their folder for TRACES.");
 }
 
+/** The method of a call of the application, or the action of a recorded operation. */
+function nameOf(operation) {
+  return operation.method || operation.action;
+}
+
 /** "c1 set v12", the shortest words for an operation. */
 function phrase(operation) {
+  if (operation.key_count > 1) return `${operation.method} of ${plural(operation.key_count, "key")}`;
+  if (operation.method) return operation.method; // its value is not recorded
   if (operation.action === "get") {
     if (operation.outcome !== "ok") return "get";
     return operation.value === null ? "get: nothing" : `get: ${operation.value}`;

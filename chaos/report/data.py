@@ -15,7 +15,7 @@ import attrs
 
 from actors.calls import calls_in, files_as_source, listed_calls, tree
 from chaos.history.operations import Operation
-from chaos.history.result import Flow, Run, RunEvent
+from chaos.history.result import Flow, OwnCall, Run, RunEvent
 from chaos.history.violation import Violation
 from chaos.report.selection import (
     choose_flows,
@@ -24,6 +24,7 @@ from chaos.report.selection import (
     thinned,
 )
 from chaos.report.summary import activity, finite, latency_rows, member_spans
+from chaos.world.traces import KEPT
 
 VIOLATIONS_MAX: Final = 100
 VIOLATION_OPERATIONS_MAX: Final = 60
@@ -56,6 +57,8 @@ OPERATION_FIELDS: Final = (
     "chain",
     "batch",
     "final",
+    "method",
+    "key_count",
 )
 FLOW_FIELDS: Final = ("at_s", "source", "target", "types", "size_bytes", "lost", "chains")
 
@@ -64,14 +67,15 @@ def page_data(run: Run) -> dict[str, Any]:
     """Return everything that the page shows of a run."""
     chosen = choose_violations(run.violations, VIOLATIONS_MAX)
     violations = [_with_few_operations(each) for each in chosen]
-    operations = choose_operations(run.history.operations, violations)
+    every = sorted([*run.history.operations, *run.own_calls], key=lambda each: each.invoke_s)
+    operations = choose_operations(every, violations)
     events = _chosen_events(run.events)
     flows = choose_flows(run.flows, violations)
     counters = sorted(run.counters.items())[:COUNTERS_MAX]
     return {
         "head": _head(run),
-        "summary": latency_rows(run.history.operations),
-        "activity": activity(run.history.operations, run.duration_s),
+        "summary": latency_rows(every),
+        "activity": activity(every, run.duration_s),
         "violations": [_violation(each) for each in violations],
         "operations": _table(OPERATION_FIELDS, map(_operation, operations)),
         "calls": _calls(run.trace_dir),
@@ -81,7 +85,7 @@ def page_data(run: Run) -> dict[str, Any]:
         "counters": [[_cut(name), finite(value)] for name, value in counters],
         "whole": {
             "violations": len(run.violations),
-            "operations": len(run.history.operations),
+            "operations": len(every),
             "events": len(run.events),
             "messages": len(run.flows),
             "counters": len(run.counters),
@@ -125,7 +129,7 @@ def _head(run: Run) -> dict[str, Any]:
         "command": _cut(run.command, LONG_TEXT_MAX),
         "has_traces": bool(run.trace_dir),
         "trace_files": f"{shlex.quote(run.trace_dir or 'TRACES')}/*.trace",
-        "calls": run.calls,
+        "forgotten_calls": max(0, sum(run.calls.values()) - KEPT) if run.own_calls else 0,
         "faults": len(run.faults),
     }
 
@@ -165,6 +169,8 @@ def _operation(each: Operation) -> list[Any]:
         _chain(each.chain),
         each.batch,
         each.final,
+        each.method if isinstance(each, OwnCall) else "",
+        each.key_count if isinstance(each, OwnCall) else 1,
     ]
 
 

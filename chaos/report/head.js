@@ -24,7 +24,7 @@ function drawHead() {
       ["nodes", String(head.nodes)],
       [head.simulated ? "virtual duration" : "duration", seconds(head.duration_s)],
       ["operations", data.whole.operations.toLocaleString("en")],
-      ["calls", Object.entries(head.calls).map(([outcome, count]) => `${count} ${outcome}`).join(", ")],
+      ["earlier calls, not kept", head.forgotten_calls ? head.forgotten_calls.toLocaleString("en") : ""],
       ["faults", head.faults.toLocaleString("en")],
       ["violations", data.whole.violations.toLocaleString("en")],
       ["digest", head.digest],
@@ -46,7 +46,7 @@ function operationTable() {
 }
 
 function jumpLinks() {
-  const names = [["violations", "Violations"], ["calls", "Calls"], ["timeline", "Time line"],
+  const names = [["violations", "Violations"], ["calls", "Slow and failed"], ["timeline", "Time line"],
     ["messages", "Messages"], ["members", "Members"], ["counters", "Counters"]];
   return el("nav", { "aria-label": "parts of the page" },
     names.map(([id, name]) => el("a", { href: `#${id}` }, name)));

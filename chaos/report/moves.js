@@ -1,6 +1,7 @@
 /* The section of the time line: its controls, and how pointer and keys move it. */
 
 const DRAG_MIN = 4; // pixels; less is a click
+const LISTED_MAX = 100; // operations in the list below the picture
 let pen = null; // of the last drawing: knows where everything is
 
 function drawTimeline() {
@@ -14,11 +15,12 @@ function drawTimeline() {
     el("p", { class: "note" }, "Drag to move; Ctrl and the wheel, or + and −, to zoom; drag over "
       + "the small picture to choose a span. Click an operation to keep its fields below."),
     legend(), leftOut("operations") || "", leftOut("events") || "",
-    el("div", { id: "details", "aria-live": "polite" }));
+    el("div", { id: "details", "aria-live": "polite" }), el("div", { id: "in-order" }));
   const draw = () => {
     drawOverview(whole, frame.clientWidth);
     pen = drawPicture(big, frame.clientWidth);
     drawDetails();
+    drawInOrder();
   };
   watchers.push(draw);
   // Drawing changes the height of the frame: only another width is a reason to draw again.
@@ -57,8 +59,9 @@ function legend() {
   const sample = (action, outcome, words) => el("span", {},
     svg("svg", { width: 34, height: BAR, "aria-hidden": "true" },
       ...operationShape({ action, outcome }, 1, outcome === "unknown" ? 14 : 30, 0)), ` ${words} `);
+  const actions = new Map(operations.map((each) => [nameOf(each), each.action]));
   return el("p", { class: "legend" },
-    data.summary.filter(({ name }) => name in STRIPES).map(({ name }) => sample(name, "ok", name)),
+    [...actions.keys()].sort().map((name) => sample(actions.get(name), "ok", name)),
     sample("set", "failed", "failed: hollow"),
     sample("set", "unknown", "unknown: fades"),
     el("span", {}, svg("svg", { width: 16, height: BAR, "aria-hidden": "true" },
@@ -78,6 +81,20 @@ function drawDetails() {
   box.append(command(chainCommand(operation.chain)), tracesMissing() || "",
     el("button", { type: "button", onclick: () => showMessagesOfChain(operation) },
       "show the messages of this chain"));
+}
+
+/** The operations of the picture as a list: most are too short for their order to be seen there. */
+function drawInOrder() {
+  const shown = chosenOperations().filter(inSight);
+  const time = (at_s) => (at_s === null ? "never" : seconds(at_s, 0.01));
+  const row = (each) => [time(each.invoke_s), time(each.complete_s), each.client, phrase(each),
+    each.key, each.error || each.outcome, each.chain];
+  const caption = shown.length > LISTED_MAX
+    ? `The first ${LISTED_MAX} of ${plural(shown.length, "operation")} in the picture: choose a key, or zoom in.`
+    : "The operations in the picture, in the order of their start.";
+  const columns = ["from", "until", "client", "operation", "key", "outcome", "chain"];
+  document.getElementById("in-order").replaceChildren(
+    shown.length ? table(columns, shown.slice(0, LISTED_MAX).map(row), caption) : "");
 }
 
 /* ---- pointer and keys ---- */

@@ -58,12 +58,12 @@ function drawOperations(pen, rows) {
     const height = row.lanes * LANE + 4;
     pen.label(row.name, row.lanes * LANE);
     pen.band(height);
-    drawRow(pen, row);
+    drawOperationRow(pen, row);
     pen.y += height;
   }
 }
 
-function drawRow(pen, row) {
+function drawOperationRow(pen, row) {
   const paths = new Map(); // class -> path data
   const covered = new Map(); // class and lane -> right edge so far
   const extras = [];
@@ -106,6 +106,6 @@ function barLabel(operation, x0, x1, y) {
   const right = x1 - (operation.outcome === "unknown" ? FADE : 0); // the next one may begin there
   const chars = Math.floor((right - left) / 6);
   const whole = phrase(operation);
-  const words = whole.length <= chars || chars >= LABEL_CUT ? short(whole, chars) : operation.action;
+  const words = whole.length <= chars || chars >= LABEL_CUT ? short(whole, chars) : nameOf(operation);
   return svg("text", { class: "bar-label", x: left, y: y - 2 }, words.length <= chars ? words : "");
 }

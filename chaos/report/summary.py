@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 from chaos.history.operations import Action, Operation, OperationOutcome
+from chaos.history.result import OwnCall
 
 BUCKETS: Final = 240
 """Columns of the overview: about four pixels each on a wide page."""
@@ -26,15 +27,16 @@ def percentile(ordered: Sequence[float], share: float) -> float | None:
 
 
 def latency_rows(operations: Sequence[Operation]) -> list[dict[str, Any]]:
-    """Return a row for each action that occurred: counts by outcome, and latency percentiles.
+    """Return a row for each action or method: counts by outcome, and latency percentiles.
 
     Latencies are those of successful operations, in milliseconds; None if there were none. The last
     row covers all actions.
     """
-    rows = [
-        _row(action.value, [each for each in operations if each.action is action])
-        for action in Action
-    ]
+    by_name: dict[str, list[Operation]] = {action.value: [] for action in Action}
+    for each in operations:
+        name = each.method if isinstance(each, OwnCall) else each.action.value
+        by_name.setdefault(name, []).append(each)
+    rows = [_row(name, some) for name, some in by_name.items()]
     rows.append(_row("all", operations))
     return [row for row in rows if row["count"] or row["name"] == "all"]
 

@@ -69,8 +69,8 @@ function drawPicture(root, width) {
   root.replaceChildren();
   drawAxis(pen);
   drawMoments(pen);
-  drawRow(pen, "phase", "phases");
-  drawRow(pen, "ring", "ring");
+  drawEventRow(pen, "phase", "phases");
+  drawEventRow(pen, "ring", "ring");
   drawFaults(pen);
   drawMembers(pen);
   drawHistory(pen);
@@ -131,7 +131,7 @@ const endOf = (event) => (event.end_s === null ? duration_s : event.end_s);
 const eventsOf = (kind) => data.events.filter((event) => event.kind === kind);
 
 /** One row for all events of a kind that hardly overlap: phases of the run, changes of the ring. */
-function drawRow(pen, kind, name) {
+function drawEventRow(pen, kind, name) {
   const events = eventsOf(kind);
   if (!events.length) return;
   pen.label(name, BAND);

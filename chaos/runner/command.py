@@ -61,7 +61,7 @@ def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser
     parser.add_argument("--replication-factor", type=int, metavar="N", help="copies of every key")
     parser.add_argument(
         "--option", action="append", default=[], metavar="NAME=VALUE", type=_option,
-        help="an option of all nodes by the name of its field; repeatable",
+        help="an option of all nodes, as in memory_max=64MiB; repeatable",
     )  # fmt: skip
     parser.add_argument("--processes", action="store_true", help="on real node processes")
     parser.add_argument(

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import attrs
 
-from actors.tracing import TraceLog, write_ring
+from actors.tracing import Kind, TraceLog, write_ring
 from chaos.history.result import Run
 from chaos.simulated.cluster import RECORDS_KEPT, Life
 from chaos.world import World
@@ -66,17 +66,17 @@ def keep(run: Run, folder: Path, world: World | None) -> Run:
     return run
 
 
-def keep_lives(folder: Path, lives: Iterable[Life], log: Sequence[str]) -> None:
-    """Add the traces and the log of simulated nodes."""
+def keep_lives(folder: Path, lives: Iterable[Life], log: Sequence[str], end_s: float) -> None:
+    """Add the traces and the log of simulated nodes, whose run has ended at `end_s`."""
     numbers: Counter[str] = Counter()
     for life in lives:
         name = life.node.config.node_id
         numbers[name] += 1
-        write_ring(_trace_of(life), folder / f"{name}-life{numbers[name]}.trace")
+        write_ring(_trace_of(life, end_s), folder / f"{name}-life{numbers[name]}.trace")
     (folder / "nodes.log").write_text("".join(f"{line}\n" for line in log))
 
 
-def _trace_of(life: Life) -> TraceLog:
+def _trace_of(life: Life, end_s: float) -> TraceLog:
     """Return the trace of one boot: its ring buffer, or more if the cluster kept more."""
     trace = life.node.system.trace
     log = TraceLog(
@@ -88,5 +88,8 @@ def _trace_of(life: Life) -> TraceLog:
         anchor_s=trace.anchor_s,
     )
     for record in life.ring if life.records is None else life.records:
-        log.append(record)
+        _, at_s, kind, actor, *_ = record
+        # The end of a run cuts all links, which is no part of its story.
+        if not (at_s >= end_s and kind == Kind.DECISION and actor.endswith("/peers")):
+            log.append(record)
     return log

@@ -19,10 +19,12 @@ from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict
 from chaos.processes.world import TRACE_SUFFIX, ProcessWorld
 from chaos.runner.files import keep
+from chaos.runner.node_options import by_field
 from chaos.runner.scenario import Scenario, ScenarioStage, awaited, judged
 from chaos.simulated.watch import Stuck
-from chaos.simulated.world import with_unit
+from chaos.simulated.world import checked_options, with_unit
 from cluster.config import Config
+from cluster.errors import ConfigError
 from cluster.launch import LaunchError, launch_cluster
 from cluster.parsing.option_table import Option, options_of
 
@@ -52,7 +54,7 @@ def run_processes(
         scenario: the scenario.
         seed: seeds all choices.
         nodes: number of nodes; None: as many as the scenario wants.
-        options: fields of `Config` for all nodes, over those of the scenario.
+        options: options of all nodes, over those of the scenario.
         trace_dir: where a failed run leaves traces, logs and its history; None: nowhere.
         trace: leave them whether or not the run failed.
         horizon_s: most seconds that the run may take.
@@ -71,16 +73,17 @@ def run_processes(
 
 
 def flags_of(options: Mapping[str, Any]) -> list[str]:
-    """Convert fields of `Config` to command-line arguments of a node.
+    """Convert the options of a scenario to command-line arguments of a node.
 
     Raises:
         ScenarioError: there is no such option, or the run sets it itself.
+        ConfigError: a node would refuse a value.
     """
     table = {each.field: each for each in options_of(Config)}
     flags: list[str] = []
-    for name, value in options.items():
+    for name, value in by_field(options).items():
         if name not in table or name in OURS:
-            known = ", ".join(sorted(table.keys() - OURS))
+            known = ", ".join(sorted(table[each].key for each in table.keys() - OURS))
             raise ScenarioError(f"nodes of a scenario have no option {name!r:.80}; known: {known}")
         flags += _flag(table[name], value)
     return flags
@@ -88,8 +91,9 @@ def flags_of(options: Mapping[str, Any]) -> list[str]:
 
 def _flag(option: Option, value: Any) -> list[str]:
     if option.switch:
-        return [option.flag] if value else []
-    return [option.flag, with_unit(option, value)]
+        is_on = option.value([value], option.key) if isinstance(value, str) else value
+        return [option.flag] if is_on else []
+    return [option.flag, value if isinstance(value, str) else with_unit(option, value)]
 
 
 class _ProcessStage(ScenarioStage):
@@ -104,6 +108,8 @@ class _ProcessStage(ScenarioStage):
             flags = flags_of(self._options)
             with awaited(self._scenario.path):
                 trio.run(self._run, flags, folder, horizon_s)
+        except ConfigError as error:
+            self.fail(Verdict.USAGE, str(error))
         except LaunchError as error:
             self.fail(Verdict.CRASHED, str(error))
         except BaseException as error:  # noqa: BLE001 - see `judged`
@@ -113,6 +119,7 @@ class _ProcessStage(ScenarioStage):
         """Start the nodes, play the scenario, and end the nodes."""
         if not 1 <= self._nodes <= NODES_MAX:
             raise ScenarioError(f"a run on processes has 1 to {NODES_MAX} nodes: {self._nodes}")
+        values = checked_options(self._nodes, by_field(self._options))
         few = () if "--virtual-nodes" in flags else ("--virtual-nodes", str(VIRTUAL_NODES_DEFAULT))
         options = ("--chaos", "--trace", f"{folder}/{{node}}{TRACE_SUFFIX}", *few, *flags)
         failure: BaseException | None = None
@@ -121,8 +128,8 @@ class _ProcessStage(ScenarioStage):
             trio.open_nursery() as nursery,
         ):
             self.world = world = ProcessWorld(self._seed, local, nursery, folder)
-            world.may_evict = bool(self._options.get("memory_max_bytes"))
-            world.sync_interval_s = self._options.get("sync_interval_s", world.sync_interval_s)
+            world.may_evict = bool(values.get("memory_max_bytes"))
+            world.sync_interval_s = values.get("sync_interval_s", world.sync_interval_s)
             try:
                 with trio.move_on_after(horizon_s) as scope:
                     await self._play(world)

@@ -10,6 +10,7 @@ import hashlib
 import importlib.util
 import inspect
 import json
+import math
 import re
 import shlex
 import sys
@@ -31,6 +32,7 @@ from chaos.history.result import Run, Verdict, verdict_of
 from chaos.history.violation import NO_CRASH, Violation
 from chaos.runner.files import keep, keep_lives
 from chaos.runner.flows import flows_of
+from chaos.runner.node_options import by_field
 from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.watch import Stuck, counters_of, replicator_counters
 from chaos.simulated.world import DISK_LATENCY_S, SimulatedWorld, checked_options, crash_text
@@ -70,7 +72,7 @@ class Scenario:
         play: called with the world.
         path: its file; empty if it has none.
         nodes: number of nodes, unless the command gives one.
-        options: fields of `Config` for its nodes.
+        options: options of its nodes.
     """
 
     name: str
@@ -83,7 +85,7 @@ class Scenario:
 def load(path: str | Path) -> Scenario:
     """Load a scenario from its file, or by the name of one in `chaos/scenarios`.
 
-    The module may define `NODES` (how many) and `OPTIONS` (fields of `Config`). As with
+    The module may define `NODES` (how many) and `OPTIONS` (of all nodes). As with
     `python FILE`, it can import the modules beside it.
 
     Raises:
@@ -147,7 +149,7 @@ def run_simulated(
         scenario: the scenario.
         seed: seeds everything random.
         nodes: number of nodes; None: as many as the scenario wants.
-        options: fields of `Config` for all nodes, over those of the scenario.
+        options: options of all nodes, over those of the scenario.
         trace_dir: where a failed run leaves traces, log and history; None: nowhere.
         trace: keep more of the traces, and leave them whether or not the run failed.
         flows: keep frames, for the report.
@@ -163,7 +165,7 @@ def run_simulated(
         cluster = stage.cluster
         lives = [] if cluster is None else [*cluster.past, *cluster.lives.values()]
         run = keep(run, Path(trace_dir), stage.world)
-        keep_lives(Path(trace_dir), lives, stage.lines)
+        keep_lives(Path(trace_dir), lives, stage.lines, stage.end_s)
     return run
 
 
@@ -253,6 +255,7 @@ class ScenarioStage:
             history=world.history,
             transactions=tuple(world.recorded),
             calls=dict(world.traces.outcomes),
+            own_calls=tuple(world.traces.own_calls(world.history)),
             failed_calls=tuple(world.traces.last_failures()),
             events=tuple(world.traces.counted(world.events)),
             members=tuple(world.members),
@@ -278,6 +281,8 @@ class _SimulatedStage(ScenarioStage):
         super().__init__(scenario, seed, nodes, options)
         self.cluster: SimulatedCluster | None = None
         self.lines: list[str] = []
+        self.end_s = math.inf
+        """When the scenario has ended, and the nodes were cancelled."""
         self.world: SimulatedWorld | None = None
         self._buggify_sites = buggify_sites
         self._keep_frames = keep_frames
@@ -311,13 +316,14 @@ class _SimulatedStage(ScenarioStage):
             logger.remove(handler)
 
     async def _run(self) -> None:
-        options = checked_options(self._nodes, self._options)
+        options = checked_options(self._nodes, by_field(self._options))
         failure: BaseException | None = None
         async with trio.open_nursery() as nursery:
             try:
                 await self._play(nursery, options)
             except Exception as error:  # noqa: BLE001 - raised below, without the nursery's group
                 failure = error
+            self.end_s = trio.current_time()
             nursery.cancel_scope.cancel("the run is over")
         if failure is not None:
             raise failure

@@ -10,8 +10,10 @@ from typing import Final
 import attrs
 
 from actors.tracing import Kind, TraceLog
-from chaos.history.result import FailedCall, RunEvent
+from chaos.history.operations import Action, History, OperationOutcome
+from chaos.history.result import FailedCall, OwnCall, RunEvent
 from cluster.core.telemetry.calls import OK, Call
+from cluster.core.values import Level
 from cluster.net.simulation.fault_marks import mark
 from cluster.net.simulation.fault_rules import FaultTally, FrameHit
 from cluster.services.call_records import trace_of_calls
@@ -19,6 +21,15 @@ from cluster.services.call_records import trace_of_calls
 KEPT: Final = 50_000
 """Most calls, and most hits, that are kept: the newest."""
 FAILURES_SHOWN: Final = 3
+
+_ACTIONS: Final = {
+    **{each.value: each for each in Action},
+    **dict.fromkeys(("get_entry", "exists", "ttl", "keys", "watch"), Action.GET),
+    "clear": Action.DELETE,
+    "decr": Action.INCR,
+}
+"""By method, without `_many`. Other methods may both read and write, and count as a replace."""
+_LEVELS: Final = {each.value: each.name for each in Level}
 
 
 class RunTraces:
@@ -51,6 +62,14 @@ class RunTraces:
             tally = self.tallies.get(number)
             yield event if tally is None else attrs.evolve(event, frames=tally.frames)
 
+    def own_calls(self, history: History) -> Iterator[OwnCall]:
+        """Yield the calls of the clients that record no operations, numbered after those."""
+        recording = {each.client for each in history.operations}
+        calls = [(client, call) for client, call in self._calls if client not in recording]
+        calls.sort(key=lambda pair: pair[1].started)
+        for number, (client, call) in enumerate(calls, len(history.operations) + 1):
+            yield _own_call(number, client, call, self.start_s)
+
     def last_failures(self) -> Iterator[FailedCall]:
         """Yield the last failed calls. Errors are preferred: the end of a run cancels calls."""
         failed = [each for each in self._calls if each[1].outcome != OK]
@@ -80,3 +99,23 @@ class RunTraces:
             log.add(Kind.FAULT.value, actor, "", outcome=f"{verb}: {event.text}", took=took)
         if marks:
             yield log
+
+
+def _own_call(number: int, client: str, call: Call, start_s: float) -> OwnCall:
+    """Convert a call that has ended; `start_s` is the start of the run on its clock."""
+    action = _ACTIONS.get(call.name.removesuffix("_many"), Action.REPLACE)
+    failure = OperationOutcome.FAILED if action is Action.GET else OperationOutcome.UNKNOWN
+    return OwnCall(
+        number=number,
+        client=client,
+        action=action,
+        key=call.key.decode(errors="backslashreplace"),
+        invoke_s=call.started - start_s,
+        complete_s=call.ended - start_s,
+        outcome=OperationOutcome.OK if call.outcome == OK else failure,
+        level=_LEVELS.get(call.level, ""),
+        error="" if call.outcome == OK else call.outcome,
+        chain=call.chain,
+        method=call.name,
+        key_count=call.key_count,
+    )

@@ -72,6 +72,8 @@ def test_an_operation_keeps_all_its_fields():
     history.end(number, 1.25, OperationOutcome.OK, stamp="7.0@n1", chain=0xFEDCBA9876543210)
     (row,) = rows(page_data(empty_run(history=history))["operations"])
     assert row == {
+        "method": "",
+        "key_count": 1,
         "number": 1,
         "client": "c1",
         "action": "set",

@@ -1,0 +1,47 @@
+"""The stories of simulated runs; `docs/trace/incidents.md` has two more."""
+
+import json
+from collections import Counter
+
+import pytest
+
+from actors.__main__ import main
+from tests.chaos.kit.playing import play
+
+pytestmark = pytest.mark.slow
+
+
+def story_of(scenario, folder, capsys, **options):
+    play(scenario, trace_dir=folder, trace=True, options=options)
+    assert main([*map(str, folder.glob("*.trace")), "--story", "1000", "--json"]) == 0
+    return [json.loads(line) for line in capsys.readouterr().out.splitlines()]
+
+
+def test_hints_that_expire_are_made_up_for_by_a_comparison(tmp_path, capsys):
+    async def scenario(world):
+        async with world.cache() as cache:
+            fault = world.isolate("n3")
+            await world.sleep(5)
+            await cache.set_many({f"user:{number}": number for number in range(30)})
+            await world.sleep(6)
+            fault.stop()
+            await world.sleep(20)
+
+    lines = story_of(scenario, tmp_path, capsys, hint_ttl="2s")
+    amounts = Counter()
+    for line in lines:
+        if "n3" in line["peers"] + line["nodes"]:
+            amounts[line["what"]] += line["amount"]
+    assert amounts["keeps hints for"] == amounts["drops hints (expired) for"] >= 30
+    assert amounts["marks partitions to compare with"] > 0
+    assert amounts["pulls newer records from"] + amounts["pushes newer records to"] >= 30
+    assert "replays hints to" not in amounts
+
+
+def test_a_healthy_cluster_decides_nothing_after_its_start(tmp_path, capsys):
+    async def scenario(world):
+        async with world.workload(clients=1, rate=5):
+            await world.sleep(15)
+
+    lines = story_of(scenario, tmp_path, capsys, sync_interval="3s")
+    assert [each for each in lines if each["until_s"] > lines[0]["since_s"] + 2] == []
