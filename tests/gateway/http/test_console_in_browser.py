@@ -2,13 +2,10 @@
 
 It runs by a command of its own, since it needs a browser:
 
-    pip install --group browser
     pytest -m browser tests/gateway/http
 """
 
-import os
 import re
-import shutil
 import sys
 
 import pytest
@@ -17,56 +14,17 @@ import trio
 
 from cluster.client import connect
 from cluster.launch import launch_cluster
+from tests.kit.browser import in_browser
 
 pytestmark = pytest.mark.browser
 
 EVIL = "<img src=x onerror=alert(1)>"
 PASSED = re.compile(r"\d+ (other )?checks passed")
-PATIENCE_MS = 60_000
 PHONE = {"width": 390, "height": 844}
 CUT_OFF = """() => [...document.querySelectorAll("main :not(.for-readers)")]
     .filter((each) => each.getBoundingClientRect().right > innerWidth)
     .map((each) => each.textContent)"""
 """Texts that do not fit into the width of the window."""
-
-
-class Browser:
-    """Chromium, for use in a thread, since Playwright knows no trio. `faults` collects errors."""
-
-    def __init__(self, playwright, address):
-        path = os.environ.get("CHROMIUM") or shutil.which("chromium") or shutil.which("chrome")
-        self.chromium = playwright.chromium.launch(executable_path=path, args=["--no-sandbox"])
-        self.address = address
-        self.faults = []
-
-    def page(self, **options):
-        page = self.chromium.new_context(**options).new_page()
-        page.set_default_timeout(PATIENCE_MS)
-        page.on("pageerror", lambda error: self.faults.append(str(error)))
-        page.on("console", self.hear)
-        page.on("dialog", lambda dialog: self.faults.append(dialog.message))
-        page.goto(f"http://{self.address}/")
-        return page
-
-    def hear(self, said):
-        """Record an error of the console, unless it is a refused request, which the page shows."""
-        if said.type == "error" and "Failed to load resource" not in said.text:
-            self.faults.append(said.text)
-
-
-async def in_browser(address, look, *args):
-    """Call `look` with a browser, in a thread."""
-
-    def run():
-        from playwright.sync_api import sync_playwright  # noqa: PLC0415 - few machines have it
-
-        with sync_playwright() as playwright:
-            browser = Browser(playwright, address)
-            look(browser, *args)
-            browser.chromium.close()
-            return browser.faults
-
-    return await trio.to_thread.run_sync(run)
 
 
 def look_around(browser, data):

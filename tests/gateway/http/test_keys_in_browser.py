@@ -9,7 +9,8 @@ from trio.from_thread import run
 
 from cluster.client import connect
 from cluster.launch import launch_cluster
-from tests.gateway.http.test_console_in_browser import CUT_OFF, EVIL, PHONE, in_browser
+from tests.gateway.http.test_console_in_browser import CUT_OFF, EVIL, PHONE
+from tests.kit.browser import in_browser
 
 pytestmark = pytest.mark.browser
 

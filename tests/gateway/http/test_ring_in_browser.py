@@ -9,7 +9,8 @@ import pytest
 from cluster.gateway.control.ring_bodies import partitions_body, ring_body
 from cluster.launch import launch_cluster
 from tests.gateway.control.test_ring_bodies import ring_of
-from tests.gateway.http.test_console_in_browser import CUT_OFF, PHONE, in_browser
+from tests.gateway.http.test_console_in_browser import CUT_OFF, PHONE
+from tests.kit.browser import in_browser
 
 pytestmark = pytest.mark.browser
 

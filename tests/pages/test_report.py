@@ -1,0 +1,101 @@
+"""What Chromium draws of the report of a run."""
+
+import pytest
+
+from chaos.__main__ import main
+from tests.kit.browser import open_browser
+
+pytestmark = pytest.mark.browser
+
+EVIL = "<img src=x onerror=alert(1)>"
+SCENARIO = f"""
+import trio
+
+NODES = 1
+
+async def sell(world, cache, after_s):
+    await world.sleep(after_s)
+    left = await cache.get("stock")
+    await world.sleep(0.5)
+    await cache.set("stock", left - 1)
+
+async def scenario(world):
+    async with world.cache() as one, world.cache() as other:
+        await one.set_many({{"{EVIL}": 1, "stock": 10}})
+        world.delay("n*", "c*", 20, 40)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(sell, world, one, 0.1)
+            nursery.start_soon(sell, world, other, 0.3)
+    async with world.client() as client:
+        await client.set("cart", client.new_value())
+    for node in await world.power_cut():
+        await world.restart(node)
+    await world.sleep(3)
+    async with world.client() as client:
+        await client.get("cart")
+"""
+"""The application of c1 and c2 loses an update. Then the cluster loses the write of c3."""
+
+BARS = """() => {
+    const middle = (each) => each.getBBox().y + each.getBBox().height / 2;
+    const names = [...document.querySelectorAll(".big text.name")];
+    const rowOf = (bar) => names.find((name) => Math.abs(middle(name) - middle(bar)) < 10);
+    return [...document.querySelectorAll(".big .operation")]
+        .filter((bar) => bar.getBBox().width > 2 && getComputedStyle(bar).fill !== "none")
+        .sort((one, other) => one.getBBox().x - other.getBBox().x)
+        .map((bar) => `${rowOf(bar).lastChild.textContent} ${bar.classList[1]}`);
+}"""
+"""The filled bars of the time line from left to right, each with the name that stands beside it."""
+
+
+@pytest.fixture(scope="module")
+def browser(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("report")
+    (folder / "shop.py").write_text(SCENARIO)
+    report = folder / "report.html"
+    line = ["run", folder / "shop.py", "--trace", folder / "traces", "--report", report]
+    assert main([*map(str, line)]) == 1
+    with open_browser(report.as_uri()) as opened:
+        yield opened
+
+
+@pytest.fixture
+def page(browser):
+    page = browser.page()
+    page.get_by_role("button", name="the whole run").click()
+    yield page
+    assert browser.faults == []
+    assert page.locator("#errors").is_hidden()
+    page.close()
+
+
+def bars_with(page, label, value):
+    """Make a choice above the time line, and return the bars of its next drawing."""
+    page.locator(f"#timeline label:text-is('{label}') select").select_option(value)
+    page.evaluate("() => new Promise(requestAnimationFrame)")
+    return page.evaluate(BARS)
+
+
+def test_a_violation_is_drawn_with_its_operations_faults_and_messages(page):
+    assert page.inner_text("h1").lower().startswith("violated")
+    assert bars_with(page, "key", "cart") == ["c3 set", "c4 get"]
+    assert page.locator(".big .accused").count() == 2
+    for part in (".big .fault", ".big .state.up", ".activity-ok", "#violations .operation"):
+        assert page.locator(part).first.is_visible(), part
+    for part in ("#messages svg text", "#calls summary", "#members td", "#counters td"):
+        assert page.locator(part).first.is_visible(), part
+    page.locator(".big .operation.set").click(force=True)
+    page.locator("#details").get_by_text("set c3-1").wait_for()
+    assert bars_with(page, "rows", "key") == ["cart set", "cart get"]
+
+
+def test_a_lost_update_of_the_application_can_be_seen(page):
+    order = ["c1 get", "c2 get", "c1 set", "c2 set"]
+    assert bars_with(page, "key", "stock") == order
+    rows = page.locator("#in-order tbody tr").all_inner_texts()
+    assert [" ".join(row.split("\t")[2:4]) for row in rows] == order
+    assert page.inner_text("#head dt:text-is('operations') + dd") == "7"
+
+    assert bars_with(page, "key", EVIL) == ["c1 set"]
+    assert f"set_many of 2 keys\t{EVIL}" in page.inner_text("#in-order")
+    assert page.locator("img").count() == 0
