@@ -1,5 +1,8 @@
 # shellcheck shell=bash
 # What .ci/run and .ci/nightly share: the environment, and steps that leave no process behind.
+#
+# All scripts work with bash 3.2, which macOS has. It knows no associative arrays, and takes an empty
+# array for unset: write ${list[@]+"${list[@]}"} for one that may be empty.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -47,7 +50,9 @@ output=$(mktemp -d)
 readonly output
 exec 3>/dev/null
 failed=()
-declare -A group=() began=() # of the steps under way; each is a process group, to end it as a whole
+# Each step is a process group, to end it as a whole. These have the steps under way, by that group.
+names=()
+began=()
 
 heading() { printf '\n==== %s\n' "$*"; }
 
@@ -67,28 +72,32 @@ end_beside() {
 }
 
 begin() { # begin DESCRIPTOR NAME COMMAND...
-  began[$2]=$SECONDS
   set -m
   ("${@:3}" 2>&1 | tee -i "$output/$2" >&"$1") &
   set +m
-  group[$2]=$!
+  local group=$!
+  names[group]=$2
+  began[group]=$SECONDS
 }
 
 finish() { # finish NAME [COMMAND...]: which shows what it said
-  local name=$1 how=passed
-  wait "${group[$name]}" || how=FAILED
+  local name=$1 how=passed group
+  for group in "${!names[@]}"; do
+    [[ ${names[group]} != "$name" ]] || break
+  done
+  wait "$group" || how=FAILED
   "${@:2}"
-  if ! is_gone "${group[$name]}"; then
+  if ! is_gone "$group"; then
     how=FAILED
     {
       echo 'it left processes behind:'
       # shellcheck disable=SC2009 # pgrep shows arguments by other options on each system
-      ps -eo pgid=,pid=,args= | grep "^ *${group[$name]} " || true
+      ps -eo pgid=,pid=,args= | grep "^ *$group " || true
     } | tee -a "$output/$name"
-    kill -KILL -- "-${group[$name]}" || true
+    kill -KILL -- "-$group" || true
   fi
-  unset "group[$name]"
-  echo "---- $name: $how in $((SECONDS - began[$name])) s"
+  unset "names[$group]"
+  echo "---- $name: $how in $((SECONDS - began[group])) s"
   if [[ $how == FAILED ]]; then
     failed+=("$name"$'\n'"$(tail -n "$LAST_LINES" "$output/$name" | cut -c1-300)")
   fi
@@ -104,8 +113,8 @@ is_gone() { # is_gone GROUP: soon enough
 
 end_all() {
   local each
-  for each in "${group[@]}"; do kill -INT -- "-$each" 2>/dev/null || true; done
-  for each in "${group[@]}"; do is_gone "$each" || kill -KILL -- "-$each" || true; done
+  for each in "${!names[@]}"; do kill -INT -- "-$each" 2>/dev/null || true; done
+  for each in "${!names[@]}"; do is_gone "$each" || kill -KILL -- "-$each" || true; done
   rm -rf "$output"
 }
 trap end_all EXIT

@@ -15,8 +15,18 @@ permissions:
 jobs:
   change:
     if: github.event_name != 'schedule'
-    runs-on: ubuntu-24.04
+    runs-on: ${{ matrix.system }}
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - system: ubuntu-24.04
+            browser: google-chrome
+          - system: macos-15
+            browser: /Applications/Google Chrome.app/Contents/MacOS/Google Chrome
+    env:
+      CHROMIUM: ${{ matrix.browser }} # named, so that the tests of the pages cannot be skipped
     steps:
       - uses: actions/checkout@v5
         with:
@@ -25,7 +35,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: .ci/run
+      - run: /bin/bash .ci/run # on macOS, this is bash 3.2
 
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -34,7 +44,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [tests, planted, swarm, explore, mutants, redis, suites, oldest, newest]
+        part: [tests, pages, planted, swarm, explore, mutants, redis, suites, oldest, newest]
     steps:
       - uses: actions/checkout@v5
         with:
