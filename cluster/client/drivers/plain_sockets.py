@@ -25,7 +25,8 @@ if TYPE_CHECKING:
     from cluster.net.tls.session import TlsSession
     from cluster.net.tls.trust import Trust
 
-RECEIVE_BYTES: Final = 64 * 1024
+RECEIVE_BYTES: Final = 120 * 1024
+"""Size of a read. Buffers from 128 KiB on cost a system call each."""
 _UNDER_WAY: Final = (0, errno.EINPROGRESS, errno.EWOULDBLOCK)
 _WAITS_MAX_S: Final = 60.0
 _CONNECTED, _SENDABLE = select.POLLOUT, select.POLLOUT

@@ -1,10 +1,10 @@
 """The session actor of one client: the only writer of its connection.
 
 Waiting replies are sent together, and at once if the connection is idle. A large reply is encoded
-once the client has taken those before it and there is room for it (`buffer_limit`). Until then no
-further requests of the client are read. The session also answers control requests, a limited number
-at a time, without blocking replies about data. The front door's reader reads the connection, and
-tells the session when it has ended.
+once the client has taken those before it and there is room for it (`buffer_limit`); usually that is
+at once, too. While it waits, no further requests of the client are read. The session also answers
+control requests, a limited number at a time, without blocking replies about data. The front door's
+reader reads the connection, and tells the session when it has ended.
 """
 
 from collections import deque
@@ -71,6 +71,9 @@ LARGE_BYTES: Final = 16 * 1024
 SLICE_BYTES: Final = 256 * 1024
 """Replies that hold more than `LARGE_BYTES` together are encoded in slices of this size."""
 
+AT_ONCE_BYTES: Final = 2 << 20
+"""Most bytes of a single reply that is encoded on arrival; several must fit into a slice."""
+
 REPLIES_BYTES: Final = 64 << 20
 """Most bytes of replies that wait for one client, however much room the node has."""
 
@@ -114,18 +117,14 @@ def weigh(message: Any) -> int:
 
     Replies note it, so that the session need not find it out again.
     """
-    if isinstance(message, SendInvalidations):
-        return len(message.message.changes)
     if not isinstance(message, Replies):
-        return 0
+        return len(message.message.changes) if isinstance(message, SendInvalidations) else 0
     total = 0
     for reply in message.replies:
-        if isinstance(reply, (ReplicaWriteReply, Refused)):
-            continue
         if isinstance(reply, (ReplicaReadReply, ReadReply, AtomicReply)):
             total += sum(map(len, filter(None, reply.records)))
-            if isinstance(reply, ReplicaReadReply):
-                continue
+        if isinstance(reply, (ReplicaReadReply, ReplicaWriteReply, Refused)):
+            continue
         total += FAILURE_BYTES * len(reply.failures)
         if not isinstance(reply, ReadReply):
             stamps = reply.restamped if isinstance(reply, WriteReply) else reply.stamps
@@ -159,6 +158,9 @@ class UnreadReplies:
         if size_bytes <= LARGE_BYTES or self.is_closed or not isinstance(message, Replies):
             return size_bytes
         holding = self.holding
+        if not self._kept.size:  # the only reply of a node is taken, whatever the budget
+            holding.add(size_bytes)
+            return 0
         if not self._is_too_much(size_bytes) and holding.grow(size_bytes):
             return 0
         if holding.size_bytes or self._kept.free_bytes < 0:
@@ -171,6 +173,16 @@ class UnreadReplies:
             return size_bytes
         holding.add(size_bytes)
         return 0
+
+    def has_room_to_encode(self, size_bytes: int) -> bool:
+        """Whether replies that count here may be encoded without asking for room.
+
+        They may if the node keeps nothing else, or has room for a copy of all that it keeps.
+        """
+        kept_bytes = self._kept.size
+        if self.is_closed:
+            return False
+        return kept_bytes == size_bytes or self._kept.has_room(self.holding.party(), kept_bytes)
 
     def _is_too_much(self, size_bytes: int) -> bool:
         waiting_bytes = self.holding.size_bytes
@@ -223,6 +235,8 @@ class ClientWriter(Behaviour[Any]):
         self._unread: Final = unread
         self._counted_bytes = 0
         """The bytes that `unread` counts for `_large`."""
+        self._encoded_bytes = 0
+        """The same for large replies that were encoded on arrival, until they are written."""
         self._keep: Final = keep
         self._large: Final[deque[tuple[FrameHeader, Any]]] = deque()
         """Replies that are not encoded yet, and all replies behind them."""
@@ -243,7 +257,7 @@ class ClientWriter(Behaviour[Any]):
             if self._flight is not None:
                 self._flight.answered(len(message.replies))
             if message.size_bytes > LARGE_BYTES or self._large:
-                self._wait(message)
+                self._take_large(message, ctx.now())
             else:
                 self._outbox.put(message.header, message.replies, ctx.now())
         elif isinstance(message, ControlRequest):
@@ -276,7 +290,13 @@ class ClientWriter(Behaviour[Any]):
     def settled(self, ctx: Context[Any]) -> Awaitable[None] | None:
         """Write waiting replies: at once if possible, unless more may follow soon."""
         environment, connection = self._environment, self._connection
-        if self._large:
+        if self._encoded_bytes and self._outbox.write_now(connection, gathers=False):
+            self._note_encoded_written()
+            if not self._large:
+                return None
+        if self._large or self._encoded_bytes:
+            if self._flight is not None:
+                self._flight.is_behind = True
             return self._write_large(ctx)
         if environment.is_buggified and environment.buggify("session_one_message_per_frame"):
             return self._outbox.write(connection, one_by_one=True)
@@ -284,6 +304,17 @@ class ClientWriter(Behaviour[Any]):
         if self._outbox.write_now(connection, gathers=gathers):
             return None
         return self._outbox.write(connection)
+
+    def _take_large(self, message: Replies, now: float) -> None:
+        """Encode large replies if nothing stands before them and the node has room; else queue."""
+        size_bytes = message.size_bytes
+        is_next = not (self._large or self._encoded_bytes)
+        fits = size_bytes <= (AT_ONCE_BYTES if len(message.replies) == 1 else SLICE_BYTES)
+        if is_next and fits and self._unread and self._unread.has_room_to_encode(size_bytes):
+            self._encoded_bytes = size_bytes
+            self._outbox.put(message.header, message.replies, now)
+        else:
+            self._wait(message)
 
     def _wait(self, message: Replies) -> None:
         """Queue replies until the client has taken those before them."""
@@ -296,7 +327,11 @@ class ClientWriter(Behaviour[Any]):
     async def _write_large(self, ctx: Context[Any]) -> None:
         """Encode and write large replies as the client takes them."""
         outbox, connection = self._outbox, self._connection
-        await outbox.write(connection)
+        async with self._room(self._encoded_bytes) as kept:
+            await outbox.write(connection)
+        if kept.cancelled_caught:
+            self._on_cut_off(connection.remote, CUT_OFF)
+        self._note_encoded_written()
         try:
             while self._large:
                 if self._unread is not None and self._unread.is_dropped:
@@ -316,6 +351,11 @@ class ClientWriter(Behaviour[Any]):
         self._note_written(self._counted_bytes)
         if self._flight is not None:
             self._flight.caught_up()
+
+    def _note_encoded_written(self) -> None:
+        if self._unread is not None:
+            self._unread.holding.shrink(self._encoded_bytes)
+        self._encoded_bytes = 0
 
     def _note_written(self, size_bytes: int) -> None:
         size_bytes = min(size_bytes, self._counted_bytes)
@@ -356,7 +396,7 @@ class ClientWriter(Behaviour[Any]):
 
     async def _part(self, ctx: Context[Any], reason: str) -> None:
         """Write every answer and then, as the very last message, that no other answers follow."""
-        if self._large:
+        if self._large or self._encoded_bytes:
             await self._write_large(ctx)
         refused = [
             Refused(each, FailureCode.INTERNAL, "the connection ended before there was an answer")

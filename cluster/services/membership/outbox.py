@@ -22,10 +22,6 @@ SLICE_BYTES: Final = 256 * 1024
 """Bytes that are written before new urgent messages are considered; a larger message leaves
 alone."""
 
-NOW_BYTES_MAX: Final = 16 * 1024
-"""Largest frame that is written immediately. Larger ones take the ordinary way: encoding them has
-taken longer than that detour does."""
-
 
 class Outbox:
     """Encoded messages for one connection; one task writes them."""
@@ -133,10 +129,9 @@ class Outbox:
             return not connection.has_unsent
         if not self._at_once or (gathers and self._put_at - self._wrote_at < GATHER_S):
             return False
-        if len(parts) == 1:
-            if len(parts[0]) > NOW_BYTES_MAX:
-                return False
-        elif sum(map(len, parts)) > NOW_BYTES_MAX or self._codec.fitting(parts) < len(parts):
+        if len(parts) > 1 and (
+            sum(map(len, parts)) > SLICE_BYTES or self._codec.fitting(parts) < len(parts)
+        ):
             return False
         frame = self._codec.assemble(self._header, parts)
         if not connection.send_now(frame):

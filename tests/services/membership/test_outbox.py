@@ -7,7 +7,7 @@ from cluster.core.messages.operations import ReplicaWrite
 from cluster.core.messages.swim import Ping
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import ConnectionLost
-from cluster.services.membership.outbox import NOW_BYTES_MAX, SLICE_BYTES, Outbox
+from cluster.services.membership.outbox import SLICE_BYTES, Outbox
 from cluster.services.membership.traffic import Traffic
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
@@ -78,7 +78,7 @@ async def test_frames_that_the_connection_takes_at_once_cost_no_turn_of_the_even
             return True
 
     (box, traffic), wire = outbox(), Roomy()
-    filled(box, 2, NOW_BYTES_MAX)
+    filled(box, 2, SLICE_BYTES)
     assert not box.write_now(wire)
     with trio.testing.assert_no_checkpoints():
         await box.write(wire, one_by_one=True)
