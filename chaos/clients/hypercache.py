@@ -33,7 +33,7 @@ class Client(RecordingClient):
 
         Args:
             name: the client's name in the history.
-            cache: the connected cache.
+            cache: the connected cache; without a near cache, `level` is its `read_consistency`.
             recorder: takes the operations.
             level: the default level.
             timeout_s: the default timeout in seconds.
@@ -44,6 +44,12 @@ class Client(RecordingClient):
         self._near_s: Final = near_s
         self._seen: dict[str, tuple[str, Stamp]] = {}
         """For each key the last value that this client has read or written, and its stamp."""
+
+    def _how_to_read(self, call: RecordedCall) -> dict[str, Any]:
+        """Return the arguments of a read; they leave the default level to `read_consistency`."""
+        if self._near_s or call.level.name != self._level:
+            return call.how
+        return {"timeout": call.timeout_s}
 
     def _last_chain(self) -> int:
         return self.cache.last_chain
@@ -77,7 +83,9 @@ class Client(RecordingClient):
                 call.ok(key, value=found, stamp=str(Stamp(held)) if held else "")
             return found
         with self._calls(Action.GET, [key], level, timeout_s, final=final) as call:
-            return self._found(call, key, await self.cache.get_entry(key, **call.how))
+            return self._found(
+                call, key, await self.cache.get_entry(key, **self._how_to_read(call))
+            )
 
     async def next_state(self, key: str, states: AsyncIterator[Entry | None]) -> Entry | None:
         """Wait for the next state of `cache.watch(key)`, and record it as a read."""
@@ -260,7 +268,7 @@ class Client(RecordingClient):
         with self._calls(
             Action.GET, keys, level, timeout_s, final=final, batch=batch, near_s=near_s
         ) as call:
-            found: dict[str, str] = await self.cache.get_many(keys, **call.how)
+            found: dict[str, str] = await self.cache.get_many(keys, **self._how_to_read(call))
             for key in keys:
                 call.ok(key, value=text_of(found.get(key)))
         return found

@@ -274,7 +274,13 @@ class WorldBase(abc.ABC):
         level_of(level)
         if not name:
             self._own_clients.add(name := self.new_client())
-        options = {"timeout_s": timeout_s, "near_s": near_s or None, "direct": direct}
+        options: dict[str, Any] = {
+            "timeout_s": timeout_s,
+            "near_s": near_s or None,
+            "direct": direct,
+        }
+        if not near_s:
+            options["read_consistency"] = level
         async with self._connected(name, patience_s, options) as cache:
             yield Client(
                 name, cache, self._recorder, level=level, timeout_s=timeout_s, near_s=near_s

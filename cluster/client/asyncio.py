@@ -112,6 +112,7 @@ def connect(
     *seeds: str,
     codec: "CodecName" = "msgpack",
     consistency: ConsistencyOrName = Consistency.QUORUM,
+    read_consistency: ConsistencyOrName | None = None,
     timeout: Duration = TIMEOUT_S_DEFAULT,
     serializer: Serializer | None = None,
     required: bool = True,
@@ -128,5 +129,7 @@ def connect(
     does not run here, or if a client is used in another event loop than its own.
     """
     seeds, access = locate(seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
-    settings = partial(check_arguments, codec, consistency, timeout, serializer, near, prefix)
+    settings = partial(
+        check_arguments, codec, consistency, timeout, serializer, near, prefix, read_consistency
+    )
     return _Connecting(seeds, codec, settings, access, required=required)

@@ -147,7 +147,7 @@ class Cache(BaseCache):
             WrongValue: the value is not an integer.
         """
         made, ttl, store = self._made_key(key, version), self._ttl(DEFAULT_TIMEOUT), self._store
-        if store.client.get_entry(made, timeout=store.left_s) is None:
+        if store.deciding_entry(made, store.left_s) is None:
             raise ValueError("the key is not there")
         # If the key expires just now, this counts from 0, and the new key must expire, too.
         return store.client.incr(made, delta, ttl or None, timeout=store.left_s)

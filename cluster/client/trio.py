@@ -31,6 +31,7 @@ def connect(
     *seeds: str,
     codec: "CodecName" = "msgpack",
     consistency: ConsistencyOrName = Consistency.QUORUM,
+    read_consistency: ConsistencyOrName | None = None,
     timeout: Duration = TIMEOUT_S_DEFAULT,
     serializer: Serializer | None = None,
     required: bool = True,
@@ -53,6 +54,8 @@ def connect(
             `hypercaches://TOKEN@n1:7946,n2:7946`. Without any, the URL is that of `HYPERCACHE_URL`.
         codec: `msgpack` or `json`, which is slower but readable on the wire.
         consistency: how many owners of a key must answer, unless a call gives its own level.
+        read_consistency: the same for `get`, `get_many`, `get_entry`, `exists` and `ttl`; None:
+            as `consistency`. Reads at ONE cost least, and may miss recent writes of other clients.
         timeout: seconds for connecting, and for each call that gives no `timeout`.
         serializer: encodes values that are neither `bytes` nor `str`, in place of msgpack.
         required: whether a node must answer before the block begins. False: a program can start
@@ -80,7 +83,7 @@ def connect(
         Unauthorized: the nodes require a token or certificate, and do not accept this client's.
         ConfigError: there is no seed, a seed is neither `host:port` nor a URL, the codec is
             unknown, or `token`, `tls` or `prefix` cannot be used.
-        InvalidValue: `consistency`, `timeout` or `near` is not allowed.
+        InvalidValue: a level, `timeout` or `near` is not allowed.
         WrongContext: trio does not run here.
     """
 
@@ -91,7 +94,9 @@ def connect(
 
         if not trio.lowlevel.in_trio_task():
             raise elsewhere("this `connect`")
-        settings = check_arguments(codec, consistency, timeout, serializer, near, prefix)
+        settings = check_arguments(
+            codec, consistency, timeout, serializer, near, prefix, read_consistency
+        )
         addresses, access = locate(
             seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth
         )

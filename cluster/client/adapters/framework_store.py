@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from cluster.client._interruption import is_of_signal_handler
 from cluster.client.adapters.objects import Objects
-from cluster.client.blocking import Cache
+from cluster.client.blocking import Cache, Entry
 from cluster.client.drivers import host
 from cluster.client.drivers.background import result_of
 from cluster.client.drivers.on_threads import ThreadsDriver
@@ -160,6 +160,11 @@ class FrameworkStore:
             warn("stored values cannot be decoded, and count as missing", error)
             return error.results
 
+    def deciding_entry(self, key: str, timeout_s: float) -> Entry | None:
+        """Read a key on which a write depends: from the nodes, and at the level of writes."""
+        level = self._calls._consistency  # noqa: SLF001 - of this package
+        return self.client.get_entry(key, consistency=level, timeout=timeout_s)
+
     # ---------------------------------------------------------------- writing
 
     def set(self, key: str, stored: Any, ttl: float | None) -> None:
@@ -175,8 +180,8 @@ class FrameworkStore:
     def delete(self, key: str) -> bool:
         """Delete a key; returns whether it existed or may have existed."""
         with self._removing_old_if_it_fails([key], APART_S):
-            try:  # asks the nodes, not the near cache
-                was_there = self.client.get_entry(key, timeout=self.left_s / 2) is not None
+            try:
+                was_there = self.deciding_entry(key, self.left_s / 2) is not None
             except ClusterError:
                 was_there = True
             self.client.delete(key, timeout=self.left_s)
@@ -311,7 +316,7 @@ class FrameworkStore:
             return
         client, driver = self.client, self.client._driver  # noqa: SLF001 - as above
         try:
-            entry = client.get_entry(key, timeout=self.left_s)
+            entry = self.deciding_entry(key, self.left_s)
         except InvalidValue:
             client.delete(key, timeout=self.left_s)
         else:

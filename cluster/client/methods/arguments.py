@@ -117,6 +117,7 @@ class CacheSettings:
     serializer: Serializer | None
     near: Near | None
     prefix: bytes
+    read_consistency: Consistency
 
 
 def check_arguments(
@@ -126,15 +127,17 @@ def check_arguments(
     serializer: Serializer | None,
     near: Near | Duration | None,
     prefix: Key,
+    read_consistency: ConsistencyOrName | None,
 ) -> CacheSettings:
     """Check the other arguments of `connect`.
 
     Raises:
         ConfigError: `codec`, `serializer` or `prefix` cannot be used; `near` is given with a
             consistency at which no read uses it.
-        InvalidValue: `consistency`, `timeout` or `near` is not allowed.
+        InvalidValue: a level, `timeout` or `near` is not allowed.
     """
     level, timeout_s = check_level(consistency), check_timeout(timeout)
+    read_level = level if read_consistency is None else check_level(read_consistency)
     if codec not in ("msgpack", "json"):
         raise ConfigError(f"codec is msgpack or json, not {codec!r}")
     lacking = [name for name in ("dumps", "loads") if not hasattr(serializer, name)]
@@ -144,9 +147,10 @@ def check_arguments(
             f"{' and no '.join(lacking)}"
         )
     options = None if near is None else Near.of(near)
-    if options is not None and level not in (Consistency.QUORUM, Consistency.ALL):
+    if options is not None and read_level not in (Consistency.QUORUM, Consistency.ALL):
+        name = "consistency" if read_consistency is None else "read_consistency"
         raise ConfigError(
-            f"near keeps what is read at QUORUM or ALL; with consistency={level.name} it "
+            f"near keeps what is read at QUORUM or ALL; with {name}={read_level.name} it "
             "is of no use: leave one of the two, and give single calls another level"
         )
     try:
@@ -155,7 +159,7 @@ def check_arguments(
         raise ConfigError(str(error)) from None
     if len(front) > PREFIX_BYTES_MAX:
         raise ConfigError(f"a prefix has at most {PREFIX_BYTES_MAX} bytes, not {len(front)}")
-    return CacheSettings(level, timeout_s, serializer, options, front)
+    return CacheSettings(level, timeout_s, serializer, options, front, read_level)
 
 
 def near_cache(

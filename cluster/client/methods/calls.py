@@ -63,6 +63,7 @@ class Calls:
         self._near = near
         self._run: Callable[[BatchOperation, str], Awaitable[Any]] = (near or driver).run
         self._consistency = settings.consistency
+        self._read_consistency = settings.read_consistency
         self._timeout_s = settings.timeout_s
         self._values = ValueCodec(settings.serializer)
 
@@ -82,7 +83,7 @@ class Calls:
         self, consistency: ConsistencyOrName | None, timeout_s: Duration | None
     ) -> "NearCache | None":
         """Return the near cache, if there is one and a read at this level may use it."""
-        level = self._consistency if consistency is None else check_level(consistency)
+        level = self._read_consistency if consistency is None else check_level(consistency)
         if timeout_s is not None:
             check_timeout(timeout_s)
         return None if level is Consistency.LINEARIZABLE else self._near
@@ -105,8 +106,9 @@ class Calls:
     def _reading(
         self, keys: list[bytes], consistency: ConsistencyOrName | None, timeout_s: Duration | None
     ) -> ReadOperation:
-        level, deadline = self._how(consistency, timeout_s)
-        return ReadOperation(level, deadline, keys)
+        level = self._read_consistency if consistency is None else check_level(consistency)
+        wait_s = self._timeout_s if timeout_s is None else check_timeout(timeout_s)
+        return ReadOperation(level, self._driver.deadline(wait_s), keys)
 
     async def _read_value(self, key: Key, timeout_s: float | None) -> bytes | None:
         """Return the record of a key at QUORUM; None if it has no value."""
