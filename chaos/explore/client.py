@@ -10,7 +10,8 @@ from chaos.explore.network import Network, QueuedFrame, Signal
 from chaos.explore.node import NodeHost
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.direct.cluster_clock import FALLS_MS_PER_S
-from cluster.client.machine.operation import BatchOperation
+from cluster.client.machine.operation import BatchOperation, ReadOperation
+from cluster.client.values import has_value
 from cluster.wire.handshake import PROTOCOL_VERSION, REQUEST_TAG_MAX, Welcome
 
 _PORT: Final = ":7000"
@@ -27,6 +28,8 @@ class ClientHost:
     def __init__(self, network: Network, name: str, nodes: Mapping[str, NodeHost]) -> None:
         self.name, self.wake_at, self._network, self._nodes = name, inf, network, nodes
         self.calls: dict[BatchOperation, PlayedCall] = {}
+        self._known: Final[dict[bytes, bytes]] = {}
+        """By key, the last record with a value that it has read."""
         self._links: dict[str, NodeHost] = {}
         self._started_at: Final = network.now
         self.lag_ms = 0.0
@@ -40,9 +43,12 @@ class ClientHost:
         self.take(QueuedFrame(near, self, near.timed().header(), [], network.now))
 
     def submit(self, call: PlayedCall) -> None:
-        """Begin a call."""
-        self.calls[call.batch] = call
-        self.core.submit(call.batch)
+        """Begin a call. A read of one key names the last value that it got, as a watch does."""
+        batch = call.batch
+        if isinstance(batch, ReadOperation) and len(batch.keys) == 1:
+            batch.known = self._known.get(batch.keys[0], b"")
+        self.calls[batch] = call
+        self.core.submit(batch)
 
     def take(self, frame: QueuedFrame) -> None:
         """Handle a frame."""
@@ -81,6 +87,9 @@ class ClientHost:
                     network.post(self, self._links[address], out.header, out.messages)
             for batch in completed:
                 call = self.calls.pop(batch)
+                first = batch.outcomes[0]
+                if isinstance(batch, ReadOperation) and type(first) is bytes and has_value(first):
+                    self._known[batch.keys[0]] = first
                 for operation, outcome in zip(call.operations, batch.outcomes, strict=True):
                     call.end(operation, outcome)
         self.wake_at = core.actions.wake_at

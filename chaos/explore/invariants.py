@@ -102,6 +102,8 @@ class Invariants(WorldPart):
     def ended(self, operation: KeyOperation) -> None:
         """Check that a write is above all that was complete before it began."""
         key, stamp = operation.key, operation.stamp
+        if stamp and (operation.kind, operation.level) == ("get", "O"):
+            self._check_session(operation)
         if not (stamp and operation.is_certain):
             return
         if operation.kind not in WRITES:
@@ -114,6 +116,23 @@ class Invariants(WorldPart):
             self._check_quorums()
         elif operation.kind in WRITES and stamp < self.floor_before(operation) < LOWEST_BALLOT:
             raise Broken("a write is acknowledged below a complete one", operation)
+
+    def _check_session(self, read: KeyOperation) -> None:
+        """Check that a client reads no older record at ONE than it has read or written before."""
+        world = self.world
+        if read.caller not in world.clients:
+            return
+        may_be_purged = any(part.removes_records for part in world.parts)
+        for each in world.history:
+            is_earlier = (each.caller, each.key) == (
+                read.caller,
+                read.key,
+            ) and each.ended < read.began
+            if not is_earlier or each.kind not in ("get", *WRITES):
+                continue
+            may_be_ordinary_again = may_be_purged and each.stamp >= LOWEST_BALLOT > read.stamp
+            if read.stamp < each.stamp and not may_be_ordinary_again:
+                raise Broken("a session goes back", read)
 
     def check(self) -> None:
         """Check the stamps of writes, and that every voting quorum has the acknowledged records."""

@@ -365,13 +365,12 @@ class ValueCodec:
         Raises:
             InvalidValue: the bytes do not match their encoding, or need a serializer.
         """
-        if data[record.FLAGS_AT] == record.BYTES:
-            return data[record.HEADER_BYTES :]
-        encoding = record.flags_of(data) & record.ENCODING_MASK
-        value = record.value_of(data)
+        flags = data[record.FLAGS_AT]
+        value = data[record.VALUE_AT[flags] :]
+        encoding = flags & record.ENCODING_MASK
+        if encoding == record.BYTES:
+            return value
         try:
-            if encoding == record.BYTES:
-                return value
             if encoding == record.STR:
                 return value.decode()
             if encoding == record.MSGPACK:

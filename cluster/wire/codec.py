@@ -211,7 +211,7 @@ class Codec:
             try:
                 if deadline_at and len(row) > deadline_at:
                     if start is None:
-                        start = now - self._age_s(clock, now, wall_ms)
+                        start = now if wall_ms is None else now - self._age_s(clock, wall_ms(now))
                     row[deadline_at] = start + _budget_s(row[deadline_at])
                 messages.append(read(row))
             except ValueError as error:
@@ -232,10 +232,10 @@ class Codec:
             return ProtocolError("frame messages: expected a list")
         return ProtocolError(f"{len(rows)} messages, at most {self.limits.messages_max}")
 
-    def _age_s(self, clock: int, now: float, wall_ms: Callable[[float], int] | None) -> float:
-        if wall_ms is None or clock == 0:
+    def _age_s(self, clock: int, wall_ms: int) -> float:
+        if clock == 0:
             return 0.0
-        return max(0, wall_ms(now) - (clock >> COUNTER_BITS) - self._offset_bound_ms) / 1000
+        return max(0, wall_ms - (clock >> COUNTER_BITS) - self._offset_bound_ms) / 1000
 
 
 def _budget_s(budget_ms: Any) -> float:

@@ -9,7 +9,7 @@ the second:
     def made(row):
         if len(row) == 5:
             _, request_id, level, deadline, keys = row
-            if (type(request_id) is int and 0 <= request_id <= U64_MAX
+            if (type(request_id) is int and not request_id >> 64
                 and ...
                 and type(keys) is list
                 and (not keys or len(keys) == 1 and type(keys[0]) is bytes or are_bytes(keys))):
@@ -31,7 +31,8 @@ import attrs
 from cluster.wire.client_messages import DEADLINE_FIELD
 from cluster.wire.formats import values
 
-_AN_ID: Final = "type({0}) is int and 0 <= {0} <= U64_MAX"
+_AN_ID: Final = "type({0}) is int and not {0} >> 64"
+"""Only the numbers from 0 to 2^64 - 1 have no higher bit."""
 _ITEMS: Final = "type({{0}}) is list and (not {{0}} or len({{0}}) == 1 and {} or {}({{0}}))"
 """Most lists have one item or none, which is checked without a call."""
 _LIST: Final = "type({{0}}) is list and (not {{0}} or {}({{0}}))"
@@ -81,7 +82,7 @@ def compile_reader(
             continue
         names = [field.name for field in fields]
         conditions = [check.format(name) for check, name in zip(checks, names, strict=True)]
-        if aligned is not None:
+        if aligned is not None and set(aligned.names) <= set(names):
             conditions.append(aligned.condition)
         all_right = "\n            and ".join(conditions) or "True"
         lines += [

@@ -43,14 +43,18 @@ def frames_of(core: ClientCore, flush: Flush, codec: Codec, now: float, ticket: 
 
     Messages that cannot be encoded are reported to the core.
     """
-    parts, frames, start = [], [], 0
+    parts = []
     for message in flush.messages:
         try:
             parts.append(codec.encode_message(message, now))
         except ValueError as error:
             core.unsendable(message.request_id, str(error))
+    if len(parts) == 1:
+        return [codec.assemble(flush.header, parts, ticket)]
+    frames = []
+    start = 0
     while start < len(parts):
-        end = codec.fitting(parts, start) if len(parts) > 1 else 1
+        end = codec.fitting(parts, start)
         frames.append(codec.assemble(flush.header, parts[start:end], ticket))
         start = end
     return frames

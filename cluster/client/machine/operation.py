@@ -178,7 +178,11 @@ class BatchOperation:
             self.set_outcome(index, outcome)
 
     def set_outcomes(self, indices: Sequence[int], outcomes: list[Any]) -> None:
-        """Give each of these keys its outcome."""
+        """Give each of these keys its outcome, which is no error."""
+        if self.open == len(self.keys) == len(outcomes) == 1:
+            self.outcomes = outcomes
+            self.open = 0
+            return
         if type(indices) is range:  # as above
             piece, count = slice(indices.start, indices.stop), len(indices)
             if self.outcomes[piece].count(OPEN) == count == len(outcomes):
@@ -193,6 +197,11 @@ class BatchOperation:
 class ReadOperation(BatchOperation):
     """Reads keys. The outcome of a key is its record, or None."""
 
+    known: bytes = b""
+    """For a single key: a record with a value that the caller has, so that nodes need not send that
+    value again. The outcome is whole all the same.
+    """
+
     @property
     def moves_freely(self) -> bool:
         """Any node may be asked, at any time."""
@@ -202,7 +211,8 @@ class ReadOperation(BatchOperation):
         """Make a `Read`."""
         keys = self.keys if indices is None else rows(self.keys, indices)
         level = self._level_of(indices) if self.sought else self.level
-        return Read(request_id, level, self.deadline, keys, self.trace)
+        known = [self.known[:STAMP_BYTES]] if self.known else []
+        return Read(request_id, level, self.deadline, keys, self.trace, known)
 
 
 @attrs.define(eq=False)

@@ -97,6 +97,8 @@ class Router:
         self._making: Steps[RingView] | None = None
         """Computes the owners in `ring`, while requests are routed by the previous ring."""
         self._behind_until = 0.0
+        self.is_behind = False
+        """Whether they are; then `catch_up` must be called regularly."""
 
     def set_ring(self, ring: RingSpec, now: float | None = None) -> None:
         """Route requests by a new ring from now on.
@@ -114,16 +116,9 @@ class Router:
             from cluster.core.ring.ring import RingView  # noqa: PLC0415 - as in `view`
 
             self._making, self._behind_until = RingView.making(ring), now + BEHIND_S
+        self.is_behind = self._making is not None
         self._shift = partition_shift(ring.virtual_nodes)
         self._routes = [None] * ring.virtual_nodes
-
-    @property
-    def is_behind(self) -> bool:
-        """Whether requests are routed by the previous ring.
-
-        Then `catch_up` must be called regularly.
-        """
-        return self._making is not None
 
     def catch_up(self, now: float) -> None:
         """Compute one slice of the new ring's owners; after `BEHIND_S` use the new ring."""
@@ -131,6 +126,7 @@ class Router:
             next(self._making, None)
         else:
             self._making = self._table = None
+            self.is_behind = False
             self._routes = [None] * len(self._routes)
 
     @property

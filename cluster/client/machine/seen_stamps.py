@@ -35,7 +35,7 @@ KEYS_REMEMBERED: Final = 10_000
 _NOTHING: Final = b""
 _TOMBSTONE: Final = bytes((rec.TOMBSTONE,))
 _EXPIRES: Final = bytes((rec.EXPIRES,))
-_MAY_VANISH: Final = rec.TOMBSTONE | rec.EXPIRES
+_EXPIRY_END: Final = rec.HEADER_BYTES + rec.EXPIRY_BYTES
 
 
 class SeenStamps:
@@ -65,7 +65,8 @@ class SeenStamps:
 
     def observe(self, clock: int) -> None:
         """Note the clock reading of a frame."""
-        self.clock = max(self.clock, clock)
+        if clock > self.clock:  # noqa: PLR1730 - a call of `max` takes longer
+            self.clock = clock
 
     def wrote(self, keys: Sequence[bytes], stamp: bytes, ttl_ms: int, *, deleted: bool) -> None:
         """Note that keys were written with a stamp."""
@@ -95,8 +96,11 @@ class SeenStamps:
             if record is None:
                 continue
             mark = record[:STAMP_BYTES]
-            if record[rec.FLAGS_AT] & _MAY_VANISH:
-                mark = _mark_of(record)
+            flags = record[rec.FLAGS_AT]
+            if flags >= rec.TOMBSTONE:
+                mark += _TOMBSTONE
+            elif flags >= rec.EXPIRES:
+                mark += _EXPIRES + record[rec.HEADER_BYTES : _EXPIRY_END]
             known = young.get(key) or old.get(key, _NOTHING)
             if mark >= known:
                 young[key] = mark
@@ -174,13 +178,3 @@ def _outdates(mark: bytes, known: bytes) -> bool:
     if not known or is_ballot(mark) or not is_ballot(known):
         return False
     return hlc_of(mark) > hlc_of(known)
-
-
-def _mark_of(record: bytes) -> bytes:
-    flags = record[rec.FLAGS_AT]
-    if flags & rec.EXPIRES:
-        return record[:STAMP_BYTES] + _EXPIRES + record[rec.HEADER_BYTES : _EXPIRY_END]
-    return record[: rec.HEADER_BYTES] if flags & rec.TOMBSTONE else record[:STAMP_BYTES]
-
-
-_EXPIRY_END: Final = rec.HEADER_BYTES + rec.EXPIRY_BYTES

@@ -197,9 +197,10 @@ class Cache(AtomicCache):
         from cluster.client.methods.error_log import warn  # noqa: PLC0415 - as below
         from cluster.client.methods.watching import KeyWatch  # noqa: PLC0415 - most programs do without
 
-        async def read(deadline: float) -> ReadOperation:
+        async def read(deadline: float, known: bytes) -> ReadOperation:
             operation = self._reading([encoded], Consistency.QUORUM, None)
             operation.deadline = min(operation.deadline, deadline)
+            operation.known = known
             await self._run(operation, "watch")
             return operation
 

@@ -32,8 +32,8 @@ class KeyWatch(AsyncIterator[Entry | None]):
     _driver: Driver
     _near: NearCache | None
     _key: bytes
-    _read: Callable[[float], Awaitable[ReadOperation]]
-    """Reads the key, until a deadline at the latest."""
+    _read: Callable[[float, bytes], Awaitable[ReadOperation]]
+    """Reads the key, until a deadline at the latest; also takes `ReadOperation.known`."""
     _entry_of: Callable[[ReadOperation], Entry | None]
     _on_failure: Callable[[ClusterError], None]
     _every_s: float
@@ -41,6 +41,8 @@ class KeyWatch(AsyncIterator[Entry | None]):
     _watched: WatchedKey | None = None
     _shown: bytes | None = None
     """The version of the last state; empty: the key was absent; None: there was no state yet."""
+    _known: bytes = b""
+    """The record of the last read if it had a value, which nodes then do not send again."""
     _marker: bytes = b""
     """The last record without a value."""
     _began: float = -inf
@@ -57,7 +59,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
             self._began = self._due_at = driver.now()
             watched = self._follow()
             try:
-                reading = await self._read(deadline)
+                reading = await self._read(deadline, self._known)
                 record = single(reading.outcomes)
             except PASSING as error:
                 if driver.is_closed:
@@ -66,6 +68,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
                     self._on_failure(error)
                 self._plan(is_behind=True)
                 continue
+            self._known = record if has_value(record) else b""
             # An owner may tell of a write before a majority has it.
             self._plan(is_behind=watched.stamp > (record or b""))
             if (version := self._version_of(record)) != self._shown:

@@ -191,6 +191,9 @@ class Read:
     keys: list[bytes]
     trace: bytes = b""
     """The span that the request belongs to; empty: it is not traced."""
+    known: list[bytes] = attrs.field(factory=list)
+    """For each key the stamp of a value that the client has, so that the answer may leave it out
+    (`record.without_known`); or an empty list. Releases up to 0.3.0 send every value."""
 
 
 @attrs.frozen
@@ -293,6 +296,10 @@ class DirectRead:
     keys: list[bytes]
     heard: int = 0
     """The sum of the boots that the client last received from this node; see `DirectWrite`."""
+    known: list[bytes] = attrs.field(factory=list)
+    """The stamps of values that the answer may leave out; see `Read`."""
+    is_at_one: bool = False
+    """Whether no other owner is asked; for statistics."""
 
 
 @attrs.define

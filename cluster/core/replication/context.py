@@ -131,7 +131,8 @@ class Counters:
         rounds_let_go: completed writes that were dropped while an owner was still behind, because
             it was unreachable or too many such writes were waiting.
         direct_writes: writes on the direct path.
-        direct_reads: reads on the direct path.
+        direct_reads: reads on the direct path that several owners get.
+        direct_reads_at_one: those that only this owner gets.
         direct_refused: requests on the direct path that were refused.
         direct_taken_over: writes that a client had begun on the direct path, and this node
             continued.
@@ -188,6 +189,7 @@ class Counters:
     rounds_let_go: int = 0
     direct_writes: int = 0
     direct_reads: int = 0
+    direct_reads_at_one: int = 0
     direct_refused: int = 0
     direct_taken_over: int = 0
     outcomes_forgotten: int = 0

@@ -88,6 +88,8 @@ class PendingRequest:
     """Failures by index of the key; None: there are none so far."""
     contended: list[int] = attrs.field(factory=list)
     """Indices of keys that another coordinator has written recently; see `WriteReply`."""
+    known: Sequence[bytes] = ()
+    """For get: the stamps of values that the reply leaves out; see `Read`."""
 
     @property
     def chain(self) -> int:
@@ -195,6 +197,8 @@ class PendingRequest:
 
     def _leave_out(self, reply_bytes_max: int) -> None:
         """Keep the reply smaller than a frame; the client asks again for the rest."""
+        if self.known:
+            self.records = rec.without_known(self.records, self.known)
         size, records = 0, list(self.records)
         written = self.restamped or {}
         for index, record in enumerate(records):

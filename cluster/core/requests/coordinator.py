@@ -265,10 +265,13 @@ class Coordinator:
             self._registers.submit(pending, groups, request)
         elif isinstance(request, (Write, Delete)):
             (self._take_over if request.tried else self._write)(pending, groups, request)
+        elif isinstance(request, Read):
+            pending.known = request.known
+            self._reads.submit(pending, groups)
         else:
-            if not isinstance(request, Read) and request.ttl_ms:
+            if request.ttl_ms:
                 pending.expiry_ms = context.wall_ms + request.ttl_ms
-            if isinstance(request, Read) or not touch_registers(context, pending):
+            if not touch_registers(context, pending):
                 self._reads.submit(pending, groups)
         if pending.open_parts == 0:
             self._on_settled(pending)

@@ -33,7 +33,7 @@ from cluster.core.messages.operations import (
 from cluster.core.replication.admission import TTL_MS_MAX
 from cluster.core.replication.context import CoordinatorContext
 from cluster.core.requests.replica import Replica
-from cluster.core.reserved_keys import any_reserved
+from cluster.core.reserved_keys import PREFIX, any_reserved
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import (
     READING_BYTES,
@@ -87,8 +87,13 @@ class DirectOwner:
             counters.direct_writes += 1
             reply = self._write(session_id, message, refused)
         else:
-            counters.direct_reads += 1
+            if message.is_at_one:
+                counters.direct_reads_at_one += 1
+            else:
+                counters.direct_reads += 1
             reply = replica.look_up(message.request_id, message.deadline, message.keys, refused)
+            if message.known and reply is not None:
+                reply.records = rec.without_known(reply.records, message.known)
         if reply is not None:
             if reply.refused:
                 counters.direct_refused += 1
@@ -133,13 +138,13 @@ class DirectOwner:
 
     def _bad_keys(self, keys: Sequence[bytes]) -> int:
         """The `FailureCode` for invalid keys of a client, or 0."""
-        count, routes = len(keys), self._context.routes
-        if not 0 < count <= REQUEST_KEYS_MAX or (count > 1 and len(set(keys)) < count):
+        if len(keys) == 1:
+            are_valid = 0 < len(keys[0]) <= KEY_BYTES_MAX and not keys[0].startswith(PREFIX)
+        else:
+            are_valid = _are_valid(keys)
+        if not are_valid:  # the coordinator that the client asks next says why
             return FailureCode.INVALID
-        if not min(keys) or max(map(len, keys)) > KEY_BYTES_MAX:  # an empty key sorts first
-            return FailureCode.INVALID
-        if any_reserved(keys):  # the coordinator that the client asks next says why
-            return FailureCode.INVALID
+        routes = self._context.routes
         for group in routes.groups_of(keys):
             if not routes.route(group).local:
                 return FailureCode.NOT_OWNER
@@ -163,10 +168,8 @@ class DirectOwner:
                 return FailureCode.CLOCK_SKEW
         flags = set(map(rec.flags_of, records))
         if not flags <= _WITHOUT_END:
-            if not all(each & (rec.TOMBSTONE | rec.ENCODING_MASK) for each in flags):
-                return FailureCode.INVALID
-            longest_ms = latest_ms + TTL_MS_MAX
-            if any(rec.expiry_of(record) > longest_ms for record in records):
+            has_marker = rec.EXPIRES in flags
+            if has_marker or max(map(rec.expiry_of, records)) > latest_ms + TTL_MS_MAX:
                 return FailureCode.INVALID
         context.clock.observe(hlc_of(highest), wall_ms)  # not too far ahead, as checked above
         return self._no_room(keys, records)
@@ -183,6 +186,13 @@ class DirectOwner:
         ):
             return 0
         return FailureCode.FULL
+
+
+def _are_valid(keys: Sequence[bytes]) -> bool:
+    """Whether a client may name these keys in one request."""
+    if not 0 < len(keys) <= REQUEST_KEYS_MAX or len(set(keys)) < len(keys):
+        return False
+    return all(keys) and max(map(len, keys)) <= KEY_BYTES_MAX and not any_reserved(keys)
 
 
 def _stamps_of(records: Sequence[bytes], lowest: bytes, highest: bytes) -> set[Stamp]:

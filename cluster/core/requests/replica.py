@@ -338,11 +338,10 @@ class Replica:
         """
         held = self._context.table.read_many(keys)
         bytes_max = self._context.settings.reply_bytes_max
-        if not versions:  # then all differ, and usually all are held
-            there = list(filter(None, held))
-            size = sum(map(len, there)) + ITEM_BYTES * len(there)
-            if len(there) == len(keys) and size <= bytes_max:
-                return len(keys), list(range(len(keys))), held
+        if not versions and len(held) == 1:  # the first record always fits
+            return 1, [0], held
+        if not versions and sum(map(len, filter(None, held))) + ITEM_BYTES * len(held) <= bytes_max:
+            return len(held), list(range(len(held))), held
         indices: list[int] = []
         records: list[bytes | None] = []
         size = 0

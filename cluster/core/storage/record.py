@@ -54,6 +54,12 @@ EXPIRY_BYTES: Final = 8
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
 _VERSION_FLAGS: Final = TOMBSTONE | EXPIRES
 
+VALUE_AT: Final = tuple(
+    HEADER_BYTES + (EXPIRY_BYTES if flags & EXPIRES else 0) + (STAMP_BYTES if flags & KEPT else 0)
+    for flags in range(256)
+)
+"""By the flags of a record, the offset at which its value begins."""
+
 FIXED_EXPIRY: Final = 1 << 52
 """This plus a time, as the `ttl_ms` of a write, is that very expiry. Nodes of 0.2.0 refuse it."""
 
@@ -67,6 +73,7 @@ _NO_STAMP_END: Final = _NO_STAMP + b"\xff"
 """A value above every record without a stamp that `check` would look at: their flags are below
 0xff."""
 _PLAIN: Final = frozenset((BYTES, STR, MSGPACK, CUSTOM))
+_EXPIRING: Final = frozenset(each | EXPIRES for each in _PLAIN)
 _DELETED: Final = {TOMBSTONE}
 _ONLY_BYTES: Final = {bytes}
 flags_of: Final[Callable[[bytes], int]] = operator.itemgetter(FLAGS_AT)
@@ -115,20 +122,19 @@ def expiry_of(record: bytes) -> int:
 
 def value_of(record: bytes) -> bytes:
     """The encoded value; empty for tombstones and expiry markers."""
-    return record[_value_at(record[FLAGS_AT]) :]
+    return record[VALUE_AT[record[FLAGS_AT]] :]
 
 
-def _value_at(flags: int) -> int:
-    """The offset at which the value of a record with these flags begins."""
-    start = _EXPIRY_END if flags & EXPIRES else HEADER_BYTES
-    return start + STAMP_BYTES if flags & KEPT else start
+def head_of(record: bytes) -> bytes:
+    """All of a record that stands before its value."""
+    return record[: VALUE_AT[record[FLAGS_AT]]]
 
 
 def body_of(record: bytes) -> bytes:
     """`encoding byte | value`, as a client sends and receives it."""
     flags = record[FLAGS_AT]
     if flags > ENCODING_MASK:
-        return _BYTE[flags & ENCODING_MASK] + record[_value_at(flags) :]
+        return _BYTE[flags & ENCODING_MASK] + record[VALUE_AT[flags] :]
     return record[FLAGS_AT:]
 
 
@@ -166,7 +172,7 @@ def value_stamp_of(record: bytes) -> Stamp:
     flags = record[FLAGS_AT]
     if not flags & KEPT:
         return record[:STAMP_BYTES]
-    end = _value_at(flags)
+    end = VALUE_AT[flags]
     return record[end - STAMP_BYTES : end]
 
 
@@ -288,6 +294,42 @@ def are_plain(records: Iterable[bytes | None]) -> bool:
     return {record[FLAGS_AT] for record in records if record is not None} <= _PLAIN
 
 
+def unusual_among(records: Sequence[bytes | None], wall_ms: int) -> list[int]:
+    """The positions of records that have no value, have expired or are KEPT.
+
+    Clients see all others as they are.
+    """
+    now = wall_ms.to_bytes(EXPIRY_BYTES, "big")
+    return [
+        at
+        for at, record in enumerate(records)
+        if record is not None
+        and (flags := record[FLAGS_AT]) not in _PLAIN
+        and (flags not in _EXPIRING or record[HEADER_BYTES:_EXPIRY_END] <= now)
+    ]
+
+
+def without_known(records: Sequence[bytes | None], known: Sequence[Stamp]) -> list[bytes | None]:
+    """Cut off the values that a reader has already; `known` has a stamp of a value for each record.
+
+    Stamps, flags and expiry stay, so the reader can judge these records like whole ones.
+    """
+    return [
+        head_of(record) if record is not None and value_stamp_of(record) == stamp else record
+        for record, stamp in zip(records, known, strict=False)
+    ]
+
+
+def with_known(record: bytes | None, known: bytes) -> bytes | None:
+    """Undo `without_known` for a reader that has the record `known`. Both are `as_seen`."""
+    if record is None or stamp_of(record) != stamp_of(known):
+        return record
+    if not record[FLAGS_AT] & ENCODING_MASK:
+        return record
+    head = head_of(record)
+    return known if known.startswith(head) else head + value_of(known)
+
+
 def check_many(
     records: Sequence[bytes], value_bytes_max: int = VALUE_BYTES_MAX
 ) -> tuple[bytes, bytes]:
@@ -309,6 +351,9 @@ def check_many(
     """
     if not records:
         return b"", b""
+    if len(records) == 1:
+        only = check(records[0], value_bytes_max)
+        return only, only
     if set(map(type, records)) == _ONLY_BYTES and min(map(len, records)) >= HEADER_BYTES:
         flags = set(map(flags_of, records))
         longest = max(map(len, records)) - HEADER_BYTES

@@ -38,7 +38,7 @@ class Sample:
     Attributes:
         number: the wall clock at its end, in steps since the epoch.
         seconds: how long it covers; longer than a step after a pause of the process.
-        requests: requests of clients that were coordinated and answered.
+        requests: requests of clients that were coordinated and answered, and reads at ONE.
         failures: how many of them failed.
         direct_reads: reads on the direct path: each is counted by a majority of the owners.
         direct_writes: writes on the direct path: each is counted by all owners.
@@ -109,6 +109,8 @@ class _Totals:
     memory_bytes: int
     unavailable: int
     latency: Sequence[int]
+    reads_at_one: int
+    """Those on the direct path. They are among `requests`, since no other node counts them."""
     direct_latency: Sequence[int]
     """Only some requests on the direct path are timed."""
     busy_s: float | None
@@ -119,8 +121,10 @@ class _Totals:
 
     @classmethod
     def read(cls, registry: Registry) -> "_Totals":
+        reads_at_one = total_of(registry, "direct_requests_total", "read_at_one")
         return cls(
-            requests=total_of(registry, "operations_total"),
+            requests=total_of(registry, "operations_total") + reads_at_one,
+            reads_at_one=reads_at_one,
             failures=total_of(registry, "operations_total")
             - total_of(registry, "operations_total", "ok"),
             direct_reads=total_of(registry, "direct_requests_total", "read"),
@@ -268,6 +272,7 @@ def _latency(before: _Totals, after: _Totals) -> Buckets:
         counts[bucket], refused = max(0, count - refused), max(0, refused - count)
     timed = _growth(before.direct_latency, after.direct_latency)
     direct = after.direct_reads + after.direct_writes - before.direct_reads - before.direct_writes
+    direct += after.reads_at_one - before.reads_at_one
     weight = direct / max(1, sum(timed))
     return _buckets([a + round(b * weight) for a, b in zip(counts, timed, strict=True)])
 

@@ -162,6 +162,11 @@ def _has_tiny_turns(context: ReaderContext) -> bool:
     return context.node.environment.buggify("reader_slices_of_one")
 
 
+def _work_of(request: Any) -> int:
+    """Return the work of a request that begins, without that of its bytes."""
+    return REQUEST_WORK + len(getattr(request, "keys", ()))
+
+
 def may_follow(principal: Principal) -> bool:
     """Whether a principal may subscribe to changes, which concern all keys."""
     return principal.may(REQUESTS[Follow], (b"",))
@@ -329,7 +334,11 @@ class ClientReader:
         self._take_ticket(frame.ticket)
         requests = self._sort(frame)
         turn.work += DECODING_WORK * (1 + len(frame.messages))
-        if requests:
+        if len(requests) == 1 and turn.waited_until is None:  # neither to split, nor overdue
+            turn.work += len(data) // BYTES_PER_WORK + _work_of(requests[0])
+            turn.arrived_at = arrived_at  # as for all frames of such a turn
+            self._add_to_batch(turn, frame.header, requests, len(data))
+        elif requests:
             each_bytes = len(data) // len(requests)
             self._open = _OpenFrame(arrived_at, frame.header, deque(requests), each_bytes)
         else:
@@ -349,20 +358,23 @@ class ClientReader:
                 turn.work += REFUSAL_WORK
             else:
                 begun.append(request)
-                turn.work += REQUEST_WORK + len(getattr(request, "keys", ()))
+                turn.work += _work_of(request)
         if not requests:
             self._open = None
         if frame.arrived_at < turn.arrived_at:  # noqa: PLR1730 - min() costs three times as much
             turn.arrived_at = frame.arrived_at
-        if not begun:
-            return
-        size_bytes = frame.request_bytes * len(begun)
-        if turn.batch is not None and not turn.batch.accepts(frame.header):  # another ring
+        if begun:
+            self._add_to_batch(turn, frame.header, begun, frame.request_bytes * len(begun))
+
+    def _add_to_batch(
+        self, turn: _Turn, header: FrameHeader, requests: list[Any], size_bytes: int
+    ) -> None:
+        if turn.batch is not None and not turn.batch.accepts(header):  # another ring
             self._submit(turn)
         if turn.batch is None:
-            turn.batch = ArrivedBatch(frame.header, begun, size_bytes)
+            turn.batch = ArrivedBatch(header, requests, size_bytes)
         else:
-            turn.batch.add(frame.header, begun, size_bytes)
+            turn.batch.add(header, requests, size_bytes)
 
     def _is_overdue(self, request: Any, arrived_at: float, now: float) -> bool:
         has_deadline = not isinstance(request, UNANSWERED)

@@ -55,7 +55,9 @@ class RequestSamples:
             owners = 1
             if kind in _DIRECT:
                 is_direct = True
-                owners = quorum(copies) if kind is DirectRead else copies
+                owners = copies
+            if isinstance(request, DirectRead):
+                owners = 1 if request.is_at_one else quorum(copies)
             self.keys.note(request.keys, now, owners, is_write=kind not in _READS)
         if not is_direct:
             return

@@ -28,6 +28,18 @@ _LIKE_HTTP: Final = b" HTTP/1."
 """Follows the path in every request that a proxy may be waiting for."""
 _SHORT_HEADS: Final = [bytes((FIN | BINARY, MASKED | size)) + _NO_MASK for size in range(TWO_BYTES)]
 _long_head: Final = struct.Struct(">BBH4x").pack
+_unmasked_short_head: Final = struct.Struct(">BB").pack
+_unmasked_long_head: Final = struct.Struct(">BBH").pack
+
+
+def accepted_frame(message: bytes) -> bytes:
+    """Encode a message of the end that has accepted; it has no mask."""
+    size = len(message)
+    if size < TWO_BYTES:
+        return _unmasked_short_head(FIN | BINARY, size) + message
+    if size < 1 << 16:
+        return _unmasked_long_head(FIN | BINARY, TWO_BYTES, size) + message
+    return frame_of(BINARY, message, None)
 
 
 def dialled_frame(message: bytes, rng: random.Random) -> bytes:

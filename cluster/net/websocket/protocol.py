@@ -34,6 +34,7 @@ from cluster.net.websocket.frames import (
     PONG,
     TEXT,
     TWO_BYTES,
+    accepted_frame,
     frame_of,
     masked,
 )
@@ -123,7 +124,7 @@ class WebSocketProtocol:
 
     def framed(self, message: bytes) -> bytes:
         """A message as it is sent."""
-        return frame_of(BINARY, message, None)
+        return accepted_frame(message)
 
     def close(self, code: int = CLOSE_NORMAL, reason: str = "") -> None:
         """Write a close frame with a code and a reason; nothing may be sent afterwards."""

@@ -25,7 +25,8 @@ from cluster.core.journal.turns import (
 from cluster.core.messages.operations import (
     ClientRequest,
     DirectMissed,
-    DirectRequest,
+    DirectRead,
+    DirectWrite,
     ReplicaReadReply,
     ReplicaWriteReply,
     Settled,
@@ -119,6 +120,10 @@ class Replicator(Behaviour[Any]):
     """The actor that owns the record table, and serves clients and peers; see the module."""
 
     never_waits = True
+    _is_timed = False
+    """Whether the context has the time of the current batch of mail."""
+    _has_only_read = True
+    """Whether that batch has only served direct reads so far, which leave nothing to do."""
 
     def __init__(self, node: NodeContext, options: ReplicatorOptions) -> None:
         self._node: Final = node
@@ -149,8 +154,6 @@ class Replicator(Behaviour[Any]):
         self._boots_told = self._boots.as_rows()
         self._question: tuple[JournalQuestion, int] | None = None
         """The journal's open question, and the id of that message."""
-        self._is_timed = False
-        """Whether the context has the time of the current batch of mail."""
         self._mail: Final = PeerMail(self._context)
         self._memory: Final = MemoryManager(node, self._coordinator, self._table, memory_limit)
         self._memory_watch: Final = MemoryWatch(node, self._context, options.machine)
@@ -256,12 +259,24 @@ class Replicator(Behaviour[Any]):
             self._context.wall_ms = self._environment.wall_ms(now)
             if now >= self._memory_watch.look_at:
                 self._memory_watch.look()
+                self._has_only_read = False
+        if type(message) is not ClientBatch:
+            self._has_only_read = False
         self._handlers[type(message)](ctx, message)
 
     def settled(self, ctx: Context[Any]) -> None:
         """Send all output of the last batch of mail, one item per receiver."""
+        self._context.now = ctx.now()  # includes the time that the mail took
+        self._is_timed = False
+        if self._has_only_read:
+            self._let_out(ctx)
+        else:
+            self._has_only_read = True
+            self._settle_changes(ctx)
+
+    def _settle_changes(self, ctx: Context[Any]) -> None:
+        """Begin the rounds of a batch, send its output, and plan what follows from its changes."""
         coordinator = self._coordinator
-        self._context.now, self._is_timed = ctx.now(), False  # includes the time that the mail took
         while coordinator.flush():
             self._let_out(ctx)  # other nodes work on it while this one continues
         if self._wait_idle:
@@ -349,21 +364,14 @@ class Replicator(Behaviour[Any]):
         requests: list[ClientRequest | Settled] = []
         unanswered = 0
         for request in batch.requests:
-            if not isinstance(request, DirectRequest):
-                requests.append(request)
-                continue
-            reply = self._direct.serve(session_id, request, same_ring=same_ring)
-            if isinstance(request, DirectMissed):
-                continue
-            chain, outcome = chain_of(session_id, request.request_id), _outcome_of(reply)
-            name, keys = type(request).__name__, len(request.keys)
-            ctx.note(name, chain=chain, cause=chain, outcome=outcome, bytes=keys)
-            if reply is not None:
-                if isinstance(reply, ReplicaReadReply):
-                    self._metrics.read(reply.records, context.wall_ms)
-                context.answer(session_id, reply)
+            if type(request) is not DirectRead:
+                self._has_only_read = False
+            if isinstance(request, (DirectRead, DirectWrite)):
+                unanswered += not self._serve_direct(ctx, session_id, request, same_ring=same_ring)
+            elif isinstance(request, DirectMissed):
+                self._direct.report_missed(request, same_ring=same_ring)
             else:
-                unanswered += 1  # it came too late
+                requests.append(request)
         if self._spans is not None:
             self._spans.received(session_id, requests, context.now)
         if requests:
@@ -376,6 +384,28 @@ class Replicator(Behaviour[Any]):
             unanswered += self._submit(batch, requests)
         if unanswered:
             batch.on_unanswered(unanswered)
+
+    def _serve_direct(
+        self,
+        ctx: Context[Any],
+        session_id: int,
+        request: DirectRead | DirectWrite,
+        *,
+        same_ring: bool,
+    ) -> bool:
+        """Answer a request on the direct path; returns False if it came too late for that."""
+        reply = self._direct.serve(session_id, request, same_ring=same_ring)
+        chain = chain_of(session_id, request.request_id)
+        name = type(request).__name__
+        ctx.note(
+            name, chain=chain, cause=chain, outcome=_outcome_of(reply), bytes=len(request.keys)
+        )
+        if reply is None:
+            return False
+        if isinstance(reply, ReplicaReadReply):
+            self._metrics.read(reply.records, self._context.wall_ms)
+        self._context.answer(session_id, reply)
+        return True
 
     def _submit(self, batch: ClientBatch, requests: list[ClientRequest | Settled]) -> int:
         if batch.is_ordered and self._reserved is not None:

@@ -72,13 +72,13 @@ class MsgpackFormat:
                 limit.
         """
         size, longest = len(frame), self._list_max
-        if size < SKIMMED_BYTES_MIN:
-            longest = min(longest, size)
-        elif reason := flaw_of(frame, strict=True):
+        if size >= SKIMMED_BYTES_MIN and (reason := flaw_of(frame, strict=True)):
             raise ProtocolError(reason)
         try:
             if size >= COUNTED_BYTES_MIN:
                 return _counted(frame, longest, self._items_max)
+            if size <= longest:  # by default, no list may be longer than the frame has bytes
+                return msgpack.unpackb(frame)
             return msgpack.unpackb(
                 frame, strict_map_key=True, max_array_len=longest, max_map_len=longest
             )

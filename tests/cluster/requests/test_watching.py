@@ -98,8 +98,8 @@ def answer_once(states, record):
     """Let the next read of a watch return this record."""
     read = states._read
 
-    async def other(deadline):
-        states._read, operation = read, await read(deadline)
+    async def other(*arguments):
+        states._read, operation = read, await read(*arguments)
         operation.outcomes = [record]
         return operation
 

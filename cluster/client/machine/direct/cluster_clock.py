@@ -32,9 +32,11 @@ unchanged.
 class ClusterClock:
     """Makes strictly increasing readings close to the clocks of the nodes."""
 
-    __slots__ = ("_at", "_heard", "_last", "_offset_ms")
+    __slots__ = ("_at", "_heard", "_last", "_offset_ms", "is_known")
 
     def __init__(self) -> None:
+        self.is_known = False
+        """Whether any node has sent its clock."""
         self._heard = 0
         """The last reading of a node; 0: there was none."""
         self._at = 0.0
@@ -51,11 +53,7 @@ class ClusterClock:
                 least_ms = self._offset_ms - (now - self._at) * FALLS_MS_PER_S
                 offset_ms = max(offset_ms, least_ms)
             self._heard, self._at, self._offset_ms = reading, now, offset_ms
-
-    @property
-    def is_known(self) -> bool:
-        """Whether any node has sent its clock."""
-        return self._heard > 0
+            self.is_known = True
 
     def wall_ms(self, now: float) -> int:
         """Return the wall clock of the nodes in milliseconds; it never goes back.

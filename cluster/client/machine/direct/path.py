@@ -7,8 +7,10 @@ the same moment share one, and a batch has one for each thousand keys.
 The client handles the frequent, simple cases: a write that enough owners accept, with a new stamp
 if a majority refuses the first; and a read for which all answers agree. It hands everything else
 over to a coordinator, through `in_flight.operations`: if an owner cannot be reached, recovers its
-copies, is late or refuses, if answers differ, for registers, and after a change of the ring. A
-write that is handed over includes the stamps with which it was tried (`BatchOperation.tried`),
+copies, is late or refuses, if answers differ or are older than the session, for registers, and
+after a change of the ring.
+
+A write that is handed over includes the stamps with which it was tried (`BatchOperation.tried`),
 since an owner may have stored it. The coordinator continues with the latest of them.
 
 If owners are late or overloaded, a hand-over makes busy nodes do the same work twice. So it counts
@@ -22,9 +24,16 @@ the same as when a coordinator exits.
 
 from collections.abc import Callable, Iterable, Sequence
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from cluster.client.machine.direct.cluster_clock import ClusterClock
+from cluster.client.machine.direct.rounds import (
+    AnswerFindings,
+    DirectReads,
+    DirectRound,
+    DirectWrites,
+    Piece,
+)
 from cluster.client.machine.in_flight.operations import OperationsInFlight
 from cluster.client.machine.in_flight.refusals import RefusedKey, refusal_of
 from cluster.client.machine.in_flight.slow_nodes import SlowNodes
@@ -53,12 +62,10 @@ from cluster.core.messages.operations import (
 from cluster.core.owners.calm import Calm
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replication.shares import TOGETHER_S
+from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import STAMP_BYTES, client_boot, hlc_of, is_ballot, stamp
-from cluster.core.values import BootId, Level, NodeId, hash_of
-
-if TYPE_CHECKING:  # imported with the first round: short programs have none
-    from cluster.client.machine.direct.rounds import AnswerFindings, DirectRound, Piece
-    from cluster.core.ring.ring import RingView
+from cluster.core.storage.record import with_known
+from cluster.core.values import BootId, Level, NodeId, Stamp, hash_of
 
 _REPLIES: Final = frozenset((ReplicaWriteReply, ReplicaReadReply, Refused))
 """The types of messages that may answer a round."""
@@ -68,11 +75,10 @@ DIRECT_IN_FLIGHT_MAX: Final = 64
 owns all keys.
 """
 
-BODY_BYTES_MAX: Final = 16 * 1024
-"""Longer values are sent once, to a coordinator, instead of to each owner."""
-
-BATCH_BYTES_MAX: Final = 256 * 1024
-"""A batch with more bytes of keys and values is sent to a coordinator, too."""
+DIRECT_BYTES_MAX: Final = 256 * 1024
+"""Operations with more bytes of keys and values are sent once, to a coordinator, instead of to each
+owner.
+"""
 
 DELIVERY_S: Final = 0.5
 """Seconds after which an owner counts as having missed a completed write that it has not
@@ -85,19 +91,33 @@ REST_MAX: Final = 1024
 uses the direct path. The number doubles each time, and halves after each operation that succeeded.
 """
 
-_LEVELS: Final = frozenset((Level.QUORUM, Level.ALL))
-"""At ONE a single owner is enough, and at LINEARIZABLE a coordinator has to order the requests."""
+_LEVELS: Final[dict[type[BatchOperation], tuple[Level, ...]]] = {
+    ReadOperation: (Level.QUORUM, Level.ONE, Level.ALL),
+    WriteOperation: (Level.QUORUM, Level.ALL),
+    DeleteOperation: (Level.QUORUM, Level.ALL),
+}
+"""The kinds of operations for the direct path, with their levels. A write at ONE is sent only once,
+and at LINEARIZABLE a coordinator has to order the requests.
+"""
 
 _LASTING: Final = frozenset(
     (FailureCode.FULL, FailureCode.OVERLOADED, FailureCode.WARMING, FailureCode.CLOCK_SKEW)
 )
 """Refusals that the next write would probably meet, too."""
 
-_KINDS: Final = frozenset((ReadOperation, WriteOperation, DeleteOperation))
-
 _Way: TypeAlias = tuple[ClientLink, ...]
 """All owners of a group of partitions if each of them can be asked; otherwise empty."""
 _Slot: TypeAlias = tuple[type[BatchOperation], Level, bool]
+
+
+class _RoundPlan(NamedTuple):
+    """What all rounds with the same owners and level have in common; see `DirectRound`."""
+
+    owners: tuple[NodeId, ...]
+    need: int
+    keys_max: int
+    readers: list[dict[ClientLink, None]]
+    """The sets of owners that reads ask in turn, to spread their load."""
 
 
 class DirectQuorums:
@@ -151,10 +171,7 @@ class DirectQuorums:
         """The owners to ask, by group of partitions."""
         self._boots: dict[NodeId, BootId] = {}
         """The latest known boot of each node: answers of older ones do not count any more."""
-        self._needed: dict[tuple[_Way, Level], tuple[tuple[NodeId, ...], int, int]] = {}
-        """For each group of owners and level: the ids of the owners, how many have to answer, and
-        how many single keys may share a round.
-        """
+        self._plans: dict[tuple[_Way, Level], _RoundPlan] = {}
         self._calm: Final = Calm()
         self._heard_at = 0.0
         """When the last message of any node arrived."""
@@ -207,11 +224,15 @@ class DirectQuorums:
 
     def _suits(self, operation: BatchOperation) -> bool:
         """Whether an operation is of a kind and size for the direct path."""
-        if type(operation) not in _KINDS or operation.level not in _LEVELS:
+        if operation.level not in _LEVELS.get(type(operation), ()):
             return False
-        if len(operation.keys) == 1:
-            return _body_bytes(operation) <= BODY_BYTES_MAX
-        return not sizes_of(operation, min(BATCH_BYTES_MAX, self._operations.request_bytes_max))
+        is_single = len(operation.keys) == 1
+        if is_single and type(operation) is not WriteOperation:
+            return True
+        bytes_max = min(DIRECT_BYTES_MAX, self._operations.request_bytes_max)
+        return (
+            _body_bytes(operation) <= bytes_max if is_single else not sizes_of(operation, bytes_max)
+        )
 
     def _ways_of(self, keys: Sequence[bytes]) -> Sequence[_Way]:
         """Return the different sets of owners of these keys; empty if a coordinator is needed."""
@@ -228,7 +249,7 @@ class DirectQuorums:
         ways = [self._way(view, group) for group in found]
         return ways if all(ways) else ()
 
-    def _way(self, view: "RingView", group: int) -> _Way:
+    def _way(self, view: RingView, group: int) -> _Way:
         way = self._ways.get(group)
         if way is None:
             owners, later = view.owner_sets[group]
@@ -241,14 +262,14 @@ class DirectQuorums:
         """Add keys with these owners to a round; single keys share one."""
         slot, way = (type(operation), operation.level, indices[0] in operation.tried), ways[0]
         if len(operation.keys) > 1:
-            round_ = self._new_round(slot, way)
+            round_ = self._new_round(slot, way, operation.keys[indices[0]])
             round_.pieces.append((operation, indices))
         else:
             key = operation.keys[0]
             size_bytes = len(key) + _body_bytes(operation)
             gathering = self._gathering.get(slot)
             if gathering is None or not gathering.fits(key, size_bytes, way[0].bundle_bytes_max):
-                gathering = self._gathering[slot] = self._new_round(slot, way)
+                gathering = self._gathering[slot] = self._new_round(slot, way, key)
             round_ = gathering
             round_.join(operation, size_bytes)
         for each in ways:
@@ -256,35 +277,35 @@ class DirectQuorums:
                 round_.is_mixed = True
                 self._queue(round_, round_.widen(each, self._turn))
 
-    def _new_round(self, slot: _Slot, way: _Way) -> "DirectRound":
+    def _new_round(self, slot: _Slot, way: _Way, first_key: bytes) -> DirectRound:
         """Start a round that is not sent yet, for keys with these owners."""
-        from cluster.client.machine.direct.rounds import (  # noqa: PLC0415 - see above
-            DirectReads,
-            DirectWrites,
-        )
-
         kind, level, _ = slot
-        known = self._needed.get((way, level))
-        if known is None:
-            keys_max = min(
-                int(DIRECT_SHARED_KEYS_MAX * self._nodes_per_owner), DIRECT_BATCH_KEYS_MAX
-            )
-            known = tuple(link.node_id for link in way), level.needed(len(way)), keys_max
-            self._needed[way, level] = known
-        owners, need, keys_max = known
+        owners, need, keys_max, readers = self._plans.get((way, level)) or self._plan(way, level)
         round_: DirectRound
         if kind is not ReadOperation:
-            round_ = DirectWrites(need, owners, way, dict.fromkeys(way), slot, keys_max)
+            round_ = DirectWrites(need, owners, way, dict.fromkeys(way), slot, keys_max, len(way))
+        elif level is Level.ONE and (link := self._router.one(first_key)) and link in way:
+            # This owner coordinates the writes of the key, so it has them first.
+            round_ = DirectReads(need, owners, way, {link: None}, slot, keys_max, need)
         else:
             self._turn += 1
-            start = self._turn % len(way)  # to spread the load of reads
-            asked = dict.fromkeys((way[start:] + way[:start])[:need])
-            round_ = DirectReads(need, owners, way, asked, slot, keys_max)
+            asked = readers[self._turn % len(way)].copy()
+            round_ = DirectReads(need, owners, way, asked, slot, keys_max, need)
         self._leaving[round_] = None
         self._queue(round_, round_.asked)
         return round_
 
-    def _queue(self, round_: "DirectRound", links: Iterable[ClientLink]) -> None:
+    def _plan(self, way: _Way, level: Level) -> _RoundPlan:
+        need = level.needed(len(way))
+        plan = self._plans[way, level] = _RoundPlan(
+            tuple(link.node_id for link in way),
+            need,
+            min(int(DIRECT_SHARED_KEYS_MAX * self._nodes_per_owner), DIRECT_BATCH_KEYS_MAX),
+            [dict.fromkeys((way[start:] + way[:start])[:need]) for start in range(len(way))],
+        )
+        return plan
+
+    def _queue(self, round_: DirectRound, links: Iterable[ClientLink]) -> None:
         for link in links:
             link.direct.append(round_)
             self._requests.send_now(link)
@@ -304,36 +325,40 @@ class DirectQuorums:
                 self._begin(round_, now)
             if round_.request_id in self._open and link in round_.asked:
                 link.outstanding += 1
-                link.unanswered_since = min(link.unanswered_since, now)
+                if link.unanswered_since == inf:
+                    link.unanswered_since = now
                 round_.waits_for[link.node_id] = link
-                messages.append(round_.message(link))
-                name = type(messages[-1]).__name__
+                message = round_.message(link)
+                messages.append(message)
+                name = type(message).__name__
                 round_.steps.append((now, "attempt", name, link.node_id, round_.chain, 0.0))
         return messages
 
-    def _begin(self, round_: "DirectRound", now: float) -> None:
+    def _begin(self, round_: DirectRound, now: float) -> None:
         """Give a round its id and stamp, and wait for its answers."""
         self._has_left(round_)
-        round_.pieces = round_.left()
+        round_.end_joining()
         if not round_.pieces:
             return
-        reading = self.clock.tick(now, self._session.clock)
-        self._session.observe(reading)
-        round_.begin(self._requests.new_id(), stamp(reading, self._boot))
+        round_.sent_at = now
+        round_.begin(self._requests.new_id(), self._new_stamp)
         round_.chain = chain_of(self._requests.session_id, round_.request_id)
-        for operation, _ in round_.pieces:
-            operation.steps += (round_.steps,)
+        operation = round_.pieces[0][0]
         if len(round_.pieces) == 1 and not operation.chain:
             operation.chain = round_.chain
-        round_.sent_at = now
         if round_.is_mixed:
             view = self._router.view
             assert view is not None, "a change of the ring ends all rounds"
-            round_.spread(view.owner_sets_of(round_.column()))
+            round_.spread(view.owner_sets_of(round_.column))
             round_.alone_at = min(now + TOGETHER_S, round_.half_time_at)
             self._wake_by(round_.alone_at)
         self._open[round_.request_id] = round_
         self._look(round_, now + self._slow_nodes.late_after_s)
+
+    def _new_stamp(self, now: float) -> Stamp:
+        reading = self.clock.tick(now, self._session.clock)
+        self._session.observe(reading)
+        return stamp(reading, self._boot)
 
     def unsendable(self, request_id: int) -> bool:
         """Handle a request that cannot be encoded; returns False if it is not from a round."""
@@ -358,7 +383,8 @@ class DirectQuorums:
                 return True
         round_ = self._open.get(reply.round_id)
         if round_ is not None:
-            self._has_answered(round_, node, answer_name(reply), now)
+            is_ok = not (reply.refused or (kind is ReplicaWriteReply and reply.higher))
+            self._has_answered(round_, node, "ok" if is_ok else answer_name(reply), now)
             if reply.refused:
                 self._note_refusal(round_, node, reply.refused, now)
             elif not self._count(round_, node, reply, now):
@@ -368,7 +394,7 @@ class DirectQuorums:
 
     def _count(
         self,
-        round_: "DirectRound",
+        round_: DirectRound,
         node: NodeId,
         reply: ReplicaWriteReply | ReplicaReadReply,
         now: float,
@@ -408,7 +434,7 @@ class DirectQuorums:
         self._go_on(round_, now)
         return True
 
-    def _note_refusal(self, round_: "DirectRound", node: NodeId, code: int, now: float) -> None:
+    def _note_refusal(self, round_: DirectRound, node: NodeId, code: int, now: float) -> None:
         round_.refused[node] = code
         if code in _LASTING:
             self._calm.note_refusal(node, now)
@@ -427,7 +453,7 @@ class DirectQuorums:
             if round_.void(node, boot):
                 self._continue_by_coordinator(round_)
 
-    def _apply(self, round_: "DirectRound", findings: "AnswerFindings", now: float) -> None:
+    def _apply(self, round_: DirectRound, findings: AnswerFindings, now: float) -> None:
         """Carry out what follows from an answer."""
         asked = round_.asked_per_key
         for piece, outcome in findings.settled:
@@ -439,17 +465,23 @@ class DirectQuorums:
         if findings.settled:
             if round_.waits_for and (round_.is_done or round_.is_over):
                 self._wait_no_more(round_)
-            self._next_rest = max(self._next_rest // 2, REST_FIRST)
+            if self._next_rest > REST_FIRST:
+                self._next_rest //= 2
         if findings.apart:
             self._pass_on(findings.apart, round_.overload)
 
-    def _settle(self, piece: "Piece", outcome: Any, asked: int) -> None:
+    def _settle(self, piece: Piece, outcome: Any, asked: int) -> None:
         """Give keys of an operation their outcome."""
         operation, indices = piece
         session, ring, keys = self._session, self._router.ring, operation.keys
         if len(keys) > 1:
             keys = rows(keys, indices)
         if isinstance(operation, ReadOperation):
+            if operation.level is Level.ONE and any(map(session.is_stale, keys, outcome)):
+                self._pass_on([piece])
+                return
+            if operation.known:
+                outcome = [with_known(outcome[0], operation.known)]
             session.read(keys, outcome)
             operation.set_outcomes(indices, outcome)
         else:
@@ -462,7 +494,7 @@ class DirectQuorums:
         self._operations.budget.successes += 1
         self._operations.concluded(operation)
 
-    def _write_again(self, piece: "Piece", held: bytes, now: float) -> None:
+    def _write_again(self, piece: Piece, held: bytes, now: float) -> None:
         """Restamp keys for which an owner has a newer record, in a new round."""
         operation, indices = piece
         ways = () if is_ballot(held) else self._ways_of(rows(operation.keys, indices))
@@ -475,7 +507,7 @@ class DirectQuorums:
 
     # ---------------------------------------------------------------- ends
 
-    def _go_on(self, round_: "DirectRound", now: float) -> None:
+    def _go_on(self, round_: DirectRound, now: float) -> None:
         """Close a round, pass it to a coordinator or wait, depending on its answers."""
         if round_.is_over:
             self._close(round_)
@@ -484,7 +516,7 @@ class DirectQuorums:
         elif round_.is_hopeless or not (round_.waits_for or round_.is_leaving):
             self._give_up(round_, now)
 
-    def _give_up(self, round_: "DirectRound", now: float) -> None:
+    def _give_up(self, round_: DirectRound, now: float) -> None:
         """Settle the keys that have enough answers; a coordinator continues with the rest."""
         findings = round_.cut_short(self.clock, now)
         if findings is None:
@@ -493,13 +525,13 @@ class DirectQuorums:
             self._apply(round_, findings, now)
             self._go_on(round_, now)
 
-    def _has_answered(self, round_: "DirectRound", node: NodeId, how: str, now: float) -> None:
+    def _has_answered(self, round_: DirectRound, node: NodeId, how: str, now: float) -> None:
         round_.steps.append((now, "answer", how, node, round_.chain, 0.0))
         link = round_.waits_for.pop(node, None)
         if link is not None:
             link.outstanding -= 1
 
-    def _wait_no_more(self, round_: "DirectRound") -> None:
+    def _wait_no_more(self, round_: DirectRound) -> None:
         """Stop waiting for the owners that have not answered, so that they do not count as late.
 
         This leaves out nodes that are late already, and were asked for their ring.
@@ -510,12 +542,12 @@ class DirectQuorums:
                 link.unanswered_since = inf
         round_.waits_for.clear()
 
-    def _close(self, round_: "DirectRound") -> None:
+    def _close(self, round_: DirectRound) -> None:
         if round_.waits_for:
             self._wait_no_more(round_)
         self._open.pop(round_.request_id, None)
 
-    def _continue_by_coordinator(self, round_: "DirectRound") -> None:
+    def _continue_by_coordinator(self, round_: DirectRound) -> None:
         """Let a coordinator continue with the keys that have no outcome."""
         if round_.is_done:
             self._request_hints(round_)
@@ -529,7 +561,7 @@ class DirectQuorums:
             round_.untry()
         self._pass_on(round_.left(), round_.overload)
 
-    def _pass_on(self, pieces: Iterable["Piece"], overload: Refused | None = None) -> None:
+    def _pass_on(self, pieces: Iterable[Piece], overload: Refused | None = None) -> None:
         """Hand keys over to a coordinator; after a refusal for overload, as a retry."""
         for operation, indices in pieces:
             if operation.done:
@@ -570,7 +602,7 @@ class DirectQuorums:
                 self._look(round_, round_.half_time_at)
         return [link for link in late if link.is_up]
 
-    def _look(self, round_: "DirectRound", at: float) -> None:
+    def _look(self, round_: DirectRound, at: float) -> None:
         round_.look_at = at
         self._wake_by(at)
 
@@ -579,7 +611,7 @@ class DirectQuorums:
             self.at = at
             self._operations.wake_by(at)
 
-    def _request_hints(self, round_: "DirectRound") -> list[ClientLink]:
+    def _request_hints(self, round_: DirectRound) -> list[ClientLink]:
         """Ask an owner to keep hints for those that have not acknowledged a completed write."""
         self._close(round_)
         behind, keys_by_keeper = round_.missed()
@@ -591,7 +623,7 @@ class DirectQuorums:
     def set_links(self, links: Iterable[ClientLink], now: float) -> None:
         """Set the nodes that can be asked."""
         self._ways.clear()
-        self._needed.clear()
+        self._plans.clear()
         self._fit = {
             link.node_id: link
             for link in links
@@ -626,13 +658,13 @@ class DirectQuorums:
         for round_ in list(self._open.values()):
             self._continue_by_coordinator(round_)
 
-    def _dissolve(self, round_: "DirectRound") -> None:
+    def _dissolve(self, round_: DirectRound) -> None:
         """Hand an unsent round over to a coordinator."""
         pieces, round_.pieces = round_.left(), []
         self._has_left(round_)
         self._pass_on(pieces)
 
-    def _has_left(self, round_: "DirectRound") -> None:
+    def _has_left(self, round_: DirectRound) -> None:
         """Remove a round from the unsent ones, so that no operation joins it any more."""
         self._leaving.pop(round_, None)
         if self._gathering.get(round_.slot) is round_:

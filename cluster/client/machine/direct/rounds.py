@@ -7,8 +7,7 @@ which keys join a round, and what happens to it.
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Sequence
-from itertools import chain
+from collections.abc import Callable, Collection, Sequence
 from math import inf
 from typing import Any, Final, TypeAlias
 
@@ -16,7 +15,13 @@ import attrs
 
 from cluster.client.machine.direct.cluster_clock import ClusterClock
 from cluster.client.machine.links import ClientLink
-from cluster.client.machine.operation import BatchOperation, DeleteOperation, WriteOperation, rows
+from cluster.client.machine.operation import (
+    BatchOperation,
+    DeleteOperation,
+    ReadOperation,
+    WriteOperation,
+    rows,
+)
 from cluster.core.messages.operations import (
     DirectRead,
     DirectWrite,
@@ -26,7 +31,7 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
 )
 from cluster.core.owners.tally import QuorumAnswer
-from cluster.core.replication.quorum import ACK, ReadRound, Refusals, WriteRound
+from cluster.core.replication.quorum import ACK, Refusals, WriteRound
 from cluster.core.replication.shares import MixedRead, Owners
 from cluster.core.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.storage import record as rec
@@ -34,7 +39,7 @@ from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.sealing import is_unsealed_register
 from cluster.core.telemetry.calls import Step
-from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, quorum
+from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, Stamp
 
 _UNFIT: Final = "the answer does not fit the request"
 
@@ -53,10 +58,10 @@ class AnswerFindings:
         apart: keys that a coordinator has to complete.
     """
 
-    settled: list[tuple[Piece, Any]] = attrs.field(factory=list)
-    again: list[Piece] = attrs.field(factory=list)
+    settled: Sequence[tuple[Piece, Any]] = ()
+    again: Sequence[Piece] = ()
     above: Stamp = b""
-    apart: list[Piece] = attrs.field(factory=list)
+    apart: Sequence[Piece] = ()
 
 
 @attrs.define(eq=False)
@@ -75,6 +80,8 @@ class DirectRound(ABC):
     """
     keys_max: int
     """Most operations that may join."""
+    asked_per_key: int
+    """How many owners of each key are asked: all for writes, and `need` for reads."""
     is_mixed: bool = False
     """Whether keys with other owners than the first have joined."""
     pieces: list[Piece] = attrs.field(factory=list)
@@ -84,6 +91,10 @@ class DirectRound(ABC):
     size_bytes: int = 0
     request_id: int = 0
     """0: it was not sent yet."""
+    column: list[bytes] = attrs.field(init=False)
+    """All keys in the order of the pieces, after `end_joining`."""
+    deadline: float = -inf
+    """The latest deadline of its operations, after `end_joining`."""
     chain: int = 0
     steps: list[Step] = attrs.field(factory=list)
     """Its attempts and answers, which its operations share."""
@@ -104,14 +115,6 @@ class DirectRound(ABC):
     """The `FailureCode` of each owner that gives no answer; `INTERNAL`: it may have executed the
     request.
     """
-
-    @property
-    def deadline(self) -> float:
-        """The latest deadline of its operations."""
-        pieces = self.pieces
-        if len(pieces) == 1:
-            return pieces[0][0].deadline
-        return max(operation.deadline for operation, _ in pieces)
 
     @property
     def half_time_at(self) -> float:
@@ -152,10 +155,19 @@ class DirectRound(ABC):
         self.keys.add(operation.keys[0])
         self.size_bytes += size_bytes
 
-    @property
-    @abstractmethod
-    def asked_per_key(self) -> int:
-        """How many owners of each key are asked."""
+    def end_joining(self) -> None:
+        """Drop the operations whose callers have left, and list the keys of the others."""
+        joined = self.pieces
+        self.pieces = []
+        self.column = []
+        for piece in joined:
+            operation, indices = piece
+            if not operation.done:
+                keys = operation.keys
+                self.pieces.append(piece)
+                self.column += keys if len(keys) == 1 else rows(keys, indices)
+                self.deadline = max(self.deadline, operation.deadline)
+                operation.steps += (self.steps,)
 
     def widen(self, way: Sequence[ClientLink], turn: int) -> Sequence[ClientLink]:
         """Ask enough of these owners, too; returns those that were not asked before.
@@ -174,8 +186,8 @@ class DirectRound(ABC):
         return new
 
     @abstractmethod
-    def begin(self, request_id: int, at: Stamp) -> None:
-        """Prepare the round for sending; writes get this stamp."""
+    def begin(self, request_id: int, new_stamp: Callable[[float], Stamp]) -> None:
+        """Prepare the round for sending; writes get a new stamp for the time `sent_at`."""
 
     @abstractmethod
     def spread(self, owners: Sequence[Owners]) -> None:
@@ -192,10 +204,6 @@ class DirectRound(ABC):
     @abstractmethod
     def cut_short(self, clock: ClusterClock, now: float) -> AnswerFindings | None:
         """Stop waiting for the keys that lack answers; None: all keys have the same answers."""
-
-    def column(self) -> list[bytes]:
-        """Return all keys, in the order of the pieces."""
-        return [operation.keys[at] for operation, indices in self.pieces for at in indices]
 
     def among(self, positions: Collection[int]) -> list[Piece]:
         """Return the pieces for the keys at these positions."""
@@ -259,29 +267,24 @@ class DirectWrites(DirectRound):
     _above: Stamp = attrs.field(init=False, default=b"")
     """The highest stamp that an owner holds instead of a record."""
 
-    def begin(self, request_id: int, at: Stamp) -> None:
+    def begin(self, request_id: int, new_stamp: Callable[[float], Stamp]) -> None:
         """Prepare the round for sending; see `DirectRound`."""
         self.request_id = request_id
+        at = new_stamp(self.sent_at)
         records: list[bytes] = []
         for operation, indices in self.pieces:
             records += _records_of(operation, indices, at)
             operation.try_with(at, indices)
-        keys = self.column()
         # A second stamp follows the refusals of a majority, and is above their records.
         kind = WriteKind.FINAL if self.slot[2] else WriteKind.GUESS
         self.count = WriteRound(
-            request_id, self.owners, self.need, kind, keys=keys, records=records
+            request_id, self.owners, self.need, kind, keys=self.column, records=records
         )
 
     def spread(self, owners: Sequence[Owners]) -> None:
         """Give each node the keys that it owns."""
         self.count.spread(owners)
         self.asked = {link: None for link in self.asked if link.node_id in self.count.owners}
-
-    @property
-    def asked_per_key(self) -> int:
-        """All owners are asked."""
-        return len(self.way)
 
     @property
     def is_done(self) -> bool:
@@ -300,12 +303,11 @@ class DirectWrites(DirectRound):
         """
         count, last, heard = self.count, self._last, link.boots_heard
         if last is None or last.heard != heard or count.shares is not None:
-            deadline = self.deadline if last is None else last.deadline
             keys, records = (
                 count.share(link.node_id, count.keys),
                 count.share(link.node_id, count.records),
             )
-            last = self._last = DirectWrite(self.request_id, deadline, keys, records, heard)
+            last = self._last = DirectWrite(self.request_id, self.deadline, keys, records, heard)
         return last
 
     def take(
@@ -399,18 +401,22 @@ class DirectReads(DirectRound):
     """A round that reads keys from only as many owners as are needed."""
 
     answers: dict[NodeId, ReplicaReadReply] = attrs.field(init=False, factory=dict)
-    _column: list[bytes] = attrs.field(init=False, factory=list)
+    _known: dict[bytes, Stamp] = attrs.field(init=False)
+    """By key, the stamps of values that the callers have."""
     _last: DirectRead | None = attrs.field(init=False, default=None)
     _mixed: MixedRead | None = attrs.field(init=False, default=None)
     _is_cut_short: bool = attrs.field(init=False, default=False)
 
-    def begin(self, request_id: int, _at: Stamp) -> None:
+    def begin(self, request_id: int, _new_stamp: Callable[[float], Stamp]) -> None:
         """Prepare the round for sending."""
         self.request_id = request_id
         silent_node = next(iter(self.asked)).node_id
+        self._known = {}
         for operation, _ in self.pieces:
+            assert isinstance(operation, ReadOperation), "a round has one kind"
             operation.silent_node = silent_node  # for the error if there is no answer in time
-        self._column = self.column()
+            if operation.known:
+                self._known[operation.keys[0]] = rec.stamp_of(operation.known)
 
     def spread(self, owners: Sequence[Owners]) -> None:
         """Choose for each key the owners that are asked."""
@@ -418,11 +424,6 @@ class DirectReads(DirectRound):
         having = [link for link in self.asked if link.node_id in self._mixed.shares.positions]
         self._mixed.choose([link.node_id for link in having])
         self.asked = {link: None for link in having if link.node_id in self._mixed.asked}
-
-    @property
-    def asked_per_key(self) -> int:
-        """No more owners are asked than are needed."""
-        return self.need
 
     @property
     def is_over(self) -> bool:
@@ -441,9 +442,12 @@ class DirectReads(DirectRound):
         """
         last, mixed, heard = self._last, self._mixed, link.boots_heard
         if last is None or last.heard != heard or mixed is not None:
-            deadline = self.deadline if last is None else last.deadline
-            keys = self._column if mixed is None else rows(self._column, mixed.asked[link.node_id])
-            last = self._last = DirectRead(self.request_id, deadline, keys, heard)
+            keys = self.column if mixed is None else rows(self.column, mixed.asked[link.node_id])
+            known = [self._known.get(key, b"") for key in keys] if self._known else []
+            is_at_one = self.slot[1] is Level.ONE
+            last = self._last = DirectRead(
+                self.request_id, self.deadline, keys, heard, known, is_at_one
+            )
         return last
 
     def take(
@@ -451,7 +455,7 @@ class DirectReads(DirectRound):
     ) -> AnswerFindings | None:
         """Count an answer; the last one that is needed determines the outcome."""
         answers, mixed = self.answers, self._mixed
-        size = len(self._column if mixed is None else mixed.asked.get(node, ()))
+        size = len(self.column if mixed is None else mixed.asked.get(node, ()))
         if type(reply) is not ReplicaReadReply or not _fits(reply, size):
             raise ValueError(_UNFIT)
         if node in answers:
@@ -461,12 +465,11 @@ class DirectReads(DirectRound):
             return None
         if mixed is not None:
             return self.cut_short(clock, now)
-        if self._is_agreed(reply):
-            pieces, records = self.pieces, reply.records
-            shown = [records] if len(pieces) == 1 else [[record] for record in records]
-            return AnswerFindings(list(zip(pieces, shown, strict=True)))
-        wall_ms = clock.wall_ms(now)
-        return self._findings(*self._compare(wall_ms), wall_ms)
+        apart: set[int] = set()
+        for each in answers.values():
+            if each.records != reply.records or each.promised or each.left_out:
+                apart.update(_in_doubt(each, reply))
+        return self._findings(reply.records, apart, clock.wall_ms(now))
 
     def settle_some(self, clock: ClusterClock, now: float) -> AnswerFindings:
         """Settle the keys on which enough owners agree so far."""
@@ -486,45 +489,25 @@ class DirectReads(DirectRound):
 
     def _count(self, mixed: MixedRead, clock: ClusterClock, now: float) -> AnswerFindings:
         for node, reply in self.answers.items():
-            if node in mixed.covered:
-                continue
-            records: list[bytes | None] = reply.records
-            if reply.indices != list(range(reply.covered)):
-                told = dict(zip(reply.indices, records, strict=True))
-                records = list(map(told.get, range(reply.covered)))
-            mixed.answer(node, records, reply.promised, reply.left_out)
+            if node not in mixed.covered:
+                mixed.answer(node, reply.records, reply.promised, reply.left_out)
         return self._findings(mixed.found, mixed.unsettled(), clock.wall_ms(now))
 
     def _findings(
         self, newest: list[bytes | None], apart: set[int], wall_ms: int
     ) -> AnswerFindings:
-        seen = newest
-        if apart or not rec.are_plain(newest):
-            apart = apart | {at for at, each in enumerate(newest) if _seems_expired(each, wall_ms)}
-            seen = [_seen(record, wall_ms) for at, record in enumerate(newest) if at not in apart]
+        """Settle the keys on whose record the owners agree; the others are `apart`."""
+        seen = newest.copy()
+        for at in rec.unusual_among(newest, wall_ms):
+            if _seems_expired(newest[at], wall_ms):
+                apart.add(at)
+            seen[at] = _seen(newest[at], wall_ms)
+        if not apart and len(self.pieces) == 1:
+            return AnswerFindings([(self.pieces[0], seen)])
+        seen = [record for at, record in enumerate(seen) if at not in apart]
         shown = [seen] if len(self.pieces) == 1 else [[record] for record in seen]
         settled = list(zip(self.without(apart, len(newest)), shown, strict=False))
         return AnswerFindings(settled, apart=self.among(sorted(apart)))
-
-    def _is_agreed(self, last: ReplicaReadReply) -> bool:
-        """Whether all owners returned the same ordinary values, so that no comparison is needed."""
-        records, indices = last.records, last.indices
-        if len(records) < len(self._column) or not rec.are_plain(records):
-            return False
-        for each in self.answers.values():
-            if each.records != records or each.indices != indices or each.promised or each.left_out:
-                return False
-        return True
-
-    def _compare(self, wall_ms: int) -> tuple[list[bytes | None], set[int]]:
-        """Return the newest record of each key, and the positions that need a coordinator."""
-        majority = quorum(len(self.owners))
-        count = ReadRound(self.request_id, self.owners, self.need, majority, keys=self._column)
-        for node, each in self.answers.items():
-            count.answer(node, each, wall_ms)
-        outcome = count.resolve()
-        differing = chain(*outcome.write_back.values(), *outcome.repair.values())
-        return outcome.records, {*outcome.unsettled, *differing}
 
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Remove the answer of an older boot."""
@@ -547,6 +530,19 @@ def _records_of(operation: BatchOperation, indices: Sequence[int], at: Stamp) ->
     return [rec.tombstone(at)] * len(indices)
 
 
+def _in_doubt(answer: ReplicaReadReply, other: ReplicaReadReply) -> list[int]:
+    """Return the positions at which an answer does not confirm another one.
+
+    Of equal records, only one may have come with its value: see `Read.known`.
+    """
+    pairs = enumerate(zip(answer.records, other.records, strict=True))
+    return answer.promised + [
+        at
+        for at, (one, two) in pairs
+        if answer.left_out or (one and rec.head_of(one)) != (two and rec.head_of(two))
+    ]
+
+
 def _seems_expired(record: bytes | None, wall_ms: int) -> bool:
     """Whether a value has expired by the clock of the client; then a coordinator decides.
 
@@ -567,10 +563,9 @@ def _seen(record: bytes | None, wall_ms: int) -> bytes | None:
 
 def _fits(reply: ReplicaReadReply, size: int) -> bool:
     """Whether a reply is complete for this number of keys, and its owner has a vote."""
-    return (
-        reply.covered == size
-        and not reply.warming
-        and reply.fits(size)
-        and min({len(each) for each in reply.records if each is not None}, default=inf)
-        >= rec.HEADER_BYTES
-    )
+    if reply.covered != size or reply.warming or reply.indices != [*range(size)]:
+        return False
+    for record in reply.records:
+        if record is not None and len(record) < rec.HEADER_BYTES:
+            return False
+    return not reply.promised or max(reply.promised) < size

@@ -8,6 +8,8 @@ operation. Refused keys go back to `operations`.
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+import attrs
+
 from cluster.client.machine.in_flight.bundles import Bundle, apart
 from cluster.client.machine.in_flight.operations import OperationsInFlight
 from cluster.client.machine.in_flight.refusals import (
@@ -19,7 +21,12 @@ from cluster.client.machine.in_flight.refusals import (
     without_key,
 )
 from cluster.client.machine.links import ClientLink
-from cluster.client.machine.operation import AtomicOperation, NodePart, TouchOperation
+from cluster.client.machine.operation import (
+    AtomicOperation,
+    NodePart,
+    ReadOperation,
+    TouchOperation,
+)
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import (
     Atomic,
@@ -39,7 +46,7 @@ from cluster.core.messages.operations import (
     answer_name,
 )
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.storage.record import HEADER_BYTES
+from cluster.core.storage.record import HEADER_BYTES, with_known
 from cluster.core.values import Level
 from cluster.errors import ProtocolError
 from cluster.wire.control import ControlReply, ControlRequest
@@ -231,6 +238,9 @@ class ReplyHandler:
         for record in records:
             if record is not None and len(record) < HEADER_BYTES:
                 raise _unfit(part, reply)
+        if isinstance(operation, ReadOperation) and operation.known:
+            records = [with_known(records[0], operation.known)]
+            reply = attrs.evolve(reply, records=records)
         operation.asked, operation.answered = reply.asked, reply.answered
         if reply.failures or operation.level is Level.ONE:
             return self._read_in_part(part, keys, reply)

@@ -50,7 +50,7 @@ DEADLINE_SHARE: Final = 0.1
 
 _TYPES: Final = frozenset((Write, Delete, Read, Touch, Expire))
 _WITH_TTL: Final = frozenset((Write, Touch, Expire))
-_Kind: TypeAlias = tuple[type, int, int, bytes]
+_Kind: TypeAlias = tuple[type, int, int, bytes, bool]
 
 
 @attrs.define(eq=False)
@@ -110,6 +110,10 @@ class Bundle:
             return with_ttl(
                 request_id, first.level, self.deadline, self.keys, first.ttl_ms, first.trace
             )
+        if isinstance(first, Read) and first.known:
+            messages: list[Any] = [part.message for part in self.members]
+            known = [stamp for message in messages for stamp in message.known]
+            return Read(request_id, first.level, self.deadline, self.keys, first.trace, known)
         kind: type[Read | Delete] = type(first)
         return kind(request_id, first.level, self.deadline, self.keys, first.trace)
 
@@ -154,7 +158,7 @@ class Bundles:
                 continue
             kind = type(message)
             ttl_ms = message.ttl_ms if kind in _WITH_TTL else 0
-            like = (kind, message.level, ttl_ms, message.trace)
+            like = (kind, message.level, ttl_ms, message.trace, kind is Read and not message.known)
             bundle = open_.get(like)
             if bundle is None or not bundle.fits(message, bytes_max - size_bytes, now):
                 bundle = open_[like] = Bundle(message, message.deadline)
