@@ -470,6 +470,7 @@ class ClientCore:
     def tick(self, now: float) -> None:
         """Do everything that is due by now."""
         actions, links = self.actions, self._links
+        self.calls.ticked(actions.wake_at, now)
         was_busy = now > actions.wake_at + self._slow_nodes.late_after_s
         actions.wake_at = inf
         if now >= self._judge_at:

@@ -59,7 +59,7 @@ class PendingRequest:
     started: float
     keys: list[bytes]
     size_bytes: int = 0
-    """Size of keys and records together, for limits on what travels in one round."""
+    """Size of the records that it writes; for a delivery, with their keys."""
     expiry_ms: int = 0
     """For touch and expire: the new expiry, in milliseconds on the wall clock; 0: none."""
     kind: AtomicKind | None = None

@@ -7,8 +7,10 @@ from cluster.core.replication.context import Counters
 from cluster.core.replication.request import GET, PendingRequest
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.record import is_visible
-from cluster.core.telemetry.metrics import Counter, Histogram, Registry
+from cluster.core.telemetry.calls import LARGE_BYTES, SLOW_S
+from cluster.core.telemetry.metrics import Counter, Histogram
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
+from cluster.services.node_context import NodeContext
 
 OPERATION_SECONDS: Final = "hypercache_dist_operation_seconds"
 
@@ -69,7 +71,9 @@ class ReplicatorMetrics:
     It keeps each series, because finding one by its labels costs more than counting.
     """
 
-    def __init__(self, registry: Registry, counters: Counters, of_redis: Container[int]) -> None:
+    def __init__(self, node: NodeContext, counters: Counters, of_redis: Container[int]) -> None:
+        registry = node.registry
+        self._trace: Final = node.trace
         self._of_redis: Final = of_redis
         """The sessions of the Redis port, which lists slow commands itself."""
         self._requests: Final = registry.counter(
@@ -89,7 +93,7 @@ class ReplicatorMetrics:
             ("op", "level"),
         )
         registry.follow(counters, _COUNTERS)
-        self.slow: Final = SlowRequests()
+        self.slow: Final = SlowRequests(node.trace.kept)
         read = registry.counter(
             "hypercache_dist_keys_read_total", "Keys that clients have read.", ("outcome",)
         )
@@ -121,10 +125,18 @@ class ReplicatorMetrics:
             self._series[key] = series
         series[0].value += 1
         series[1].observe(done.took_s)
+        if done.took_s > SLOW_S:
+            self._note_size(done)
         if done.took_s > self.slow.floor_s or wall_ms >= self.slow.until_ms:
             self._note_slow(done, outcome, wall_ms)
         if outcome in ("timeout", "unavailable"):
             self._failures.labels(done.op, done.level_name).value += 1
+
+    def _note_size(self, done: PendingRequest) -> None:
+        size_bytes = max(done.size_bytes, sum(map(len, filter(None, done.records))))
+        if size_bytes >= LARGE_BYTES:
+            path = f"/{self._trace.node}/replicator"
+            self._trace.add("note", path, "Size", chain=done.chain, bytes=size_bytes)
 
     def _note_slow(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
         if done.session_id in self._of_redis or done.verb == "command":

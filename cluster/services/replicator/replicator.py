@@ -180,7 +180,7 @@ class Replicator(Behaviour[Any]):
             repair_actors=lambda: node.present("hint_queue", "anti_entropy"),
         )
         self._metrics: Final = ReplicatorMetrics(
-            node.registry, self._coordinator.counters, self._context.early_sessions
+            node, self._coordinator.counters, self._context.early_sessions
         )
         options.copy_reader.attach(self._context, self._metrics, self._journal)
         self._reply_routes: Final = ReplyRoutes()
@@ -344,10 +344,7 @@ class Replicator(Behaviour[Any]):
             self._held.save(self._journal.next_saved)
         for batch in self._held.release(message.turn):
             header, took_s = self._mail.header(), self._context.now - batch.at
-            for chain, cause in batch.requests():
-                self._node.trace.add(
-                    "wait", ctx.path, "disk", chain=chain, cause=cause, took=took_s
-                )
+            batch.trace_wait(self._node.trace, ctx.path, took_s, message.disk_s)
             for node, answers in batch.answers.items():
                 self._mail.send(node, Outgoing(header, answers))
             self._reply(header, batch.replies, took_s)
