@@ -54,6 +54,7 @@ class Sample:
         resident_bytes: resident memory of the process at its end.
         shed: requests that were refused as overloaded.
         waits: how long requests waited for their turn.
+        syncs: how long the disk took for the syncs of the journal.
     """
 
     number: int
@@ -74,6 +75,7 @@ class Sample:
     resident_bytes: float | None = None
     shed: int | None = None
     waits: Buckets = ()
+    syncs: Buckets = ()
 
     def asked(self, copies: int) -> float:
         """The number of requests of clients, given the number of copies of each key.
@@ -88,7 +90,7 @@ class Sample:
 def sample_of(row: Mapping[str, Any]) -> Sample:
     """A sample as a node has sent it; other releases may send more or fewer fields."""
     fields = {name: row[name] for name in attrs.fields_dict(Sample) if name in row}
-    for name in ("latency", "waits"):
+    for name in ("latency", "waits", "syncs"):
         fields[name] = tuple((bucket, count) for bucket, count in row.get(name, ()))
     return Sample(**fields)
 
@@ -118,6 +120,7 @@ class _Totals:
     resident_bytes: float | None
     shed: int
     waits: Sequence[int]
+    syncs: Sequence[int]
 
     @classmethod
     def read(cls, registry: Registry) -> "_Totals":
@@ -145,6 +148,7 @@ class _Totals:
             resident_bytes=_measured(registry, "resident_memory_bytes"),
             shed=total_of(registry, "requests_shed_total"),
             waits=_counts(registry, "request_wait_seconds"),
+            syncs=_counts(registry, "journal_sync_seconds"),
         )
 
 
@@ -192,6 +196,7 @@ class SampleHistory:
                 resident_bytes=after.resident_bytes,
                 shed=after.shed - before.shed,
                 waits=_buckets(_growth(before.waits, after.waits)),
+                syncs=_buckets(_growth(before.syncs, after.syncs)),
             )
         )
         self._taken_at = now
@@ -239,6 +244,7 @@ def _sum_of(samples: Sequence[Sample]) -> Sample:
         resident_bytes=_sum_of_known(each.resident_bytes for each in samples),
         shed=_sum_of_known(each.shed for each in samples),
         waits=_merged(each.waits for each in samples),
+        syncs=_merged(each.syncs for each in samples),
     )
 
 
