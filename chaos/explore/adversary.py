@@ -141,6 +141,14 @@ class Adversary(Moves):
             yield ("heal",)
             yield "wait", "210"
 
+    def _make_sessions(self) -> Iterator[Step]:
+        """Let a client see a write that one node has missed, and then read at ONE."""
+        yield from self._thin_out()
+        client = self._pick(("c1", "c2"))
+        yield from self._miss()
+        yield from self._call(self._pick(("get", "get", "get", "set")), client, 0)
+        yield "get", client, self._pick(("x", "x", "xy")), "O"
+
     def _make_meetings(self) -> Iterator[Step]:
         """Let ordinary writes and calls of any kind meet on a key, while frames are only slow."""
         yield from self._thin_out()

@@ -33,7 +33,7 @@ THEMES: Final = {
     "direct": ("", "direct restart reorder refuse batch"),
     "direct-batches": ("", "direct batch refuse suspect registers pause"),
     "direct-moving": ("", "direct ring reorder restart"),
-    "direct-one": ("", "direct one reorder batch touch restart registers"),
+    "sessions": ("", "sessions direct one reorder batch touch restart registers"),
     "refusals": ("", "refuse reorder repair suspect touch one batch"),
     "forgetting": ("", "forget reorder repair long clocks direct"),
     "clocks": ("", "clocks direct reorder restart registers"),

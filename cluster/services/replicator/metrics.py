@@ -36,7 +36,7 @@ _DIRECT: Final = (
     "direct_requests",
     (
         "Requests that clients sent to this node as an owner, without a coordinator. A read"
-        " is counted by a majority of the owners, a write by all."
+        " is counted by a majority of the owners, a read_at_one by one, a write by all."
     ),
     "access",
 )
@@ -60,6 +60,7 @@ _COUNTERS: Final = {
     "read_repairs": (*_REPAIRS, "sent"),
     "read_repairs_dropped": (*_REPAIRS, "dropped"),
     "direct_reads": (*_DIRECT, "read"),
+    "direct_reads_at_one": (*_DIRECT, "read_at_one"),
     "direct_writes": (*_DIRECT, "write"),
 }
 """Metric, help text and label of each attribute of `Counters`."""

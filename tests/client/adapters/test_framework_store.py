@@ -21,6 +21,7 @@ from cluster.client.methods import error_log
 from cluster.core.messages.operations import FailureCode, Read, Refused
 from cluster.core.storage import record as rec
 from cluster.core.telemetry.log_throttle import LogThrottle
+from cluster.core.values import Level
 from cluster.errors import BatchError, Effect, Unavailable, ValueTooLarge
 from tests.client.kit.fake_cluster import PATIENCE_S
 from tests.client.kit.threaded_nodes import nodes_beside, wait_for
@@ -56,6 +57,29 @@ def refuse(town, *kinds):
 def serve(town):
     for node in town.nodes:
         node.script = None
+
+
+@pytest.mark.parametrize("framework", ["django", "flask"])
+def test_read_consistency_weakens_no_write_and_no_read_that_decides_one(town, framework):
+    levels = []
+
+    def script(message):
+        levels.append((type(message).__name__, getattr(message, "level", None)))
+        return NotImplemented
+
+    for node in town.nodes:
+        node.script = script
+    options = {"read_consistency": "ONE", "timeout": PATIENCE_S}
+    if framework == "django":
+        cache = django.Cache(town.addresses, {"OPTIONS": options})
+    else:
+        cache = flask.Cache(*town.addresses, **options)
+    with cache._client:
+        cache.get(KEY)
+        assert {level for name, level in levels if name == "Read"} == {Level.ONE}
+        cache.set(KEY, "ada")
+        assert cache.delete(KEY)
+    assert {(name, Level.QUORUM) for name in ("Write", "Read", "Delete")} <= set(levels)
 
 
 def test_delete_removes_the_key_even_when_reads_are_refused(town, store):

@@ -47,9 +47,26 @@ async def test_a_direct_client_handles_atomic_keys_large_values_and_reads_at_one
         assert (await cache.get_entry("n", consistency=ALL)).stamp == stamp
         assert await cache.incr("n") == 6
         assert await cache.get("n") == 6
-        await cache.set("large", bytes(100_000))
-        assert await cache.get("large") == bytes(100_000)
+        await cache.set("large", bytes(300_000))
+        assert await cache.get("large") == bytes(300_000)
         assert await cache.get("k", consistency=Consistency.ONE) == 0
+
+
+@virtual()
+async def test_reads_have_a_level_of_their_own_and_ask_one_owner():
+    async with (
+        memory_cluster(3) as cluster,
+        cluster.client(direct=True, read_consistency="ONE") as cache,
+    ):
+        await cache.set("first", 0)
+        await cache.set("k", 1, ttl=60)
+        assert await figures(cluster, "direct_writes") == 3
+        entry = await cache.get_entry("k")
+        assert (entry.value, entry.level, entry.asked) == (1, Consistency.ONE, 1)
+        assert await cache.get_many(["k", "absent"]) == {"k": await cache.get("k")}
+        assert await figures(cluster, "direct_reads_at_one") == 3
+        assert (await cache.get_entry("k", consistency=ALL)).asked == 3
+        assert (await anext(cache.watch("k"))).level == Consistency.QUORUM
 
 
 @virtual()

@@ -94,6 +94,38 @@ async def test_without_invalidations_it_reads_again_and_waits_through_an_outage(
             cache.watch("k", every=0)
 
 
+@pytest.mark.parametrize("direct", [True, False])
+@virtual()
+async def test_an_unchanged_value_is_not_sent_again(direct):
+    values = {key: key * 50_000 for key in "ab"}
+
+    async def stays(states):
+        with pytest.raises(trio.TooSlowError):
+            await shown(states, 0.55)
+
+    async with (
+        memory_cluster(3, **QUIET) as cluster,
+        cluster.client(direct=direct, near=LONG) as cache,
+    ):
+        await cache.set("a", values["a"], ttl=100)
+        await cache.add("b", values["b"], ttl=100)  # a register
+        await trio.sleep(1)
+        watches = {key: cache.watch(key, every=0.1) for key in values}
+        assert {key: await shown(watches[key]) for key in values} == values
+        await trio.sleep(0.2)  # so that both are due, and share their requests
+        before = figure(cluster, "frame_bytes_total")
+        async with trio.open_nursery() as nursery:
+            for states in watches.values():
+                nursery.start_soon(stays, states)
+        assert 500 < figure(cluster, "frame_bytes_total") - before < 50_000
+        assert await cache.get_many(values) == values, "the near cache has whole values"
+        for key, states in watches.items():
+            await cache.touch(key, 1000)
+            assert await shown(states, 0.3) == values[key], "with a new expiry"
+            await cache.set(key, "")
+            assert await shown(states, 0.3) == ""
+
+
 def answer_once(states, record):
     """Let the next read of a watch return this record."""
     read = states._read

@@ -345,6 +345,37 @@ async def test_large_replies_are_encoded_when_the_client_has_taken_those_before(
 
 
 @virtual()
+async def test_a_large_reply_leaves_at_once_and_counts_only_while_it_is_not_taken(monkeypatch):
+    monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
+    async with client_writer() as world:
+        await trio.sleep(0.1)
+        world.client_writer.hand_over(Replies(HEADER, [value(0)]))
+        assert (len(world.messages), world.budget.size, world.flight.is_full) == (1, 0, False)
+        world.connection.taken = trio.Event()
+        world.client_writer.hand_over(Replies(HEADER, [value(1)]))
+        assert (world.budget.size, world.flight.is_full) == (LARGE, True)
+        world.client_writer.hand_over(Replies(HEADER, [value(2)]))
+        await trio.sleep(0.1)
+        assert (world.kept, world.budget.size) == ([LARGE], 2 * LARGE)
+        world.connection.taken.set()
+        await trio.sleep(0.1)
+        assert [each.request_id for each in world.messages] == [0, 1, 2]
+        assert (world.kept, world.budget.size, world.flight.is_full) == ([], 0, False)
+
+
+@virtual()
+async def test_a_large_reply_asks_for_room_when_others_hold_much(monkeypatch):
+    monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
+    async with client_writer() as world:
+        UnreadReplies(world.budget, "other").holding.add(400_000)
+        await trio.sleep(0.1)
+        world.client_writer.hand_over(Replies(HEADER, [value(0)]))
+        assert world.messages == []
+        await trio.sleep(0.1)
+        assert world.messages == [value(0)]
+
+
+@virtual()
 async def test_queued_replies_are_dropped_when_the_connection_is_lost(monkeypatch):
     monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
     monkeypatch.setattr(session_module, "SLICE_BYTES", LARGE)

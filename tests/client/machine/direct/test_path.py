@@ -1,5 +1,6 @@
 """The direct path: when a client asks the owners itself, and when it hands a call over."""
 
+import attrs
 import pytest
 
 from chaos.explore.replay import make_world
@@ -242,7 +243,7 @@ def test_connections_to_nodes_that_have_moved_are_forgotten():
     caller.set(KEY)
     caller.play("wait 1000")
     caller.direct.set_links([], caller.now)
-    found = caller.direct._needed, caller.direct._ways
+    found = caller.direct._plans, caller.direct._ways
     assert found == ({}, {})
 
 
@@ -302,3 +303,17 @@ def test_one_overloaded_owner_fails_no_call_even_without_budget(name):
     caller.world.nodes[name].refusal = FailureCode.OVERLOADED
     while not caller.direct.handed_over:  # reads ask two of the three
         assert caller.get(KEY).outcomes == [None]
+
+
+@pytest.mark.parametrize("old", ["n1", "n2", "n3"])
+def test_an_owner_that_sends_a_known_value_agrees_with_those_that_do_not(old):
+    def as_release_0_3(frame):
+        if frame.receiver.name == old:
+            frame.messages[:] = [attrs.evolve(each, known=[]) for each in frame.messages]
+
+    caller = Caller()
+    caller.set(KEY)
+    whole = caller.get(KEY).outcomes
+    caller.world.network.on_post.append(as_release_0_3)
+    again = caller.get(KEY, level=Level.ALL)
+    assert (again.known, again.outcomes, caller.direct.handed_over) == (whole[0], whole, 0)

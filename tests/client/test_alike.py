@@ -1,0 +1,43 @@
+"""The clients for trio, asyncio and threads have the same methods and arguments."""
+
+import inspect
+
+import pytest
+
+from cluster.client import asyncio, blocking, trio
+from cluster.errors import ConfigError, InvalidValue
+
+
+def arguments_of(function):
+    found = inspect.signature(function).parameters.values()
+    return [(each.name, each.kind, each.default) for each in found]
+
+
+def methods_of(cache):
+    return {
+        name: arguments_of(member) if callable(member) else type(member)
+        for name, member in inspect.getmembers(cache)
+        if not name.startswith("_")
+    }
+
+
+@pytest.mark.parametrize("other", [asyncio, blocking])
+def test_no_client_lacks_a_method_or_an_argument_of_one(other):
+    methods = methods_of(other.Cache)
+    del methods["close"]  # on trio, the end of the block does that
+    assert methods == methods_of(trio.Cache)
+    assert len(methods) > 20
+
+
+@pytest.mark.parametrize("other", [asyncio, blocking])
+def test_all_connect_with_the_same_arguments(other):
+    expected = [each for each in arguments_of(trio.connect) if each[0] != "environment"]
+    assert arguments_of(other.connect) == expected
+    assert other.__all__ == trio.__all__
+
+
+def test_the_level_of_reads_is_checked_and_has_to_suit_a_near_cache():
+    with pytest.raises(InvalidValue):
+        blocking.connect("127.0.0.1:1", required=False, read_consistency="TWO")
+    with pytest.raises(ConfigError, match="read_consistency=ONE"):
+        blocking.connect("127.0.0.1:1", required=False, read_consistency="ONE", near=60)
