@@ -16,7 +16,7 @@ import trio
 from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG
 from cluster.net.interface import SEND_TIMEOUT_S, Keep
-from cluster.net.simulation.processor import READ_S, RECEIVING, SENDING, Processor, contents_of
+from cluster.net.simulation.processor import READ_S, FrameCosts, Processor, contents_of
 
 WINDOW_BYTES: Final = 1024 * 1024
 """Most bytes of frames that are sent but not received yet; beyond it the sender waits."""
@@ -73,6 +73,7 @@ class MemoryConnection:
         self.greeting = b""
         self.processor: Final = processor
         self.contents_of = contents_of
+        self._costs: Final = FrameCosts()
         self._carrier = carrier
         self.remote: Final = remote
         """The other end, as `host:port`."""
@@ -113,7 +114,7 @@ class MemoryConnection:
         if not self.greeting:
             self.greeting = self.peer.greeting = frame
         if processor := self.limited_processor:
-            processor.charge(SENDING.seconds(self.contents_of(frame)))
+            processor.charge(self._costs.sending_s(self.contents_of(frame)))
         self._carrier.carry(self, frame)
 
     @property
@@ -189,7 +190,7 @@ class MemoryConnection:
         if processor := self.limited_processor:
             if not self._read_frames:
                 return None
-            processor.charge(RECEIVING.seconds(self.contents_of(self._inbox[0])))
+            processor.charge(self._costs.receiving_s(self.contents_of(self._inbox[0])))
         self._read_frames = max(self._read_frames - 1, 0)
         frame = self._inbox.popleft()
         self.peer.received(frame)

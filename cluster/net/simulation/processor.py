@@ -17,19 +17,33 @@ import attrs
 import msgpack
 import trio
 
+from cluster.core.messages import operations as op
 from cluster.net.simulation.frame_delivery import Scheduler
+from cluster.wire.client_messages import CLIENT_MESSAGES
 from cluster.wire.formats.frame_compression import decompressed
 
 MICROSECOND_S: Final = 1e-6
 
+_COORDINATED: Final = (op.Write, op.Delete, op.Read, op.Touch, op.Atomic, op.Expire)
+_OUTCOMES: Final = (op.WriteReply, op.ReadReply, op.TouchReply, op.AtomicReply)
+
 
 @attrs.frozen
 class Contents:
-    """What a frame carries."""
+    """What a frame carries.
+
+    Attributes:
+        requested: the keys of each request that a node is to coordinate, by its id.
+        answered: the ids of such requests whose outcomes it has.
+        refused: the ids of those that it refuses.
+    """
 
     messages: int
     keys: int
     size_bytes: int
+    requested: dict[int, int] = attrs.field(factory=dict)
+    answered: list[int] = attrs.field(factory=list)
+    refused: list[int] = attrs.field(factory=list)
 
 
 @attrs.frozen(kw_only=True)
@@ -52,6 +66,9 @@ SENDING: Final = Prices(frame_us=110.0, message_us=20.0, key_us=2.0, byte_us=0.0
 """They include the work that a frame causes. `tests/net/simulation/compare_prices.py` compares
 them with real nodes."""
 
+DECODED_KEY_US: Final = 0.2
+"""The part of the price of a received key that is due even if its request is refused."""
+
 TURN_S: Final = 100 * MICROSECOND_S
 """The time to wake a task, and to pass what it reads through the actors as one batch."""
 READ_S: Final = 50 * MICROSECOND_S
@@ -73,14 +90,55 @@ def contents_of(frame: bytes) -> Contents:
         fields = None
     match fields:
         case [_, _, _, _, list(messages), *_]:
-            return Contents(len(messages), sum(map(_keys_in, messages)), len(frame))
+            return _count(messages, len(frame))
     return Contents(1, 0, len(frame))
+
+
+def _count(messages: list[Any], size_bytes: int) -> Contents:
+    contents = Contents(len(messages), sum(map(_keys_in, messages)), size_bytes)
+    for message in messages:
+        match message:
+            case [int(tag), int(request_id), *_]:
+                kind = CLIENT_MESSAGES.get(tag)
+                if kind in _COORDINATED:
+                    contents.requested[request_id] = _keys_in(message)
+                elif kind in _OUTCOMES:
+                    contents.answered.append(request_id)
+                elif kind is op.Refused:
+                    contents.refused.append(request_id)
+    return contents
 
 
 def _keys_in(message: Any) -> int:
     """Return the length of the longest list of a message, which has an item for each key."""
     fields = message if isinstance(message, list) else ()
     return max((len(field) for field in fields if isinstance(field, list)), default=0)
+
+
+class FrameCosts:
+    """Prices the frames of one end of a connection.
+
+    A node only decodes a request that it refuses. So the work on the keys of a request is charged
+    with its outcome, and not when it is received.
+    """
+
+    def __init__(self) -> None:
+        self._owed_s: Final[dict[int, float]] = {}
+        """By the id of each request that has no answer yet."""
+
+    def receiving_s(self, contents: Contents) -> float:
+        """Return the time to charge for a frame that is received."""
+        key_s = (RECEIVING.key_us - DECODED_KEY_US) * MICROSECOND_S
+        owed_s = {request_id: keys * key_s for request_id, keys in contents.requested.items()}
+        self._owed_s.update(owed_s)
+        return RECEIVING.seconds(contents) - sum(owed_s.values())
+
+    def sending_s(self, contents: Contents) -> float:
+        """Return the time to charge for a frame that is sent."""
+        for request_id in contents.refused:
+            self._owed_s.pop(request_id, None)
+        owed_s = sum(self._owed_s.pop(request_id, 0.0) for request_id in contents.answered)
+        return SENDING.seconds(contents) + owed_s
 
 
 class Processor:

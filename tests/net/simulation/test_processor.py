@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.messages.operations import Settled
+from cluster.core.messages.operations import Delete, FailureCode, Refused, Settled, WriteReply
 from cluster.net.simulation import processor as prices
 from cluster.net.simulation.connection import READ_BYTES
 from cluster.net.simulation.network import MemoryNetwork
@@ -65,6 +65,20 @@ def test_the_messages_and_keys_of_a_frame_are_counted(codec):
 @pytest.mark.parametrize("frame", [b"", b"[1,", b"\xc1", b"\x91\x01", b"\x81\x01\x01", b"[\xff"])
 def test_other_bytes_count_as_one_message(frame):
     assert contents_of(frame) == Contents(1, 0, len(frame))
+
+
+def test_the_keys_of_a_request_cost_their_whole_price_unless_it_is_refused():
+    def counted(message):
+        return contents_of(Codec("msgpack").encode(FrameHeader(0, 0, 0), [message], 0.0))
+
+    def saved_us(reply):
+        costs = prices.FrameCosts()
+        request = counted(Delete(7, 2, 1.0, [b"key"] * 100))
+        whole_s = prices.RECEIVING.seconds(request) + prices.SENDING.seconds(counted(reply))
+        return 1e6 * (whole_s - costs.receiving_s(request) - costs.sending_s(counted(reply)))
+
+    assert saved_us(WriteReply(7, b"", [], [], 3, 2)) == pytest.approx(0, abs=1e-6)
+    assert saved_us(Refused(7, FailureCode.OVERLOADED, "")) == pytest.approx(380)
 
 
 @virtual()
