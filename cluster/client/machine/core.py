@@ -634,16 +634,17 @@ class ClientCore:
         With `was_busy` this client may not have read their answers yet.
         """
         self._judge_at = inf
-        late, has_closed = [], False
+        late = []
+        must_reroute = False
         for link in [each for each in self._links.up.values() if each.unanswered_since < inf]:
             verdict, look_again_at = self._slow_nodes.judge(link, now, was_busy=was_busy)
             self._judge_at = min(self._judge_at, look_again_at)
             if verdict is WaitDecision.CLOSE:
                 self._close(link, f"no answer for {CLOSE_AFTER_S:.0f} s")
-                has_closed = True
             elif verdict is WaitDecision.HEDGE:
                 late.append(link)
-        if late or has_closed:
+            must_reroute |= verdict is not WaitDecision.WAIT
+        if must_reroute:
             self._reroute(now)
         for link in late:
             self._hedge(link, now)

@@ -131,6 +131,9 @@ class ClientLink:
     """Whether the node has not answered for so long that other nodes got its reads, too."""
     late_until: float = -inf
     """The part of `avoided_until` that is due to lateness."""
+    lagging_until: float = -inf
+    lag_s: float = 0.0
+    """The node's longest time without an answer while it lags, which it does until then."""
     times_late: int = 0
     """How often the node was late since it last answered in time."""
 
@@ -164,6 +167,10 @@ class ClientLink:
     def is_healthy(self, now: float) -> bool:
         """Whether the node can be asked first: it is neither silent nor avoided."""
         return not self.silent and self.avoided_until <= now
+
+    def lag_at(self, now: float) -> float:
+        """Return by how many seconds the node lags; 0 if it does not."""
+        return self.lag_s if now < self.lagging_until else 0.0
 
     def is_unheard(self, late: Iterable["ClientLink"]) -> bool:
         """Whether the node was not asked, and was silent, since the late ones were asked."""
@@ -217,7 +224,8 @@ class Links:
 
     def next_rested(self, now: float) -> float:
         """Return when the next avoided node can be asked again; inf: no node is avoided."""
-        until = (link.avoided_until for link in self.up.values())
+        until = [link.avoided_until for link in self.up.values()]
+        until += [link.lagging_until for link in self.up.values()]
         return min((each for each in until if each > now), default=inf)
 
     def note_silence(self) -> float:

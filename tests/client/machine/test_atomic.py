@@ -65,7 +65,7 @@ def test_a_late_node_goes_on_coordinating():
     first = world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01")
     world.hold_writes = {node}
     unsent = world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01")
-    world.advance(0.5)
+    world.advance(0.25)
     link = world.core._links.up["n2"]
     assert link.is_late
     assert not link.is_healthy(world.now)
@@ -76,6 +76,20 @@ def test_a_late_node_goes_on_coordinating():
         b"\x01", b"\x02", b"\x03",
     ]  # fmt: skip
     assert [name for name, sent in world.asked(Atomic).items() if sent] == ["n2"]
+
+
+def test_a_node_that_lags_does_not_for_ten_seconds_although_it_answers():
+    world = five()
+    key = key_of(world.core.view, "n2")
+    world.hold_replies = {address_of("n2")}
+    world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01")
+    world.advance(0.35)
+    world.hold_replies = set()
+    world.release()
+    for wait_s, asked in ((9.0, 1), (1.5, 2)):
+        world.advance(wait_s)
+        assert world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01").done
+        assert len(world.asked(Atomic)["n2"]) == asked
 
 
 def test_a_silent_node_does_not():

@@ -295,3 +295,31 @@ def test_atomic_operations_meet_at_the_first_owner_also_while_another_node_is_la
     world.advance(0.001)
     asked = world.asked(Atomic).items()
     assert {each.keys[0]: name for name, messages in asked for each in messages} == first
+
+
+@pytest.mark.parametrize(
+    ("lags_s", "chosen"),
+    [
+        ((0.3, 0.0, 0.0), "n2"),
+        ((1.0, 0.4, 0.0), "n2"),
+        ((0.5, 0.4, 0.0), "n1"),
+        ((1.0, 0.9, 0.8), "n1"),
+    ],
+)
+def test_a_node_is_passed_over_while_it_lags_much_more_than_most(lags_s, chosen):
+    client = Client(0)
+    client.coordinators.share([b"key"])
+    for link, lag_s in zip(client.links, lags_s, strict=True):
+        link.lag_s = lag_s
+        link.lagging_until = 10.0
+    client.set_links(9.0)
+    assert client.coordinators.of(b"key", THREE).node_id == chosen
+    client.set_links(10.0)
+    assert client.coordinators.of(b"key", THREE).node_id == "n1"
+
+
+def test_keys_keep_their_coordinators_if_all_nodes_are_overloaded():
+    coordinators = Coordinators()
+    coordinators.share([b"key"])
+    coordinators.set_links(links_of(THREE, avoided_until=1.0), 0.0)
+    assert coordinators.of(b"key", ("n3", "n1", "n2")).node_id == "n3"

@@ -349,8 +349,7 @@ class OperationsInFlight:
                     operation.silent_node = link.node_id
                     self._ask_beside(part, tried)
                 continue
-            is_steady = link.is_steady(now) and link.node_id not in self.absent
-            if operation.level is Level.LINEARIZABLE and is_steady:
+            if operation.level is Level.LINEARIZABLE and self._router.coordinators.is_steady(link):
                 continue  # this node stays the coordinator
             if type(operation) is ControlOperation and not operation.moves_freely:
                 continue

@@ -4,6 +4,9 @@ A node is *late* if it has not answered for several times as long as answers usu
 are then sent to other nodes as well, and for a while it is asked last. Each further time in a row
 this period doubles. Once the node has answered in time, it is treated like the others.
 
+A late node *lags* once a request of several rounds could hardly end in time there. It then loses
+its registers to other coordinators, too; see `coordinators`.
+
 The usual time is learnt from all nodes together. So in a busy cluster nodes do not count as late,
 and a single late node does not change the usual time.
 
@@ -41,6 +44,10 @@ LEAST_S: Final = LATE_MIN_S / LATE_RATIO
 AVOID: Final = ExponentialBackoff(1.0, 8.0)
 """For how long a late node is asked last, depending on how often in a row it was late."""
 
+LAGS_AFTER_S: Final = 0.3
+LAGGING_S: Final = 10.0
+"""A late node lags after the first of these times without an answer, and then for the second."""
+
 AVOID_UNAVAILABLE_S: Final = 1.0
 """Seconds for which a node is asked last after it could not reach other owners."""
 AVOID_OVERLOADED_S: Final = 0.1
@@ -53,6 +60,8 @@ class WaitDecision(enum.Enum):
     WAIT = enum.auto()
     HEDGE = enum.auto()
     """Send its reads to other nodes as well."""
+    PASS_OVER = enum.auto()
+    """Choose the coordinators of registers again."""
     CLOSE = enum.auto()
     """Close the connection."""
 
@@ -75,6 +84,7 @@ class SlowNodes:
         silence_s = now - link.unanswered_since
         if silence_s < self.late_after_s:
             link.times_late = 0
+        link.lag_s = max(link.lag_s, silence_s)
         link.is_late = link.is_overdue = False
         if silence_s > self.quick_s:
             self._usual.observe(silence_s)
@@ -101,14 +111,20 @@ class SlowNodes:
         if since + SILENT_AFTER_S <= now:
             was_silent, link.silent = link.silent, True
             return WaitDecision.WAIT if was_silent else WaitDecision.HEDGE, since + CLOSE_AFTER_S
-        if link.is_late:
+        if link.is_late and link.lagging_until > since + LAGGING_S:  # by this very silence
             return WaitDecision.WAIT, since + SILENT_AFTER_S
         if was_busy:
             return WaitDecision.WAIT, max(since, now) + late_after_s
         if since + late_after_s > now:
             return WaitDecision.WAIT, since + late_after_s
-        self.mark_late(link, now)
-        return WaitDecision.HEDGE, since + SILENT_AFTER_S
+        was_late = link.is_late
+        if not was_late:
+            self.mark_late(link, now)
+        if since + LAGS_AFTER_S > now:
+            return WaitDecision.WAIT if was_late else WaitDecision.HEDGE, since + LAGS_AFTER_S
+        link.lag_s = max(link.lag_at(now), now - since)
+        link.lagging_until = now + LAGGING_S
+        return WaitDecision.PASS_OVER if was_late else WaitDecision.HEDGE, since + SILENT_AFTER_S
 
     def mark_late(self, link: ClientLink, now: float) -> None:
         """Mark a node as late, so that other nodes are asked first for a while."""
