@@ -64,6 +64,8 @@ MARKERS_FACTOR: Final = 20
 """How many more frames comparisons may take beside an ordered database or many locks. Removed pages
 and released locks leave markers. An owner that was away is not sent these, so comparisons go down
 to keys until the purge."""
+PURGED_S: Final = 600.0
+"""Seconds after which markers are purged, so that comparisons have to be as short as ever."""
 NAMED_MAX: Final = 5
 SETTLE: Final = "settle"
 """The text of the event that spans `settle`."""
@@ -440,7 +442,7 @@ class Settling(Transacting):
         await trio.sleep(CALM_S)
         try:
             for _ in range(round(self.slowness)):
-                moved = await self._moved_within(idle_s)
+                moved = await self._moved_at_rest(idle_s)
                 if not moved:
                     break
         except ClusterError as error:
@@ -449,13 +451,28 @@ class Settling(Transacting):
         self.found(moved)
         await self.take_samples(quiet=True)
 
-    async def _moved_within(self, idle_s: float) -> list[Violation]:
-        before = await self.traffic()
-        await trio.sleep(idle_s)
-        after: Mapping[str, float] = await self.traffic()
-        most = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
-        most *= MARKERS_FACTOR if self._used or self._has_many_locks else 1
-        allowed = {name: most for name in after if name.endswith(FRAMES)}
+    async def _moved_at_rest(self, idle_s: float) -> list[Violation]:
+        """Watch the counters. If only comparisons of markers move them, wait for their purge."""
+        purged_at_s = self.now_s() + (PURGED_S if self._used or self._has_many_locks else 0.0)
+        frames_max = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
+        while True:
+            before = await self.traffic()
+            await trio.sleep(idle_s)
+            after = await self.traffic()
+            moved = self._moved(before, after, frames_max)
+            if not moved or self.now_s() >= purged_at_s:
+                return moved
+            if self._moved(before, after, MARKERS_FACTOR * frames_max):
+                return moved
+            ring = SeenRing.of(await self.ask(self.someone(), "ring"))
+            if not set(ring.members) <= set(self.living()):
+                self._not_looked_at("silence after the purge of markers: an owner is away")
+                return []
+
+    def _moved(
+        self, before: Mapping[str, float], after: Mapping[str, float], frames_max: float
+    ) -> list[Violation]:
+        allowed = {name: frames_max for name in after if name.endswith(FRAMES)}
         return silence.check(before, after, allowed=allowed, at_s=self.now_s())
 
     def _not_live(self, text: str, key: str = "") -> None:
