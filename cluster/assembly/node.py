@@ -176,6 +176,12 @@ class Node:
             boot_id=self.boot,
             anchor_s=environment.wall_ms() / 1000 - environment.now(),
         )
+        loop_lag = LoopLag(self.registry, trace)
+
+        def on_timers(late_s: float) -> None:
+            loop_lag.observe(late_s)
+            self._wiring.access_control.turns.line.note_lag(late_s)
+
         return ActorSystem(
             self.config.node_id,
             self._tree(),
@@ -183,7 +189,7 @@ class Node:
             trace=trace,
             on_crash=self._on_crash,
             on_slow=self._on_slow,
-            on_timers=LoopLag(self.registry, trace).observe,
+            on_timers=on_timers,
         )
 
     def _make_control(self) -> ControlApi:

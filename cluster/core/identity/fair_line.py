@@ -6,6 +6,7 @@ finishes begun work and serves its peers. So it never begins more than it can en
 * In its turn, a connection hands over what has arrived as one batch, up to `TURN_WORK`.
 * While the cycle has room, a connection gets its first turn at once.
 * If the cycle is full, or the turn was too short, the connection waits in the fair line.
+* A node that is slow to finish a cycle makes the next one smaller.
 * A request that has waited for half of its time is refused (`FairLine.is_overdue`).
 
 The unit of work is what one more key in a batch costs: a microsecond or two. Work is counted and
@@ -30,9 +31,13 @@ TURN_WORK: Final = 400
 """A turn ends with the request that reaches this. A quiet client waits for one such turn."""
 CYCLE_WORK: Final = 4000
 """A cycle ends with the turn that reaches this, at the latest."""
+SMALL_CYCLE_WORK: Final = CYCLE_WORK // 4
+"""A node that cannot finish this much in time is overloaded."""
 FINISHING_S: Final = 0.2
 """How long the node should take to finish the work of a cycle. If it takes longer, it makes its
 cycles smaller, since a request needs the time of several cycles for its messages."""
+SLOW_PASS_S: Final = 0.05
+"""A timer that is this late shows that the node may have begun too much."""
 
 LONG_WAIT_S: Final = 0.25
 """Once connections wait this long for a turn, the node has to get more done rather than react
@@ -132,7 +137,8 @@ class FairLine(Generic[T]):
             now: a monotonic clock, in seconds.
         """
         if finished_in_s > FINISHING_S:
-            self._cycle_work = max(self._cycle_work // 2, TURN_WORK)
+            in_time_work = int(self._cycle_work * FINISHING_S / finished_in_s)
+            self._cycle_work = max(in_time_work // 2, TURN_WORK)
         else:
             self._cycle_work = min(self._cycle_work + TURN_WORK // 4, CYCLE_WORK)
         self.room = self._cycle_work
@@ -152,6 +158,15 @@ class FairLine(Generic[T]):
         if not self._waiting:
             self.room = self._cycle_work
 
+    def note_lag(self, late_s: float) -> None:
+        """Note how late a timer was. After a slow pass the cycle ends, whatever room it has left.
+
+        A node learns how much it can finish only at the end of a cycle. A slow one would otherwise
+        begin the work of many seconds when a flood arrives.
+        """
+        if late_s > SLOW_PASS_S:
+            self.room = min(self.room, 0)
+
     def turn_work(self, waited_s: float) -> int:
         """Return the work that ends the turn of a connection that has waited so long for it."""
         return max(TURN_WORK, min(int(TURN_WORK * waited_s / LONG_WAIT_S), self.room))
@@ -161,7 +176,9 @@ class FairLine(Generic[T]):
 
         Its answer would probably come too late, and all requests behind it would be as late. But a
         burst that the node works off within the time of its requests is no overload, so none is
-        refused until the line has been busy for that long.
+        refused until the line has been busy for that long, or the node needs small cycles. Its
+        line may then be empty for a moment only because it has refused what was waiting.
         """
         timeout_s = deadline - arrived_at
-        return now - arrived_at > timeout_s / 2 and now - self._busy_since > timeout_s
+        is_behind = now - self._busy_since > timeout_s or self._cycle_work < SMALL_CYCLE_WORK
+        return is_behind and now - arrived_at > timeout_s / 2

@@ -7,10 +7,11 @@ turns like one client (`turns`). Once connections have to wait, the newest mostl
 those whose clients have left are dropped unopened.
 
 A node cannot tell whether a client has closed its connection, or only its sending side. And some
-clients send commands and leave at once. So a connection with commands is kept much longer, and is
-told that they are refused.
+clients send commands and leave at once. So a single command is refused only when it is overdue, as
+on an open connection, and a pipeline is kept much longer. Both are told that they are refused.
 """
 
+import enum
 from collections import deque
 from collections.abc import Callable
 from typing import Final, NoReturn, Protocol
@@ -31,10 +32,19 @@ OLDEST_EVERY: Final = 4
 LEFT_AFTER_S: Final = 1.0
 REFUSED_AFTER_S: Final = 10.0
 """A connection that its client has closed is dropped after the first of these waits if it has no
-commands, and else after the second."""
+commands or an overdue one, and else after the second."""
 DROPPED_AT_ONCE: Final = 64
 FIRST_BYTES: Final = 16 * 1024
 """Most bytes that are read to find the end of a connection."""
+
+
+class FirstBytes(enum.Enum):
+    """What a client has sent on a connection that is not opened yet."""
+
+    GREETING = enum.auto()
+    """No more than libraries send to open a connection."""
+    COMMAND = enum.auto()
+    PIPELINE = enum.auto()
 
 
 class NewStream(Protocol):
@@ -62,7 +72,7 @@ class Arrivals:
         turns: of the node.
         free_places: returns how many more connections the port may have open.
         given_up: counts the connections that are dropped.
-        has_commands: returns whether the bytes of a connection are more than a greeting.
+        classify: returns what the bytes of a connection are.
         refusal: the answer to commands that are dropped.
     """
 
@@ -71,10 +81,10 @@ class Arrivals:
         turns: ClientTurns,
         free_places: Callable[[], int],
         given_up: Counter,
-        has_commands: Callable[[bytes], bool],
+        classify: Callable[[bytes], FirstBytes],
         refusal: bytes,
     ) -> None:
-        self._has_commands: Final = has_commands
+        self._classify: Final = classify
         self._refusal: Final = refusal
         self._turns: Final = turns
         self._free_places: Final = free_places
@@ -150,15 +160,24 @@ class Arrivals:
             return False
         try:
             received, is_closed = _first_bytes(arrival.stream)
-            if is_closed and not self._has_commands(received):
-                return True
-            if is_closed and waited_s >= REFUSED_AFTER_S:
-                arrival.stream.send_now(self._refusal)
+            if is_closed and self._dismiss(arrival, self._classify(received), now):
                 return True
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             return True
         arrival.stream.put_back(received)
         return False
+
+    def _dismiss(self, arrival: _Arrival, sent: FirstBytes, now: float) -> bool:
+        """Refuse the commands of a closed connection if that is due; returns whether to drop it."""
+        if sent is FirstBytes.GREETING:
+            return True
+        is_due = now - arrival.since >= REFUSED_AFTER_S
+        if sent is FirstBytes.COMMAND:
+            deadline = arrival.since + 2 * LEFT_AFTER_S
+            is_due = is_due or self._turns.line.is_overdue(arrival.since, deadline, now)
+        if is_due:
+            arrival.stream.send_now(self._refusal)
+        return is_due
 
 
 def _first_bytes(stream: NewStream) -> tuple[bytes, bool]:

@@ -22,7 +22,7 @@ from cluster.core.identity.shared_capacity import SharedCapacity
 from cluster.core.redis.answers import Problem, encoded
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import Principal
-from cluster.gateway.access.arrivals import Arrivals
+from cluster.gateway.access.arrivals import Arrivals, FirstBytes
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.control.api import AnswerTopic
 from cluster.gateway.own_client import OwnDriver
@@ -243,7 +243,7 @@ class RedisActor(Behaviour[Any]):
             self._services.access_control.turns,
             lambda: self._connections_max - len(self._open),
             self._ended.labels("given_up"),
-            self._has_commands,
+            self._classify,
             WAITED_TOO_LONG,
         )
         failures = self._ended.labels("not_accepted")
@@ -253,14 +253,17 @@ class RedisActor(Behaviour[Any]):
                 handle = partial(self._accept, kind)
                 nursery.start_soon(port.accept, connections, handle, arrivals, failures)
 
-    def _has_commands(self, data: bytes) -> bool:
-        """Whether the first bytes of a connection are more than what libraries send to open it."""
+    def _classify(self, data: bytes) -> FirstBytes:
+        """Return what the first bytes of a connection are."""
         if data.startswith(_TLS_BEGINS):
-            return False
+            return FirstBytes.GREETING
         parser = RequestParser(self._services.value_max, self._services.request_max)
         parser.is_known = True
         parsed = parser.feed(data)
-        return parsed.has_more or any(each[0].lower() not in _GREETINGS for each in parsed.commands)
+        commands = sum(each[0].lower() not in _GREETINGS for each in parsed.commands)
+        if parsed.has_more or commands > 1:
+            return FirstBytes.PIPELINE
+        return FirstBytes.COMMAND if commands else FirstBytes.GREETING
 
     async def _accept(self, kind: PortKind, tcp: RespStream) -> None:
         """Serve one connection from its first byte to its last. Raises no `Exception`."""

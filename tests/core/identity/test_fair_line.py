@@ -10,6 +10,7 @@ from cluster.core.identity.fair_line import (
     CYCLE_WORK,
     FINISHING_S,
     LONG_WAIT_S,
+    SLOW_PASS_S,
     TURN_WORK,
     FairAccount,
     FairLine,
@@ -130,9 +131,27 @@ def test_cycles_shrink_while_the_node_is_slow_to_finish_them_and_grow_back():
     for finished_in_s in [2 * FINISHING_S] * 5 + [0.0] * 40:
         line.next_cycle(finished_in_s, 0.0)
         rooms.append(line.room)
-    assert rooms[:5] == [2000, 1000, 500, TURN_WORK, TURN_WORK]
+    assert rooms[:5] == [1000] + [TURN_WORK] * 4
     assert rooms[5:] == sorted(rooms[5:])
     assert rooms[-1] == CYCLE_WORK
+
+
+def test_a_slow_pass_ends_the_cycle_and_leaves_the_next_one_whole():
+    line = FairLine()
+    line.note_lag(SLOW_PASS_S / 2)
+    assert line.room == CYCLE_WORK
+    line.note_lag(2 * SLOW_PASS_S)
+    assert line.room == 0
+    line.next_cycle(0.0, 0.0)
+    assert line.room == CYCLE_WORK
+
+
+def test_a_node_that_needs_small_cycles_refuses_although_its_line_was_empty():
+    line = FairLine()
+    line.next_cycle(3 * FINISHING_S, 99.0)
+    Connection(TURN_WORK).enter(line, now=100.0, is_again=False)
+    assert not line.is_overdue(arrived_at=100.0, deadline=102.0, now=100.9)
+    assert line.is_overdue(arrived_at=100.0, deadline=102.0, now=101.1)
 
 
 def test_after_a_long_wait_full_turns_share_a_cycle_and_grow():

@@ -9,7 +9,13 @@ import trio
 from actors.testing import virtual
 from cluster.core.identity.fair_line import CYCLE_WORK
 from cluster.core.telemetry.metrics import Counter
-from cluster.gateway.access.arrivals import LEFT_AFTER_S, OPENING_WORK, REFUSED_AFTER_S, Arrivals
+from cluster.gateway.access.arrivals import (
+    LEFT_AFTER_S,
+    OPENING_WORK,
+    REFUSED_AFTER_S,
+    Arrivals,
+    FirstBytes,
+)
 from tests.gateway.access.test_turns import turns_of
 
 AT_ONCE = CYCLE_WORK // OPENING_WORK
@@ -40,7 +46,11 @@ def port_of(free_places=1000):
     turns, _, _ = turns_of(wait_until_idle)
     port = SimpleNamespace(served=[], dropped=[], given_up=Counter(), next_cycle=may_go_on.unpark)
     port.arrivals = Arrivals(
-        turns, lambda: free_places, port.given_up, lambda data: b"SET" in data, b"no"
+        turns,
+        lambda: free_places,
+        port.given_up,
+        lambda data: [*FirstBytes][data.count(b"SET")],
+        b"no",
     )
     port.add = lambda name, stream: port.arrivals.add(
         stream, partial(port.served.append, name), partial(port.dropped.append, name)
@@ -79,7 +89,7 @@ async def test_after_a_long_wait_the_newest_go_first_and_those_that_have_left_ar
         await trio.sleep(LEFT_AFTER_S)
         for name in "abcdefg":
             port.add(name, Stream())
-        await cycles(port, 5)
+        await cycles(port, 8)
         nursery.cancel_scope.cancel()
     assert port.served[AT_ONCE:] == ["g", "f", "e", "patient", "a", "b", "c", "d"]
     assert (port.dropped, port.given_up.value) == (["left"], 1)
@@ -100,11 +110,19 @@ async def test_no_more_wait_than_the_port_has_places_and_they_are_dropped_at_a_s
 
 
 @pytest.mark.parametrize(
-    ("waited_s", "is_served"), [(REFUSED_AFTER_S - 1, True), (REFUSED_AFTER_S + 1, False)]
+    ("sent", "waited_s", "is_served"),
+    [
+        (b"SET", 0.9, True),
+        (b"SET", 1.1, False),
+        (b"SET SET", REFUSED_AFTER_S - 1, True),
+        (b"SET SET", REFUSED_AFTER_S + 1, False),
+    ],
 )
 @virtual()
-async def test_commands_before_the_end_of_a_stream_are_executed_or_refused(waited_s, is_served):
-    port, stream = port_of(), Stream(b"SET k v", b"")
+async def test_commands_before_the_end_of_a_stream_are_executed_or_refused(
+    sent, waited_s, is_served
+):
+    port, stream = port_of(), Stream(sent, b"")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(port.arrivals.run)
         for name in range(AT_ONCE):
@@ -114,5 +132,5 @@ async def test_commands_before_the_end_of_a_stream_are_executed_or_refused(waite
         await cycles(port, 1)
         nursery.cancel_scope.cancel()
     assert ("last" in port.served) == is_served
-    expected = ([b"SET k v", b""], []) if is_served else ([b""], [b"no"])
+    expected = ([sent, b""], []) if is_served else ([b""], [b"no"])
     assert (stream.pieces, stream.sent) == expected

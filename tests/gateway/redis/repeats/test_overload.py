@@ -58,15 +58,16 @@ async def test_no_part_of_a_pipeline_is_refused(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("data", "has_commands"),
+    ("data", "kind"),
     [
-        (b"", False),
-        (b"\x16\x03\x01 hello", False),
-        (b"*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\nclient setname a\r\n", False),
-        (b"SELECT 1\r\nINCR n\r\n", True),
-        (b"PING\r\n", True),
+        (b"", "GREETING"),
+        (b"\x16\x03\x01 hello", "GREETING"),
+        (b"*2\r\n$6\r\nSELECT\r\n$1\r\n1\r\nclient setname a\r\n", "GREETING"),
+        (b"SELECT 1\r\nINCR n\r\n", "COMMAND"),
+        (b"PING\r\n", "COMMAND"),
+        (b"INCR n\r\nINCR n\r\n", "PIPELINE"),
     ],
 )
-def test_a_greeting_is_told_from_commands(data, has_commands):
+def test_a_greeting_is_told_from_commands(data, kind):
     port = SimpleNamespace(_services=SimpleNamespace(value_max=1000, request_max=10_000))
-    assert RedisActor._has_commands(port, data) == has_commands
+    assert RedisActor._classify(port, data).name == kind
