@@ -2,6 +2,9 @@
 
 Each transaction adds to two counters, or reads both. They must be equal, and the judge takes them
 for one key. Tail and cache are tiny, so that leaders write, load and remove pages.
+
+A poll is a read with a write that changes nothing: it renames an absent key to a counter. Once it
+is answered, increments create that key. So a late copy of the poll would tear the counters.
 """
 
 import random
@@ -43,6 +46,8 @@ class Ordered(WorldPart):
         self._databases: Final[dict[str, _Databases]] = {}
         self._given_up: Final[dict[NodeHost, list[KeyOperation]]] = {}
         """By boot: its transactions whose outcome is unknown."""
+        self._polls: Final[dict[bytes, KeyOperation]] = {}
+        """By the key that each one renames."""
 
     def started(self, node: NodeHost) -> None:
         """Add the databases of a new boot."""
@@ -50,10 +55,10 @@ class Ordered(WorldPart):
         node.extensions.append(databases)
 
     def do_transact(self, name: str, kind: str = "incr") -> None:
-        """Begin a transaction: `get`, `incr`, or `large`, an increment that causes a checkpoint."""
+        """Begin a transaction: `get`, `poll`, `incr`, or `large`: that with a checkpoint."""
         world = self.world
         if node := world.awake(name):
-            amount = 0 if kind == "get" else 1 << len(world.history) % 50
+            amount = 0 if kind in ("get", "poll") else 1 << len(world.history) % 50
             began = world.network.new_id()
             operation = KeyOperation(
                 name, "incr" if amount else "get", "ordered", "L", began, amount
@@ -64,6 +69,13 @@ class Ordered(WorldPart):
             ]
             commands += [[b"set", b"ab", bytes(_TAIL_BYTES)]] * (kind == "large")
             commands += [[b"get", b"ab"]] * (kind == "get")
+            if kind == "poll":
+                source = b"poll%d" % len(self._polls)
+                self._polls[source] = operation
+                commands.append([b"rename", source, _COUNTERS[0]])
+            elif amount:
+                answered = [key for key, poll in self._polls.items() if poll.outcome == "ok"]
+                commands += [[b"set", key, b"-1"] for key in answered]
             pending = PendingTransaction(Transaction(commands), partial(self._end, node, operation))
             self._databases[name].timed().sender(DATABASE).submit(pending)
             node.settle()
@@ -139,7 +151,7 @@ class Ordered(WorldPart):
             return
         if rng.randrange(3):
             patterns = self._displace, self._delay_batch, self._abandon_batch, self._stall_pages
-            yield from rng.choice(patterns)(rng, leader)
+            yield from rng.choice((*patterns, self._delay_poll))(rng, leader)
             return
         share = rng.choice((0, 0, 0.5, 1))
         for peer in names:
@@ -181,6 +193,19 @@ class Ordered(WorldPart):
             yield "hold", *link
         yield "transact", name, rng.choice(("incr", "large", "get"))
         yield "unpark", *link
+
+    def _delay_poll(self, rng: random.Random, leader: str) -> Iterator[Step]:
+        """Deliver a copy of an answered poll in a later term of its leader."""
+        name, rival = rng.choices([each for each in self.world.names if each != leader], k=2)
+        yield "transact", leader, "get"
+        yield "transact", name, "get"
+        yield "hold", name, leader
+        yield "transact", name, "poll"
+        yield "repeat", name, leader
+        yield from (("lead", rival, leader), ("wait", "55"))
+        yield from (("lead", leader, rival), ("wait", "55"))
+        yield "transact", leader, "incr"
+        yield "unpark", name, leader
 
     def _abandon_batch(self, rng: random.Random, leader: str) -> Iterator[Step]:
         """Let a node give a batch up, and read. The batch arrives later, perhaps in a new term."""
