@@ -10,6 +10,7 @@
 They share no round with other keys, which thus neither wait for a disk nor pass a memory limit.
 """
 
+import re
 from collections.abc import Sequence
 from typing import Final
 
@@ -22,6 +23,11 @@ ROOM_PREFIX: Final = PREFIX + b"room:"
 SCRIPT_PREFIX: Final = b"redis-script:"
 INNER_PREFIXES: Final = PREFIX, SCRIPT_PREFIX
 """Scripts are ordinary keys, but no client has named them either: lists for people omit both."""
+
+SCRIPT_KEY: Final = re.compile(SCRIPT_PREFIX + rb"[0-9a-f]{40}\Z")
+OTHER_DATABASE: Final = re.compile(rb"redis-db(1[0-5]|[1-9]):|" + SCRIPT_KEY.pattern)
+"""Matches the keys that database 0 of the Redis port hides: those of 1 to 15, and scripts."""
+_OF_REDIS: Final = b"redis-"
 
 WHY_CLOSED: Final = (
     "keys that begin with \\xffordered: are the storage of the ordered databases: use these by the "
@@ -39,6 +45,14 @@ def without_reserved(keys: list[bytes], prefix: bytes) -> list[bytes]:
     if prefix.startswith(PREFIX) or not any_reserved(keys):
         return keys
     return [key for key in keys if not key.startswith(PREFIX)]
+
+
+def of_first_database(keys: Sequence[bytes]) -> Sequence[bytes]:
+    """Those of these keys that database 0 of the Redis port shows; quick if all are."""
+    if _OF_REDIS not in b"".join(keys):
+        return keys
+    is_other = OTHER_DATABASE.match
+    return [key for key in keys if not (key.startswith(_OF_REDIS) and is_other(key))]
 
 
 def reserved_prefix(key: bytes) -> bytes:

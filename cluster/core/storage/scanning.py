@@ -92,7 +92,7 @@ def scan(
             keys, after = [key for key in keys if key > after and part in key], b""
         if wall_ms is not None:
             held = records.values() if len(keys) == len(records) else map(records.__getitem__, keys)
-            keys = (_deletable if with_claims else _visible)(keys, held, wall_ms)
+            keys = (_deletable if with_claims else visible_keys)(keys, held, wall_ms)
         looked += len(records) + 2 * len(keys)
         keys.sort()
         found += (without_reserved(keys, prefix) if keys and keys[-1] >= PREFIX else keys)[
@@ -103,7 +103,7 @@ def scan(
     return ScanPage(found, "")
 
 
-def _visible(keys: list[bytes], records: Iterable[bytes], wall_ms: int) -> list[bytes]:
+def visible_keys(keys: Iterable[bytes], records: Iterable[bytes], wall_ms: int) -> list[bytes]:
     """Apply `is_visible` without a call for each record, which would take twice as long."""
     wall, expiry = wall_ms.to_bytes(EXPIRY_BYTES), slice(HEADER_BYTES, HEADER_BYTES + EXPIRY_BYTES)
     return [

@@ -90,6 +90,7 @@ TOPICS: Final[Mapping[str, Permission]] = {
     "overview": KNOWN,
     "record": _needs(READ, keys=Keys.ONE),
     "keys": _needs(READ, keys=Keys.SOME),
+    "key_counts": _needs(READ, keys=Keys.ALL),
     "databases": KNOWN,
     "ordered_export": _needs(READ, keys=Keys.SOME),
     "ordered_import": _needs(WRITE, keys=Keys.SOME),

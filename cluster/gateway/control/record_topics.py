@@ -26,6 +26,8 @@ from cluster.gateway.bodies import (
 from cluster.gateway.control.topics import NUMBER_MAX, Topic
 from cluster.services.asking import ask
 from cluster.services.messages.replicator import (
+    CountedKeys,
+    CountKeys,
     GetDigests,
     GetEvictions,
     GetRecord,
@@ -47,6 +49,8 @@ KEYS_ASKS_MAX: Final = 64
 SEARCH_SHARE: Final = 0.25
 """Most slices that are searched for one page, and the longest time, as a share of that for the
 answer. Then the page is sent unfinished, with its cursor."""
+COUNT_ASKS_MAX: Final = 8
+"""Most slices for one page of counts. In a short page, owners count at nearly the same time."""
 
 
 TURN: Final = "/"
@@ -77,6 +81,7 @@ class RecordTopics:
         self.topics: Final[Mapping[str, Topic]] = {
             "record": self._record,
             "keys": self._keys,
+            "key_counts": self._key_counts,
             "evictions": self._evictions,
             "merkle": self._merkle,
         }
@@ -149,6 +154,16 @@ class RecordTopics:
         shown = bytes.decode if b"".join(keys).isascii() else text_or_b64  # thrice as fast
         return {"keys": [*map(shown, keys)], "cursor": cursor or None, **state_of(pages)}
 
+    async def _key_counts(self, given: Arguments, timeout_s: float) -> Any:
+        """Number and digest of this node's own keys in each of some partitions."""
+        partition = given.whole("partition", 0, 0, self._partitions - 1)
+        pages = list[CountedKeys]()
+        while partition < self._partitions and len(pages) < COUNT_ASKS_MAX:
+            request = CountKeys(partition, given.raw("prefix"), given.flag("first_database"))
+            pages.append(await self._ask(request, timeout_s))
+            partition += len(pages[-1].counts)
+        return {"counts": [[*each] for page in pages for each in page.counts], **state_of(pages)}
+
     async def _matching(
         self, page: RecordPage, like: Callable[[bytes], bool], room: int, until: float
     ) -> tuple[list[bytes], str]:
@@ -181,7 +196,7 @@ class RecordTopics:
         return await ask(self._node, "replicator", request, timeout_s)
 
 
-def state_of(pages: Sequence[RecordPage]) -> dict[str, Any]:
+def state_of(pages: Sequence[RecordPage | CountedKeys]) -> dict[str, Any]:
     """Return what a listing has to know about the copies from which these slices were read."""
     return {
         "epoch": max((page.epoch for page in pages), default=0),

@@ -92,6 +92,11 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         Parameter("match_b64", "the glob in base64", schema=BASE64),
         Parameter("claims", "also absent keys whose value a client is loading", "boolean"),
     ),
+    "key_counts": (
+        _whole("partition", "the first one that is counted", 0, NUMBER_MAX),
+        *_PREFIX,
+        Parameter("first_database", "only the keys of database 0 of the Redis port", "boolean"),
+    ),
     "databases": (Parameter("check", "look for lost pages", "boolean"),),
     "ordered_export": (_DATABASE, _CURSOR, *_PREFIX, Parameter("export", "from the page before")),
     "ordered_import": (

@@ -9,7 +9,6 @@ of `key_listing`.
 
 import base64
 import random
-import re
 from collections import Counter, deque
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
@@ -27,11 +26,18 @@ from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.redis.cell import cell_of
 from cluster.core.redis.expiry import type_
 from cluster.core.redis.patterns import fixed_prefix, glob
-from cluster.core.reserved_keys import PREFIX, SCRIPT_PREFIX
+from cluster.core.reserved_keys import (
+    OTHER_DATABASE,
+    PREFIX,
+    SCRIPT_KEY,
+    SCRIPT_PREFIX,
+    of_first_database,
+)
 from cluster.core.storage import record as rec
 from cluster.errors import ClusterError
 from cluster.gateway.control.record_topics import KEYS_ASKS_MAX, state_of
 from cluster.gateway.own_client import ClientStore
+from cluster.gateway.redis.records.key_counts import OwnerCounts
 from cluster.gateway.redis.records.local_requests import LocalCall
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.services.messages.replicator import RecordPage, ScanKeys
@@ -53,10 +59,6 @@ LISTED_AT_ONCE: Final = 500
 READ_AT_ONCE_BYTES: Final = 16 * 1024
 """Bytes of records whose type is found out before other tasks run."""
 
-_SCRIPT: Final = re.compile(SCRIPT_PREFIX + rb"[0-9a-f]{40}\Z")
-_OTHER: Final = b"redis-"
-_OTHERS: Final = re.compile(rb"redis-db(1[0-5]|[1-9]):|" + _SCRIPT.pattern)
-
 
 def prefix_of(database: int) -> bytes:
     """The prefix of the keys of a database."""
@@ -70,7 +72,7 @@ def script_key(name: str) -> bytes:
 
 def database_of(key: bytes) -> int | None:
     """The database that a key belongs to; None for that of a script."""
-    found = _OTHERS.match(key)
+    found = OTHER_DATABASE.match(key)
     return 0 if found is None else int(found[1]) if found[1] else None
 
 
@@ -181,6 +183,7 @@ class Keyspace(StoredKeys):
     ) -> None:
         super().__init__(store, node_id, scan_own, partitions)
         self._rng: Final = rng
+        self._counts: Final = OwnerCounts(self._ask, partitions)
 
     async def page(
         self, database: int, identity: Identity, start: int, count: int, pattern: bytes = b"*"
@@ -207,6 +210,32 @@ class Keyspace(StoredKeys):
     ) -> AsyncGenerator[list[bytes], None]:
         """All keys from a partition on, page by page."""
         return _all_pages(partial(self.page, database, identity, pattern=pattern), start)
+
+    async def count(self, database: int, identity: Identity) -> int:
+        """Count the keys of a database that an identity may use; raises `ClusterError`."""
+        prefixes = identity.within(prefix_of(database))
+        ordinary = [each for each in prefixes if not each.startswith(PREFIX)]
+        return sum([await self._count_below(each, database) for each in ordinary])
+
+    async def _count_below(self, prefix: bytes, database: int) -> int:
+        """Add the numbers on which owners agree, and list the keys of all other partitions."""
+        agreed = await self._counts.agreed(prefix, is_first_database=not database)
+        chosen: Chosen = list if database else of_first_database
+        one_partition = max(agreed.values(), default=LISTED_KEYS_MAX) + 1
+        page_keys = one_partition
+        total = 0
+        partition = 0
+        while partition < self._partitions:
+            if partition in agreed:
+                total += agreed[partition]
+                partition += 1
+                page_keys = one_partition
+            else:
+                page = await self._page(prefix, chosen, partition, min(page_keys, PAGE_KEYS_MAX))
+                total += len(page.keys)
+                partition = page.after or self._partitions
+                page_keys *= 2
+        return total
 
     async def any_key(self, database: int, identity: Identity) -> bytes | None:
         """One of the keys; None if there is none."""
@@ -236,14 +265,16 @@ class Keyspace(StoredKeys):
 
         def chosen(keys: Sequence[bytes]) -> Sequence[bytes]:
             is_all = database is None
-            return [*filterfalse(_SCRIPT.match, keys)] if is_all else _seen(keys, prefix, identity)
+            return (
+                [*filterfalse(SCRIPT_KEY.match, keys)] if is_all else _seen(keys, prefix, identity)
+            )
 
         for each in identity.within(prefix):
             await self._delete_all(each, chosen)
 
     async def flush_scripts(self) -> None:
         """Delete the scripts that are stored in the cluster."""
-        await self._delete_all(SCRIPT_PREFIX, lambda keys: [*filter(_SCRIPT.match, keys)])
+        await self._delete_all(SCRIPT_PREFIX, lambda keys: [*filter(SCRIPT_KEY.match, keys)])
 
     async def _delete_all(self, prefix: bytes, chosen: Chosen) -> None:
         """Delete keys; the next ones are looked up while the owners work on those before."""
@@ -284,9 +315,8 @@ def slices(keys: Sequence[T]) -> Iterator[Sequence[T]]:
 
 def _seen(keys: Sequence[bytes], prefix: bytes, identity: Identity) -> Sequence[bytes]:
     """Those of these keys that belong to the database with this prefix, and to an identity."""
-    if not prefix and _OTHER in b"".join(keys):
-        is_other = _OTHERS.match
-        keys = [key for key in keys if not (key.startswith(_OTHER) and is_other(key))]
+    if not prefix:
+        keys = of_first_database(keys)
     if identity.key_prefixes:
         keys = [key for key in keys if key.startswith(identity.key_prefixes)]
     return keys

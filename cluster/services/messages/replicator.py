@@ -28,6 +28,7 @@ from cluster.core.messages.paxos import (
     RegisterPromise,
 )
 from cluster.core.owners.known_boots import BootRows
+from cluster.core.storage.counting import KeyCount
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.transfer.majority import PossibleLoss
 from cluster.core.transfer.source import TransferRead, WarmBits, WarmBitsHeard
@@ -290,6 +291,25 @@ class ScanKeys(Request[RecordPage]):
     """Only keys that have this somewhere in them are wanted."""
     with_claims: bool = False
     """Whether absent keys are wanted, too, if a client is loading their value."""
+
+
+@attrs.frozen
+class CountedKeys:
+    """The counts of some partitions at this node. `RecordPage` explains the other fields."""
+
+    counts: list[KeyCount]
+    epoch: int
+    is_recovering: bool
+    voting: int
+
+
+@attrs.frozen
+class CountKeys(Request[CountedKeys]):
+    """Asks `replicator` to count its visible keys, from a partition on; see `count_keys`."""
+
+    partition: int
+    prefix: bytes
+    is_first_database: bool
 
 
 @attrs.frozen

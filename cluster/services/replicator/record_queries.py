@@ -10,10 +10,13 @@ from cluster.core.anti_entropy.digest_queries import OtherRingError
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.requests.replica import Replica
+from cluster.core.storage.counting import count_keys
 from cluster.core.storage.scanning import largest, scan
 from cluster.core.transfer.recovery import RecoveryCounters
 from cluster.core.values import CoreError
 from cluster.services.messages.replicator import (
+    CountedKeys,
+    CountKeys,
     FindLargeKeys,
     GetRecord,
     GetReplicatorStatistics,
@@ -45,6 +48,7 @@ class RecordQueries:
         self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
             GetRecord: self._on_get_record,
             ScanKeys: self._on_scan,
+            CountKeys: self._on_count,
             FindLargeKeys: self._on_find_large,
             MergeRecords: self._on_merge,
             GetReplicatorStatistics: self._on_statistics,
@@ -68,11 +72,25 @@ class RecordQueries:
         except CoreError as error:
             ctx.fail(error)  # a mistake of the sender, not of this actor
             return
-        view = context.routes.view
+        ctx.reply(RecordPage(page.keys, page.cursor, *self._state_of_copies()))
+
+    def _on_count(self, ctx: Context[Any], message: CountKeys) -> None:
+        counts = count_keys(
+            self._context.table,
+            message.partition,
+            message.prefix,
+            self._context.wall_ms,
+            is_first_database=message.is_first_database,
+        )
+        ctx.reply(CountedKeys(counts, *self._state_of_copies()))
+
+    def _state_of_copies(self) -> tuple[int, bool, int]:
+        """The epoch of the ring, whether any copy is recovering, and the copies that vote."""
+        view = self._context.routes.view
         epoch = 0 if view is None else view.epoch
         recovering = self._voting.recovering_bits
         voting = self._voting.copies.current & ~recovering
-        ctx.reply(RecordPage(page.keys, page.cursor, epoch, bool(recovering), voting))
+        return epoch, bool(recovering), voting
 
     def _on_find_large(self, ctx: Context[Any], message: FindLargeKeys) -> None:
         limits = message.limit, self._context.wall_ms, message.over

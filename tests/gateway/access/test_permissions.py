@@ -127,7 +127,9 @@ async def test_every_topic_asks_who_it_is(who):
             expected = None
             if not who:
                 expected = Unauthorized
-            elif not needed <= set(KINDS[who]) or (who == "some" and topic == "merkle"):
+            elif not needed <= set(KINDS[who]) or (
+                who == "some" and topic in ("merkle", "key_counts")
+            ):
                 expected = Forbidden
             assert refused is expected, topic
 

@@ -1,0 +1,94 @@
+"""DBSIZE adds the counts on which owners agree, and lists only the other partitions."""
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.core.identity.identity import ALL_SCOPES, Identity
+from cluster.core.storage import counting
+from cluster.core.storage import record as rec
+from cluster.errors import InvalidValue
+from tests.gateway.redis.records.test_keyspace import note_pages
+from tests.gateway.redis.talk import redis_cluster, talker
+from tests.measure.repair import table_of
+
+
+async def count(say, database=0, *prefixes):
+    return await say.services.keyspace.count(database, Identity("", ALL_SCOPES, prefixes))
+
+
+async def filled(cluster, keys):
+    say = await talker(cluster)
+    await say("MSET " + " ".join(f"k{number} v" for number in range(keys)))
+    await trio.sleep(0.1)
+    return say
+
+
+def change_counts(say, change):
+    """Pass the answers of n2 and n3 through a function."""
+    ask = say.services.store.ask
+
+    async def changed(topic, node=None, **arguments):
+        answer = await ask(topic, node, **arguments)
+        return change(answer) if topic == "key_counts" and node != "n1" else answer
+
+    say.services.store.ask = changed
+
+
+@virtual()
+async def test_only_the_keys_that_a_client_sees_count_and_none_is_listed(monkeypatch):
+    monkeypatch.setattr(counting, "COUNT_LOOKED_MAX", 400)
+    async with redis_cluster(4) as cluster:
+        say = await filled(cluster, 200)
+        await say("SCRIPT LOAD", b"return 1")
+        for line in ("DEL k0", "PEXPIRE k2 500", "SET redis-x 1 EX 99", "SELECT 1", "MSET a 1 b 1"):
+            await say(line)
+        await say("SELECT 16")
+        await say("SET a 1")
+        await trio.sleep(0.6)
+        listed = note_pages(say)
+        assert [await count(say, database) for database in (0, 1, 2)] == [199, 2, 0]
+        assert await count(say, 0, b"k19", b"k199", b"redis-", b"\xff") == 12
+        assert await count(say, 1, b"k", b"redis-db1:a") == 1
+        assert await count(say, 0, b"\xffordered:") == 0
+        assert not listed
+
+
+@virtual()
+async def test_owners_that_have_missed_writes_and_deletes_change_nothing():
+    async with redis_cluster(3) as cluster:
+        say = await filled(cluster, 1000)
+        tables = [table_of(cluster, name) for name in cluster.names]
+        for number in range(600):
+            key = b"k%d" % number
+            stale = tables[number % 3]
+            if number < 400:
+                stale.remove(key)
+                continue
+            later = (int.from_bytes(rec.stamp_of(stale.get(key))) + (1 << 64)).to_bytes(16)
+            for table in tables:
+                if table is not stale:
+                    table.apply(key, rec.tombstone(later))
+        assert await count(say) == 800
+        cluster.kill("n3")
+        assert await count(say) == 800
+
+
+def as_release_0_3_0(_):
+    raise InvalidValue("no such topic")
+
+
+def without_keys(**fields):
+    return lambda answer: answer | fields | {"counts": [[0, 0]] * len(answer["counts"])}
+
+
+@pytest.mark.parametrize(
+    "change",
+    [as_release_0_3_0, without_keys(voting="0"), without_keys(epoch=0), without_keys(epoch=9)],
+)
+@virtual()
+async def test_keys_are_listed_if_too_few_owners_have_a_say(change):
+    async with redis_cluster(3) as cluster:
+        say = await filled(cluster, 50)
+        change_counts(say, change)
+        assert await count(say) == 50
