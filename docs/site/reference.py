@@ -39,7 +39,12 @@ MARK = re.compile(
     rf"^(<!-- generated: (.+) -->)\n(?:(?s:(?!<!-- generated).)*?{END}\n)?", re.MULTILINE
 )
 PATIENCE_S = 300
-REDIS_GROUPS = {"generic": "Keys", "pubsub": "Channels", "sorted-set": "Sorted set"}
+REDIS_GROUPS = {
+    "generic": "Keys",
+    "hyperloglog": "HyperLogLog",
+    "pubsub": "Channels",
+    "sorted-set": "Sorted set",
+}
 """Titles of groups, where they differ from the name."""
 COUNTED = (
     "cluster.core.replication.context:Counters",

@@ -1,6 +1,7 @@
 """Sends the same random commands to a real Redis and to three nodes, and compares the answers.
 
-    python tests/redis/differential.py [path of redis-server] [--seed 0] [--rounds 100] [--ordered]
+    python tests/redis/differential.py [path of redis-server] [--seed 0] [--rounds 100]
+        [--ordered | --ordered-port]
 
 It needs Redis 7.2, which it starts itself. Each round begins with empty databases. Three clients,
 one at each node, take turns with commands, pipelines, transactions and scripts. At the end the keys
@@ -9,7 +10,8 @@ difference is repeated by `--seed SEED --rounds 1`.
 
 Commands are made from the syntax that `HELP` shows. They stay within the limits of docs/redis.md,
 and scripts use one key. `--ordered` plays in databases 16 and 17, with their further commands and
-scripts on any keys. `comparable` leaves out what differs between two runs of Redis itself.
+scripts on any keys. `--ordered-port` plays the same in databases 0 and 1 at `--resp-ordered`.
+`comparable` leaves out what differs between two runs of Redis itself.
 """
 
 import argparse
@@ -21,8 +23,9 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from hashlib import sha1
 from typing import Any, TypeAlias
 
@@ -37,7 +40,8 @@ Reply: TypeAlias = tuple[str, Any]
 """The first byte of an answer, and its text or items; None for nil."""
 
 OPTIONS = (
-    *("--resp", "127.0.0.1:0", "--memory-max", "256MiB", "--eviction", "none"),
+    *("--resp", "127.0.0.1:0", "--resp-ordered", "127.0.0.1:0"),
+    *("--memory-max", "256MiB", "--eviction", "none"),
     *("--request-timeout", "60s", "--probe-interval", "5s", "--probe-timeout", "5s"),
 )
 TIMEOUT_S = 60
@@ -47,6 +51,7 @@ DRIFT_S = 30
 """By how much an expiry may differ, since the two sides get a command at different times."""
 
 KEYS = {"string": "s", "list": "l", "hash": "h", "set": "e", "sorted-set": "z", "stream": "x"}
+KEYS |= {"hyperloglog": "p"}
 ALL_KEYS = [letter + digit for letter in KEYS.values() for digit in "12"]
 TEXTS = ("a", "b", "c", "ab", "", "0", "1", "-7", "2.5", "4294967296", "x y\r\n")
 INTEGERS = ("0", "0", "1", "1", "2", "3", "-1", "-1", "-2", "7", "-100", "x")
@@ -95,10 +100,10 @@ class Dice(random.Random):
     Redis defines ranges of names only for equal scores, so a round has these or various scores.
     """
 
-    def __init__(self, seed: int, *, is_ordered: bool = False) -> None:
+    def __init__(self, seed: int, *, is_ordered: bool = False, database: int = 0) -> None:
         super().__init__(seed)
         self.is_ordered = is_ordered
-        self.databases = ("16", "17") if is_ordered else ("0", "1")
+        self.databases = str(database), str(database + 1)
         self._commands = ON_KEYS + NEED_ORDER * is_ordered
         self._has_groups, self._last_ms = is_ordered and seed % 3 == 0, 0
         if self._has_groups:
@@ -120,11 +125,24 @@ class Dice(random.Random):
         words = [self._word(name, each, key) for each in kinds]
         if "numkeys" in kinds and self.random() < 0.95:
             words[kinds.index("numkeys")] = str(kinds.count("key"))
+        if name == "pfcount" and len(words) == 1:
+            words *= 2  # Redis would write the count of one key into its value; see `sketches`
         if name in BY_CHANCE:
             words[1:2] = [self.choice(("99", "99", "0"))]
         elif self.random() < 0.01:
             words.append("x")
         return [name, *words]
+
+    def sketches(self) -> Iterator[Words]:
+        """Commands on sparse and dense HyperLogLogs. They read all bytes but the cached count."""
+        keys = "sketch1", "sketch2", "sketch3"
+        for key in self.choices(keys, k=4):
+            sizes = self.choices(range(20), k=self.choice((3, 100, 3000)))
+            yield ["pfadd", key, *(self.randbytes(size).decode("latin-1") for size in sizes)]
+            if self.is_ordered:
+                yield ["pfmerge", key, self.choice(keys)]
+            yield from (["pfcount", key], ["pfcount", *keys])
+            yield from (["getrange", key, "0", "7"], ["getrange", key, "16", "-1"])
 
     def _feeding(self) -> list[str]:
         """A command that adds an entry or a group."""
@@ -344,6 +362,7 @@ def play(dice: Dice, clients: Sequence[Connection], subscriber: Connection) -> l
     for _ in range(TURNS):
         for number, commands in dice.turn():
             found += answers(clients[number], commands)
+    found += answers(dice.choice(clients), [*dice.sketches()])
     reads = ("get", "lrange 0 -1", "hgetall", "smembers", "zrange 0 -1 WITHSCORES", "pexpiretime")
     every = [[name, key, *rest] for key in ALL_KEYS for name, *rest in map(str.split, reads)]
     every += [["xrange", key, "-", "+"] for key in ALL_KEYS if dice.is_ordered]
@@ -356,7 +375,7 @@ def play(dice: Dice, clients: Sequence[Connection], subscriber: Connection) -> l
     return [*found, "end"]
 
 
-def compare(real: str, nodes: Sequence[str], seeds: range, is_ordered: bool) -> int:
+def compare(real: str, nodes: Sequence[str], seeds: range, dice_of: Callable[[int], Dice]) -> int:
     """Play rounds at both sides, and print the first difference of each; returns how many."""
     differences = count = 0
     with ExitStack() as stack:
@@ -366,7 +385,7 @@ def compare(real: str, nodes: Sequence[str], seeds: range, is_ordered: bool) -> 
             last.ask(["subscribe", "news"])
             sides.append((clients, last))
         for seed in seeds:
-            wanted, found = (play(Dice(seed, is_ordered=is_ordered), *side) for side in sides)
+            wanted, found = (play(dice_of(seed), *side) for side in sides)
             count += len(wanted)
             pairs = zip(wanted, found, strict=False)  # both end with a mark
             if first := next((pair for pair in pairs if pair[0] != pair[1]), None):
@@ -410,11 +429,12 @@ def real_redis(program: str) -> Iterator[str]:
         yield f"127.0.0.1:{port}"
 
 
-async def main(real: str, seeds: range, is_ordered: bool) -> int:
+async def main(real: str, seeds: range, database: int, at_ordered_port: bool) -> int:
     """Start the nodes and compare; returns how many rounds differ."""
     async with launch_cluster(3, options=OPTIONS) as cluster:
-        nodes = [node.resp for node in cluster.nodes]
-        return await trio.to_thread.run_sync(compare, real, nodes, seeds, is_ordered)
+        nodes = [node.resp_ordered if at_ordered_port else node.resp for node in cluster.nodes]
+        dice_of = partial(Dice, is_ordered=at_ordered_port or database >= 16, database=database)
+        return await trio.to_thread.run_sync(compare, real, nodes, seeds, dice_of)
 
 
 if __name__ == "__main__":
@@ -422,10 +442,12 @@ if __name__ == "__main__":
     parser.add_argument("server", nargs="?", default="redis-server", help="default: from PATH")
     parser.add_argument("--seed", type=int, default=0, help="of the first round")
     parser.add_argument("--rounds", type=int, default=100)
-    parser.add_argument("--ordered", action="store_true", help="play in databases 16 and 17")
+    where = parser.add_mutually_exclusive_group()
+    where.add_argument("--ordered", action="store_true", help="play in databases 16 and 17")
+    where.add_argument("--ordered-port", action="store_true", help="play at --resp-ordered")
     given = parser.parse_args()
     if shutil.which(given.server) is None:
         parser.error(f"{given.server} was not found: install Redis 7.2, or give its path")
     with real_redis(given.server) as address:
         seeds = range(given.seed, given.seed + given.rounds)
-        sys.exit(trio.run(main, address, seeds, given.ordered) > 0)
+        sys.exit(trio.run(main, address, seeds, 16 if given.ordered else 0, given.ordered_port) > 0)

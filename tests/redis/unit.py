@@ -1,7 +1,7 @@
 """Runs Redis' own unit tests against a cluster of three node processes.
 
     apt-get source redis        # or any other copy of its source, of release 7.0 or 7.2
-    python tests/redis/unit.py redis-7.0.15 [--ordered]
+    python tests/redis/unit.py redis-7.0.15 [--ordered | --ordered-port]
 
 They need `tclsh`. After the directory you can name files, such as `type/hash`; otherwise all of
 `FILES` are run. `unit.tcl` says which tests are skipped.
@@ -19,22 +19,24 @@ from cluster.launch import launch_cluster
 DRIVER = Path(__file__).with_name("unit.tcl")
 FILES = (
     *("type/string", "type/incr", "type/hash", "type/set", "type/zset", "type/list"),
-    *("expire", "scan", "multi", "keyspace"),
+    *("expire", "scan", "multi", "keyspace", "hyperloglog"),
 )
 ONLY_ORDERED = ("scripting", "type/stream", "type/stream-cgroups")
 OPTIONS = (
-    *("--resp", "127.0.0.1:0", "--value-max", "8MiB", "--frame-max", "16MiB"),
+    *("--resp", "127.0.0.1:0", "--resp-ordered", "127.0.0.1:0", "--value-max", "8MiB"),
     *("--request-timeout", "60s", "--probe-interval", "5s", "--probe-timeout", "5s"),
 )
 
 
-async def main(source, files, database):
+async def main(source, files, place):
     """Run the tests of these files; return how many have failed."""
     counts = Counter()
     async with launch_cluster(3, options=OPTIONS) as cluster:
-        port = cluster.nodes[0].resp.rpartition(":")[2]
+        node = cluster.nodes[0]
+        address = node.resp_ordered if place == "ordered-port" else node.resp
+        port = address.rpartition(":")[2]
         for file in files:
-            command = ["tclsh", DRIVER, port, str(database), file]
+            command = ["tclsh", DRIVER, port, place, file]
             done = await trio.run_process(command, cwd=source, capture_stdout=True, check=False)
             for line in done.stdout.decode(errors="replace").splitlines():
                 status = line.partition(" ")[0]
@@ -50,7 +52,14 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("source", help="the directory of Redis")
     parser.add_argument("files", nargs="*")
-    parser.add_argument("--ordered", action="store_true", help="use database 16, and more files")
+    for place, text in ("ordered", "in database 16"), ("ordered-port", "at --resp-ordered"):
+        parser.add_argument(
+            f"--{place}",
+            dest="place",
+            action="store_const",
+            const=place,
+            help=f"run more files, {text}",
+        )
     given = parser.parse_intermixed_args()
-    files = given.files or (FILES + ONLY_ORDERED if given.ordered else FILES)
-    sys.exit(trio.run(main, given.source, files, 16 if given.ordered else 9) > 0)
+    files = given.files or (FILES + ONLY_ORDERED if given.place else FILES)
+    sys.exit(trio.run(main, given.source, files, given.place or "ordinary") > 0)

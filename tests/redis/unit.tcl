@@ -1,12 +1,12 @@
 # Runs unit tests of Redis against a server that runs already, and prints a line for each test.
 #
-#     tclsh unit.tcl PORT DATABASE FILE ...       in the source directory of Redis
+#     tclsh unit.tcl PORT (ordinary | ordered | ordered-port) FILE ...       in the source directory of Redis
 #
 # The helpers of these tests are loaded from there. A test that needs a command or an option which the
 # server does not have is skipped.
 
 set server_port [lindex $argv 0]
-set is_ordered [expr {[lindex $argv 1] >= 16}]
+set server_place [lindex $argv 1]
 set server_files [lrange $argv 2 end]
 set argv {}
 
@@ -21,11 +21,13 @@ set ::durable 1
 set ::ignoreencoding 1
 set ::ignoredigest 1
 set ::allowtags {}
-set ::denytags {needs:debug needs:config-maxmemory needs:repl slow cluster:only}
+set ::denytags {needs:debug needs:pfdebug needs:config-maxmemory needs:repl slow cluster:only}
 # The first three send ten thousands of commands one by one, the others need DUMP and ZRANGESTORE.
 set ::skiptests {/fuzz {/(?i)stress} {/issue #4906} {/sanitize dump} {ZRANGESTORE RESP3}}
 # A key of 50,000 bytes, and commands of two connections whose order is left to chance.
 lappend ::skiptests {/very long nested loops} {/does not affect WATCH while still blocked}
+# The first two send ten thousands of commands, too. PFCOUNT writes no cached count into the value.
+lappend ::skiptests {/^Fuzzing dense} {/^PFCOUNT multiple-keys merge} {/PFCOUNT cache invalidation}
 set ::test_server_fd none
 set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|options of a node are set}
 
@@ -69,7 +71,7 @@ proc new_client {} {
 # Only whether it is above 0 is looked at.
 proc memory_usage {key} {return 1}
 
-if {$is_ordered} {
+if {$server_place ne "ordinary"} {
     # Scripts: a node ends a long one itself, and has limits of size and depth.
     lappend ::skiptests {/^Timedout } {/timedout script} {/cmsgpack pack/unpack smoke} \
         {/return recursive object} {/unpack with massive}
@@ -87,7 +89,9 @@ if {$is_ordered} {
         {/^XTRIM with (LIMIT|~|MAXLEN option basic)}
     # COPY to another database, and a timeout in hexadecimal.
     lappend ::skiptests {/^COPY .*for string} {/timeout value out of range}
+}
 
+if {$server_place eq "ordered"} {
     # The tests use database 9 and its neighbours, which become 16 and the other ordered ones.
     rename ::redis::__dispatch__ ::redis::dispatch_of_test
     proc ::redis::__dispatch__ {id method args} {
@@ -96,7 +100,7 @@ if {$is_ordered} {
         }
         ::redis::dispatch_of_test $id $method {*}$args
     }
-} else {
+} elseif {$server_place eq "ordinary"} {
     # No command blocks, and each of these would wait for seconds.
     proc wait_for_blocked_client {args} {error "unknown command"}
     proc wait_for_blocked_clients_count {args} {error "unknown command"}

@@ -111,6 +111,9 @@ zremrangebyscore key min max
 zremrangebylex key min max
 zrandmember key [count [WITHSCORES]]
 zscan key cursor [MATCH pattern] [COUNT count]
+pfadd key [element ...]
+pfcount key [key ...]
+pfmerge destination [source ...]
 rename key newkey
 renamenx key newkey
 copy source destination [REPLACE]

@@ -22,6 +22,7 @@ from cluster.core.redis import expiry, hashes, lists, scans, strings
 from cluster.core.redis import sorted_sets as zsets
 from cluster.core.redis.answers import Answer
 from cluster.core.redis.cell import CommandError, integer
+from cluster.core.redis.hyperloglog.commands import pfadd, pfcount
 from cluster.core.redis.interface import Value
 
 KeyFunction: TypeAlias = Callable[[Value, Sequence[bytes]], Answer]
@@ -43,6 +44,13 @@ class Join(enum.Enum):
     INTERSECTION = "intersection"
     DIFFERENCE = "difference"
     """The members of the first set that are in none of the others."""
+    SKETCH = "sketch"
+    """The union of the HyperLogLogs that are the values of the keys."""
+    ESTIMATE = "estimate"
+    """The number of elements in that union."""
+
+
+JOINS_OF_SKETCHES: Final = Join.SKETCH, Join.ESTIMATE
 
 
 class CommandKind(enum.Enum):
@@ -135,8 +143,9 @@ class RedisCommand:
     def calls_of(self, words: Sequence[bytes]) -> Iterator[tuple[bytes, list[bytes]]]:
         """Each key of a command that has a `function`, with the call on that key."""
         size = self.step if self.last < 0 else len(words)
+        word = b"get" if self.join in JOINS_OF_SKETCHES else self.word
         for at in range(1, len(words), size):
-            yield words[at], [self.word, *words[at + 1 : at + size]]
+            yield words[at], [word, *words[at + 1 : at + size]]
 
 
 def _key(
@@ -154,7 +163,7 @@ def _keys(
     flags: str,
     step: int = 1,
 ) -> RedisCommand:
-    group = {"m": "string", "s": "set"}.get(name[0], "generic")
+    group = {"m": "string", "p": "hyperloglog", "s": "set"}.get(name[0], "generic")
     flags_of = frozenset(flags.split())
     return RedisCommand(name, arity, group, summary, flags_of, function, 1, -1, step, join)
 
@@ -307,6 +316,9 @@ _ALL: Final = (
     _key("zremrangebylex", 4, _ZSET, zsets.zremrangebylex, "by name", _ENDS),
     _key("zrandmember", -2, _ZSET, zsets.zrandmember, "members picked by chance", "readonly"),
     _key("zscan", -3, _ZSET, scans.zscan, "members that match a pattern", "readonly"),
+    _key("pfadd", -2, "hyperloglog", pfadd, "adds elements to a HyperLogLog", _WRITE),
+    _keys("pfcount", -2, pfcount, Join.ESTIMATE, "about how many are distinct", "readonly"),
+    _ordered("pfmerge", -2, "hyperloglog", -1, "adds the elements of other keys", _GROWS),
     _ordered("rename", 3, "generic", 2, "gives a key another name", "write"),
     _ordered("renamenx", 3, "generic", 2, "the same, if no key has that name", _ENDS),
     _ordered("copy", -3, "generic", 2, "copies a key within its database", _GROWS),
@@ -404,7 +416,9 @@ FUNCTIONS: Final[Mapping[bytes, KeyFunction]] = {
 }
 """The functions that execute commands on a key, by the `word` of the command."""
 
-_ORDERED: Final = "an ordered database, 16 to 31: use redis://HOST:PORT/16"
+_ORDERED: Final = (
+    "an ordered database, 16 to 31: use redis://HOST:PORT/16, or the port of --resp-ordered"
+)
 SEVERAL_KEYS: Final = f"one step over several keys needs {_ORDERED}"
 NEEDS_ORDER: Final = f"ERR '{{}}' needs {_ORDERED}"
 """The answer to a command with `needs_order` in another database, given its name."""

@@ -25,9 +25,11 @@ import trio
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.redis.answers import OK, Answer, Problem, bytes_in
 from cluster.core.redis.calls import TOO_MUCH, Call, body_of_calls, condition_of, execute
-from cluster.core.redis.cell import KeyCell, cell_of
+from cluster.core.redis.cell import CommandError, KeyCell, cell_of
+from cluster.core.redis.hyperloglog.commands import count_of, merged
 from cluster.core.redis.table import (
     COMMANDS,
+    JOINS_OF_SKETCHES,
     READ,
     REPLACE,
     STEP,
@@ -570,6 +572,9 @@ async def run_large(
     """Execute a command with very many keys, some of them at a time; see `CommandBatch.add`."""
     whole, join, answers = command, command.join, list[Answer]()
     size = KEYS_AT_ONCE * command.step
+    if join is Join.ESTIMATE:  # the counts of parts cannot be added, and a union takes long
+        command = attrs.evolve(command, join=Join.SKETCH)
+        size = READS_AT_ONCE
     for at in range(command.first, len(words), size):
         if answers:
             await trio.lowlevel.checkpoint()  # without other owners, the keys before took no wait
@@ -599,6 +604,8 @@ def answer_of(job: Job) -> Answer:
 def joined(command: RedisCommand, answers: Sequence[Answer]) -> Answer:
     """The answer to a command, given those for each of its keys."""
     join, problems = command.join, [each for each in answers if isinstance(each, Problem)]
+    if join in JOINS_OF_SKETCHES:
+        return _of_sketches(join, answers)
     if problems and command.is_write:
         return _failure_of_write(problems, answers)
     if join is Join.LIST:  # as Redis: no text, no value
@@ -607,11 +614,31 @@ def joined(command: RedisCommand, answers: Sequence[Answer]) -> Answer:
             return [None if isinstance(each, Problem) else each for each in answers]
     if problems:
         return problems[0]
+    return _of_successes(join, answers)
+
+
+def _of_successes(join: Join, answers: Sequence[Answer]) -> Answer:
     if join is Join.OK:
         return OK
     if join is Join.SUM:
         return sum(each for each in answers if isinstance(each, int))
     return _SETS[join](*(each for each in answers if isinstance(each, frozenset)))
+
+
+def _of_sketches(join: Join, answers: Sequence[Answer]) -> Answer:
+    """Join the values of HyperLogLogs. The first key that has an error decides, as in Redis."""
+
+    def texts() -> Iterator[bytes]:
+        for answer in answers:
+            if isinstance(answer, Problem):
+                raise CommandError(answer)
+            if isinstance(answer, bytes):
+                yield answer
+
+    try:
+        return count_of(texts()) if join is Join.ESTIMATE else merged(texts())
+    except CommandError as error:
+        return error.problem
 
 
 def _failure_of_write(problems: Sequence[Problem], answers: Sequence[Answer]) -> Problem:

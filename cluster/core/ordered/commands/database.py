@@ -11,6 +11,7 @@ from cluster.core.ordered.commands import (
     groups,
     layout,
     moves,
+    sketches,
     stream_reports,
     streams,
 )
@@ -48,6 +49,7 @@ _FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
     **blocking.FUNCTIONS,
     **combinations.FUNCTIONS,
     **moves.FUNCTIONS,
+    **sketches.FUNCTIONS,
     **streams.FUNCTIONS,
     **groups.FUNCTIONS,
     **stream_reports.FUNCTIONS,
