@@ -23,7 +23,6 @@ from cluster.cli.shell import ClientOptions
 from cluster.client import connect
 from cluster.config import Config
 from cluster.core.messages.operations import FailureCode
-from cluster.core.redis.syntax import SYNTAX
 from cluster.core.redis.table import COMMANDS
 from cluster.core.telemetry.metrics import OLD_NAMES
 from cluster.gateway.http.endpoints import ENDPOINTS
@@ -107,7 +106,7 @@ def redis_commands() -> Iterator[str]:
         yield f"## {REDIS_GROUPS.get(group, group.capitalize())}"
         for each in COMMANDS.values():
             if each.group == group:
-                usage = " ".join([each.name.upper(), *SYNTAX[each.name]])
+                usage = " ".join([each.name.upper(), *each.syntax])
                 only = " Only in databases 16 to 31." * each.needs_order
                 yield f"* `{usage}`: {_sentence(each.summary)}{only}"
 

@@ -31,7 +31,6 @@ from typing import Any, TypeAlias
 
 import trio
 
-from cluster.core.redis.syntax import SYNTAX
 from cluster.core.redis.table import COMMANDS, Join
 from cluster.launch import launch_cluster
 
@@ -118,7 +117,7 @@ class Dice(random.Random):
             return self._feeding()
         fills = self.random() < (0.01 if self._has_groups else 0.2)
         name = self.choice(FILLING if fills else names or self._commands)
-        tokens = iter(re.findall(r"[][()|]|[^][()|\s]+", " ".join(SYNTAX[name])))
+        tokens = iter(re.findall(r"[][()|]|[^][()|\s]+", " ".join(COMMANDS[name].syntax)))
         kinds = self._expanded(tokens)
         if "RESTORE" in kinds:  # Redis has none
             return self.command(names, key)

@@ -10,6 +10,7 @@ connected to.
 """
 
 import enum
+import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import itemgetter
@@ -70,6 +71,25 @@ class CommandKind(enum.Enum):
 READ, REPLACE, STEP, TAKE, SCRIPT, OTHER = CommandKind
 
 
+class Trait(enum.Enum):
+    """What nodes have to know of a command beside the flags of Redis."""
+
+    REPLACES = enum.auto()
+    """Without options, its kind is `REPLACE`."""
+    ANSWERS_VALUE = enum.auto()
+    """Its kind is `TAKE`."""
+    SHOWS_MISS = enum.auto()
+    """Its answer tells whether its key exists, so it counts as a hit or a miss."""
+    PICKS = enum.auto()
+    """It may pick a member many times, and so make much work out of a small value."""
+    PUSHES = enum.auto()
+    """Producers add tasks by it. A full ordered database refuses these first."""
+    CONSUMES = enum.auto()
+    """Workers take tasks by it. A full ordered database lets them go on, and push afterwards."""
+    SUBCOMMANDS = enum.auto()
+    """Its first argument chooses what it does."""
+
+
 @attrs.define
 class CommandPlan:
     """The kind of a command, and the scopes that its client needs for its keys and channels."""
@@ -86,10 +106,13 @@ class RedisCommand:
 
     Attributes:
         name: in small letters.
+        syntax: its arguments, as `HELP` shows them. Those in brackets may be left out. Of those in
+            parentheses one has to be chosen.
         arity: number of words, with the name; negative: at least that many.
-        group: its group in the docs of Redis.
         summary: what it does, for the docs.
         flags: as Redis names them; `readonly` and `write` decide which permissions it needs.
+        traits: see `Trait`.
+        group: its group in the docs of Redis.
         function: executes it on one key; None if it concerns no single key.
         first: position of the first key, 0 if there is none.
         last: position of the last key, negative: from the end.
@@ -102,10 +125,12 @@ class RedisCommand:
     """
 
     name: str
+    syntax: tuple[str, ...]
     arity: int
-    group: str
     summary: str
-    flags: frozenset[str] = frozenset()
+    flags: frozenset[str]
+    traits: tuple[Trait, ...]
+    group: str = ""
     function: KeyFunction | None = None
     first: int = 0
     last: int = 0
@@ -148,37 +173,50 @@ class RedisCommand:
             yield words[at], [word, *words[at + 1 : at + size]]
 
 
-def _key(
-    name: str, arity: int, group: str, function: KeyFunction, summary: str, flags: str
+def _other(
+    usage: str, arity: int, summary: str, flags: str = "fast", *traits: Trait
 ) -> RedisCommand:
-    return RedisCommand(name, arity, group, summary, frozenset(flags.split()), function, 1, 1, 1)
+    """A command without a function; `usage` is its name and its `syntax`."""
+    name, *syntax = _ARGUMENT.findall(usage)
+    return RedisCommand(name, tuple(syntax), arity, summary, frozenset(flags.split()), traits)
+
+
+def _key(
+    usage: str, arity: int, function: KeyFunction, summary: str, flags: str, *traits: Trait
+) -> RedisCommand:
+    """A command on one key."""
+    command = _other(usage, arity, summary, flags, *traits)
+    return attrs.evolve(command, function=function, first=1, last=1, step=1)
 
 
 def _keys(
-    name: str,
+    usage: str,
     arity: int,
     function: KeyFunction,
     join: Join,
     summary: str,
     flags: str,
+    *traits: Trait,
     step: int = 1,
 ) -> RedisCommand:
-    group = {"m": "string", "p": "hyperloglog", "s": "set"}.get(name[0], "generic")
-    flags_of = frozenset(flags.split())
-    return RedisCommand(name, arity, group, summary, flags_of, function, 1, -1, step, join)
-
-
-def _other(name: str, arity: int, group: str, summary: str, flags: str = "fast") -> RedisCommand:
-    return RedisCommand(name, arity, group, summary, frozenset(flags.split()))
+    """A command on each of several keys."""
+    command = _key(usage, arity, function, summary, flags, *traits)
+    return attrs.evolve(command, last=-1, step=step, join=join)
 
 
 def _ordered(
-    name: str, arity: int, group: str, keys: int | KeyFinder, summary: str, flags: str
+    usage: str,
+    arity: int,
+    keys: int | KeyFinder,
+    summary: str,
+    flags: str,
+    *traits: Trait,
+    step: int = 1,
 ) -> RedisCommand:
     """A command of ordered databases; `keys` finds its keys, or is the position of the last one."""
-    command = attrs.evolve(_other(name, arity, group, summary, flags), needs_order=True)
+    command = attrs.evolve(_other(usage, arity, summary, flags, *traits), needs_order=True)
     if isinstance(keys, int):
-        return attrs.evolve(command, first=1, last=keys, step=2 if name == "msetnx" else 1)
+        return attrs.evolve(command, first=1, last=keys, step=step)
     return attrs.evolve(command, find_keys=keys)
 
 
@@ -204,6 +242,7 @@ def _streams(words: Sequence[bytes]) -> Sequence[bytes]:
     return rest[: len(rest) // 2]
 
 
+_ARGUMENT: Final = re.compile(r"\[(?:[^][]|\[[^][]*\])*\]|\([^()]*\)|\S+")
 _AFTER_1: Final = partial(_counted, 1)
 _AFTER_2: Final = partial(_counted, 2)
 _SECOND: Final[KeyFinder] = itemgetter(slice(2, 3))
@@ -213,201 +252,352 @@ _MOVES: Final = "write denyoom blocking"
 _READ: Final = "readonly fast"
 _WRITE: Final = "write denyoom fast"
 _ENDS: Final = "write fast"
-_ZSET: Final = "sorted-set"
 
-_ALL: Final = (
-    _key("get", 2, "string", strings.get, "the value", _READ),
-    _key(
-        "set", -3, "string", strings.set_, "stores a value, on conditions, with an expiry", _WRITE
+_ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
+    "string": (
+        _key("get key", 2, strings.get, "the value", _READ, Trait.SHOWS_MISS),
+        _key("set key value [NX | XX] [GET] [EX seconds | PX ms | EXAT time | PXAT time-ms | "
+             "KEEPTTL]",
+             -3, strings.set_, "stores a value, on conditions, with an expiry", _WRITE,
+             Trait.REPLACES),
+        _key("setnx key value", 3, strings.setnx, "stores a value if the key is absent", _WRITE),
+        _key("setex key seconds value",
+             4, strings.setex, "stores a value that expires", _WRITE, Trait.REPLACES),
+        _key("psetex key milliseconds value",
+             4, strings.psetex, "the same, in milliseconds", _WRITE, Trait.REPLACES),
+        _key("getset key value",
+             3, strings.getset, "stores a value, returns the old one", _WRITE, Trait.ANSWERS_VALUE),
+        _key("getdel key",
+             2, strings.getdel, "deletes a key, returns its value", _ENDS, Trait.ANSWERS_VALUE,
+             Trait.SHOWS_MISS),
+        _key("getex key [EX seconds | PX ms | EXAT time | PXAT time-ms | PERSIST]",
+             -2, strings.getex, "the value; sets or removes its expiry", _ENDS,
+             Trait.ANSWERS_VALUE, Trait.SHOWS_MISS),
+        _keys("mget key [key ...]",
+              -2, strings.get, Join.LIST, "the values of several keys", _READ),
+        _keys("mset key value [key value ...]",
+              -3, strings.set_, Join.OK, "stores several values", _WRITE, Trait.REPLACES, step=2),
+        _key("strlen key", 2, strings.strlen, "the length of a value", _READ),
+        _key("append key value", 3, strings.append, "appends to a value", _WRITE),
+        _key("getrange key start end", 4, strings.getrange, "a part of a value", _READ),
+        _key("substr key start end", 4, strings.getrange, "the old name of `GETRANGE`", _READ),
+        _key("setrange key offset value",
+             4, strings.setrange, "overwrites a part of a value", _WRITE),
+        _key("incr key", 2, strings.incr, "adds 1 to an integer", _WRITE),
+        _key("decr key", 2, strings.decr, "subtracts 1 from an integer", _WRITE),
+        _key("incrby key increment", 3, strings.incrby, "adds to an integer", _WRITE),
+        _key("decrby key decrement", 3, strings.decrby, "subtracts from an integer", _WRITE),
+        _key("incrbyfloat key increment", 3, strings.incrbyfloat, "adds to a number", _WRITE),
+        _ordered("msetnx key value [key value ...]",
+                 -3, -1, "stores several values if all keys are absent", _GROWS, step=2),
     ),
-    _key("setnx", 3, "string", strings.setnx, "stores a value if the key is absent", _WRITE),
-    _key("setex", 4, "string", strings.setex, "stores a value that expires", _WRITE),
-    _key("psetex", 4, "string", strings.psetex, "the same, in milliseconds", _WRITE),
-    _key("getset", 3, "string", strings.getset, "stores a value, returns the old one", _WRITE),
-    _key("getdel", 2, "string", strings.getdel, "deletes a key, returns its value", _ENDS),
-    _key("getex", -2, "string", strings.getex, "the value; sets or removes its expiry", _ENDS),
-    _keys("mget", -2, strings.get, Join.LIST, "the values of several keys", _READ),
-    _keys("mset", -3, strings.set_, Join.OK, "stores several values", _WRITE, step=2),
-    _key("strlen", 2, "string", strings.strlen, "the length of a value", _READ),
-    _key("append", 3, "string", strings.append, "appends to a value", _WRITE),
-    _key("getrange", 4, "string", strings.getrange, "a part of a value", _READ),
-    _key("substr", 4, "string", strings.getrange, "the old name of `GETRANGE`", _READ),
-    _key("setrange", 4, "string", strings.setrange, "overwrites a part of a value", _WRITE),
-    _key("incr", 2, "string", strings.incr, "adds 1 to an integer", _WRITE),
-    _key("decr", 2, "string", strings.decr, "subtracts 1 from an integer", _WRITE),
-    _key("incrby", 3, "string", strings.incrby, "adds to an integer", _WRITE),
-    _key("decrby", 3, "string", strings.decrby, "subtracts from an integer", _WRITE),
-    _key("incrbyfloat", 3, "string", strings.incrbyfloat, "adds to a number", _WRITE),
-    _keys("del", -2, expiry.delete, Join.SUM, "deletes keys, returns how many existed", _ENDS),
-    _keys("unlink", -2, expiry.delete, Join.SUM, "the same as `DEL`", _ENDS),
-    _keys("exists", -2, expiry.exists, Join.SUM, "how many of the keys exist", _READ),
-    _keys("touch", -2, expiry.exists, Join.SUM, "the same as `EXISTS`", _READ),
-    _key("type", 2, "generic", expiry.type_, "the type of a value", _READ),
-    _key("expire", -3, "generic", expiry.expire, "sets the time to live", _ENDS),
-    _key("pexpire", -3, "generic", expiry.pexpire, "the same, in milliseconds", _ENDS),
-    _key("expireat", -3, "generic", expiry.expireat, "sets when a key expires", _ENDS),
-    _key("pexpireat", -3, "generic", expiry.pexpireat, "the same, in milliseconds", _ENDS),
-    _key("persist", 2, "generic", expiry.persist, "removes the expiry", _ENDS),
-    _key("ttl", 2, "generic", expiry.ttl, "the time to live in seconds", _READ),
-    _key("pttl", 2, "generic", expiry.pttl, "the same, in milliseconds", _READ),
-    _key("expiretime", 2, "generic", expiry.expiretime, "when a key expires", _READ),
-    _key("pexpiretime", 2, "generic", expiry.pexpiretime, "the same, in milliseconds", _READ),
-    _key("lpush", -3, "list", lists.lpush, "adds elements in front", _WRITE),
-    _key("rpush", -3, "list", lists.rpush, "adds elements at the end", _WRITE),
-    _key("lpushx", -3, "list", lists.lpushx, "the same as `LPUSH`, if the list exists", _WRITE),
-    _key("rpushx", -3, "list", lists.rpushx, "the same as `RPUSH`, if the list exists", _WRITE),
-    _key("lpop", -2, "list", lists.lpop, "takes the first elements", _ENDS),
-    _key("rpop", -2, "list", lists.rpop, "takes the last elements", _ENDS),
-    _key("llen", 2, "list", lists.llen, "how many elements there are", _READ),
-    _key("lrange", 4, "list", lists.lrange, "a part of the elements", "readonly"),
-    _key("lindex", 3, "list", lists.lindex, "one element", "readonly"),
-    _key("lpos", -3, "list", lists.lpos, "where an element is", "readonly"),
-    _key("lset", 4, "list", lists.lset, "replaces one element", _WRITE),
-    _key("linsert", 5, "list", lists.linsert, "adds an element next to another one", _WRITE),
-    _key("lrem", 4, "list", lists.lrem, "removes equal elements", _ENDS),
-    _key("ltrim", 4, "list", lists.ltrim, "keeps a part of the elements", _ENDS),
-    _key("hset", -4, "hash", hashes.hset, "sets fields", _WRITE),
-    _key("hmset", -4, "hash", hashes.hmset, "the old name of `HSET`", _WRITE),
-    _key("hsetnx", 4, "hash", hashes.hsetnx, "sets a field if it is absent", _WRITE),
-    _key("hget", 3, "hash", hashes.hget, "the value of a field", _READ),
-    _key("hmget", -3, "hash", hashes.hmget, "the values of several fields", _READ),
-    _key("hgetall", 2, "hash", hashes.hgetall, "all fields with their values", "readonly"),
-    _key("hdel", -3, "hash", hashes.hdel, "removes fields", _ENDS),
-    _key("hexists", 3, "hash", hashes.hexists, "whether a field exists", _READ),
-    _key("hkeys", 2, "hash", hashes.hkeys, "the names of all fields", "readonly"),
-    _key("hvals", 2, "hash", hashes.hvals, "the values of all fields", "readonly"),
-    _key("hlen", 2, "hash", hashes.hlen, "how many fields there are", _READ),
-    _key("hstrlen", 3, "hash", hashes.hstrlen, "the length of a value", _READ),
-    _key("hincrby", 4, "hash", hashes.hincrby, "adds to the integer in a field", _WRITE),
-    _key("hincrbyfloat", 4, "hash", hashes.hincrbyfloat, "adds to the number in a field", _WRITE),
-    _key("hrandfield", -2, "hash", hashes.hrandfield, "fields picked by chance", "readonly"),
-    _key("hscan", -3, "hash", scans.hscan, "fields that match a pattern", "readonly"),
-    _key("sadd", -3, "set", hashes.sadd, "adds members", _WRITE),
-    _key("srem", -3, "set", hashes.srem, "removes members", _ENDS),
-    _key("smembers", 2, "set", hashes.smembers, "all members", "readonly"),
-    _key("sismember", 3, "set", hashes.sismember, "whether it has a member", _READ),
-    _key("smismember", -3, "set", hashes.smismember, "the same for several members", _READ),
-    _key("scard", 2, "set", hashes.scard, "how many members there are", _READ),
-    _key("spop", -2, "set", hashes.spop, "takes members by chance", _ENDS),
-    _key("srandmember", -2, "set", hashes.srandmember, "members picked by chance", "readonly"),
-    _key("sscan", -3, "set", scans.sscan, "members that match a pattern", "readonly"),
-    _keys("sunion", -2, hashes.smembers, Join.UNION, "the members of any of the sets", "readonly"),
-    _keys("sinter", -2, hashes.smembers, Join.INTERSECTION, "those of all sets", "readonly"),
-    _keys("sdiff", -2, hashes.smembers, Join.DIFFERENCE, "those of the first set only", "readonly"),
-    _key("zadd", -4, _ZSET, zsets.zadd, "adds members, or changes their scores", _WRITE),
-    _key("zincrby", 4, _ZSET, zsets.zincrby, "adds to a score", _WRITE),
-    _key("zrem", -3, _ZSET, zsets.zrem, "removes members", _ENDS),
-    _key("zscore", 3, _ZSET, zsets.zscore, "the score of a member", _READ),
-    _key("zmscore", -3, _ZSET, zsets.zmscore, "the scores of several members", _READ),
-    _key("zcard", 2, _ZSET, zsets.zcard, "how many members there are", _READ),
-    _key("zcount", 4, _ZSET, zsets.zcount, "how many have a score in a range", _READ),
-    _key("zlexcount", 4, _ZSET, zsets.zlexcount, "how many have a name in a range", _READ),
-    _key("zrank", -3, _ZSET, zsets.zrank, "the place of a member", _READ),
-    _key("zrevrank", -3, _ZSET, zsets.zrevrank, "the same, from the highest score", _READ),
-    _key("zrange", -4, _ZSET, zsets.zrange, "members by place, score or name", "readonly"),
-    _key("zrevrange", -4, _ZSET, zsets.zrevrange, "`ZRANGE` with `REV`", "readonly"),
-    _key("zrangebyscore", -4, _ZSET, zsets.zrangebyscore, "`ZRANGE` with `BYSCORE`", "readonly"),
-    _key("zrevrangebyscore", -4, _ZSET, zsets.zrevrangebyscore, "with `REV`, too", "readonly"),
-    _key("zrangebylex", -4, _ZSET, zsets.zrangebylex, "`ZRANGE` with `BYLEX`", "readonly"),
-    _key("zpopmin", -2, _ZSET, zsets.zpopmin, "takes the members with the lowest scores", _ENDS),
-    _key("zpopmax", -2, _ZSET, zsets.zpopmax, "takes those with the highest scores", _ENDS),
-    _key("zremrangebyrank", 4, _ZSET, zsets.zremrangebyrank, "removes members by place", _ENDS),
-    _key("zremrangebyscore", 4, _ZSET, zsets.zremrangebyscore, "by score", _ENDS),
-    _key("zremrangebylex", 4, _ZSET, zsets.zremrangebylex, "by name", _ENDS),
-    _key("zrandmember", -2, _ZSET, zsets.zrandmember, "members picked by chance", "readonly"),
-    _key("zscan", -3, _ZSET, scans.zscan, "members that match a pattern", "readonly"),
-    _key("pfadd", -2, "hyperloglog", pfadd, "adds elements to a HyperLogLog", _WRITE),
-    _keys("pfcount", -2, pfcount, Join.ESTIMATE, "about how many are distinct", "readonly"),
-    _ordered("pfmerge", -2, "hyperloglog", -1, "adds the elements of other keys", _GROWS),
-    _ordered("rename", 3, "generic", 2, "gives a key another name", "write"),
-    _ordered("renamenx", 3, "generic", 2, "the same, if no key has that name", _ENDS),
-    _ordered("copy", -3, "generic", 2, "copies a key within its database", _GROWS),
-    _ordered("msetnx", -3, "string", -1, "stores several values if all keys are absent", _GROWS),
-    _ordered("lmove", 5, "list", 2, "moves an element to another list", _GROWS),
-    _ordered("rpoplpush", 3, "list", 2, "`LMOVE` with `RIGHT LEFT`", _GROWS),
-    _ordered("lmpop", -4, "list", _AFTER_1, "takes from the first list that exists", "write"),
-    _ordered("blpop", -3, "list", -2, "takes a first element, or waits for one", _WAITS),
-    _ordered("brpop", -3, "list", -2, "takes a last element, or waits for one", _WAITS),
-    _ordered("blmove", 6, "list", 2, "`LMOVE` that waits", _MOVES),
-    _ordered("brpoplpush", 4, "list", 2, "`RPOPLPUSH` that waits", _MOVES),
-    _ordered("blmpop", -5, "list", _AFTER_2, "`LMPOP` that waits", _WAITS),
-    _ordered("smove", 4, "set", 2, "moves a member to another set", _ENDS),
-    _ordered("sintercard", -3, "set", _AFTER_1, "counts the members of `SINTER`", "readonly"),
-    _ordered("sunionstore", -3, "set", -1, "stores the result of `SUNION`", _GROWS),
-    _ordered("sinterstore", -3, "set", -1, "stores the result of `SINTER`", _GROWS),
-    _ordered("sdiffstore", -3, "set", -1, "stores the result of `SDIFF`", _GROWS),
-    _ordered("zunion", -3, _ZSET, _AFTER_1, "the members of any of the sorted sets", "readonly"),
-    _ordered("zinter", -3, _ZSET, _AFTER_1, "those of all sorted sets", "readonly"),
-    _ordered("zdiff", -3, _ZSET, _AFTER_1, "those of the first sorted set only", "readonly"),
-    _ordered("zintercard", -3, _ZSET, _AFTER_1, "counts the members of `ZINTER`", "readonly"),
-    _ordered("zunionstore", -4, _ZSET, _stored, "stores the result of `ZUNION`", _GROWS),
-    _ordered("zinterstore", -4, _ZSET, _stored, "stores the result of `ZINTER`", _GROWS),
-    _ordered("zdiffstore", -4, _ZSET, _stored, "stores the result of `ZDIFF`", _GROWS),
-    _ordered("zrangestore", -5, _ZSET, 2, "stores the result of `ZRANGE`", _GROWS),
-    _ordered("zmpop", -4, _ZSET, _AFTER_1, "takes from the first sorted set that exists", "write"),
-    _ordered("bzpopmin", -3, _ZSET, -2, "`ZPOPMIN` that waits", _WAITS),
-    _ordered("bzpopmax", -3, _ZSET, -2, "`ZPOPMAX` that waits", _WAITS),
-    _ordered("bzmpop", -5, _ZSET, _AFTER_2, "`ZMPOP` that waits", _WAITS),
-    _ordered("xadd", -5, "stream", 1, "adds an entry to a stream", _WRITE),
-    _ordered("xlen", 2, "stream", 1, "how many entries there are", _READ),
-    _ordered("xrange", -4, "stream", 1, "the entries between two ids", "readonly"),
-    _ordered("xrevrange", -4, "stream", 1, "the same, the newest first", "readonly"),
-    _ordered("xdel", -3, "stream", 1, "removes entries", _ENDS),
-    _ordered("xtrim", -4, "stream", 1, "removes the oldest entries", "write"),
-    _ordered("xread", -4, "stream", _streams, "newer entries; may wait", "readonly blocking"),
-    _ordered("xgroup", -2, "stream", _SECOND, "manages consumer groups", "write"),
-    _ordered("xreadgroup", -7, "stream", _streams, "entries for a consumer; may wait", _WAITS),
-    _ordered("xack", -4, "stream", 1, "acknowledges delivered entries", _ENDS),
-    _ordered("xpending", -3, "stream", 1, "those that are not acknowledged", "readonly"),
-    _ordered("xclaim", -6, "stream", 1, "gives these to another consumer", _ENDS),
-    _ordered("xautoclaim", -6, "stream", 1, "the same for all that have waited long", _ENDS),
-    _ordered("xinfo", -2, "stream", _SECOND, "describes a stream and its groups", "readonly"),
-    _other("scan", -2, "generic", "some keys, page by page", "readonly"),
-    _other("keys", 2, "generic", "all keys that match a pattern", "readonly"),
-    _other("randomkey", 1, "generic", "one of the keys", "readonly"),
-    _other("dbsize", 1, "server", "how many keys the database has", "readonly"),
-    _other("flushdb", -1, "server", "deletes all keys of the database", "write"),
-    _other("flushall", -1, "server", "deletes all keys of all databases", "write"),
-    _other("multi", 1, "transactions", "begins a transaction"),
-    _other("exec", 1, "transactions", "executes it"),
-    _other("discard", 1, "transactions", "ends it without executing it"),
-    _other("watch", -2, "transactions", "lets the next one run only if these keys stay unchanged"),
-    _other("unwatch", 1, "transactions", "forgets the watched keys"),
-    _other("eval", -3, "scripting", "runs a script that uses one key", "write movablekeys"),
-    _other("evalsha", -3, "scripting", "the same, by the name of the script", "write movablekeys"),
-    _other("eval_ro", -3, "scripting", "runs a script that only reads", "readonly movablekeys"),
-    _other("evalsha_ro", -3, "scripting", "the same, by its name", "readonly movablekeys"),
-    _other("script", -2, "scripting", "`LOAD`, `EXISTS` and `FLUSH`: the scripts of the cluster"),
-    _other("publish", 3, "pubsub", "sends a message to all clients that listen to a channel"),
-    _other("subscribe", -2, "pubsub", "listens to channels"),
-    _other("unsubscribe", -1, "pubsub", "ends that"),
-    _other("psubscribe", -2, "pubsub", "listens to all channels that match a pattern"),
-    _other("punsubscribe", -1, "pubsub", "ends that"),
-    _other("pubsub", -2, "pubsub", "the channels that clients of all nodes listen to"),
-    _other("ping", -1, "connection", "answers"),
-    _other("echo", 2, "connection", "answers with its argument"),
-    _other("hello", -1, "connection", "chooses the version of the protocol; may authenticate"),
-    _other("auth", -2, "connection", "authenticates"),
-    _other("select", 2, "connection", "chooses one of 16 databases"),
-    _other("client", -2, "connection", "names this connection, and tells about it"),
-    _other("readonly", 1, "connection", "lets the node answer reads from its own copy"),
-    _other("readwrite", 1, "connection", "ends that"),
-    _other("reset", 1, "connection", "makes the connection as new"),
-    _other("quit", -1, "connection", "closes the connection"),
-    _other("command", -1, "server", "the commands of this table"),
-    _other("config", -2, "server", "`GET` answers what benchmarks and libraries ask for"),
-    _other("info", -1, "server", "version, role, number of keys, memory and load"),
-    attrs.evolve(
-        _other("memory", -2, "server", "`USAGE`: the bytes of a key", "readonly"),
-        first=2,
-        last=2,
-        step=1,
+    "generic": (
+        _keys("del key [key ...]",
+              -2, expiry.delete, Join.SUM, "deletes keys, returns how many existed", _ENDS),
+        _keys("unlink key [key ...]", -2, expiry.delete, Join.SUM, "the same as `DEL`", _ENDS),
+        _keys("exists key [key ...]",
+              -2, expiry.exists, Join.SUM, "how many of the keys exist", _READ),
+        _keys("touch key [key ...]", -2, expiry.exists, Join.SUM, "the same as `EXISTS`", _READ),
+        _key("type key", 2, expiry.type_, "the type of a value", _READ),
+        _key("expire key seconds [NX | XX | GT | LT]",
+             -3, expiry.expire, "sets the time to live", _ENDS),
+        _key("pexpire key milliseconds [NX | XX | GT | LT]",
+             -3, expiry.pexpire, "the same, in milliseconds", _ENDS),
+        _key("expireat key time [NX | XX | GT | LT]",
+             -3, expiry.expireat, "sets when a key expires", _ENDS),
+        _key("pexpireat key time-ms [NX | XX | GT | LT]",
+             -3, expiry.pexpireat, "the same, in milliseconds", _ENDS),
+        _key("persist key", 2, expiry.persist, "removes the expiry", _ENDS),
+        _key("ttl key", 2, expiry.ttl, "the time to live in seconds", _READ),
+        _key("pttl key", 2, expiry.pttl, "the same, in milliseconds", _READ),
+        _key("expiretime key", 2, expiry.expiretime, "when a key expires", _READ),
+        _key("pexpiretime key", 2, expiry.pexpiretime, "the same, in milliseconds", _READ),
+        _ordered("rename key newkey", 3, 2, "gives a key another name", "write"),
+        _ordered("renamenx key newkey", 3, 2, "the same, if no key has that name", _ENDS),
+        _ordered("copy source destination [REPLACE]",
+                 -3, 2, "copies a key within its database", _GROWS),
+        _other("scan cursor [MATCH pattern] [COUNT count] [TYPE type]",
+               -2, "some keys, page by page", "readonly"),
+        _other("keys pattern", 2, "all keys that match a pattern", "readonly"),
+        _other("randomkey", 1, "one of the keys", "readonly"),
     ),
-    _other("slowlog", -2, "server", "the latest slow commands at this node"),
-    _other("sentinel", -2, "server", "names this node as the master"),
-    _other("role", 1, "server", "always `master`"),
-    _other("time", 1, "server", "the wall clock of the node"),
-)
+    "list": (
+        _key("lpush key element [element ...]",
+             -3, lists.lpush, "adds elements in front", _WRITE, Trait.PUSHES),
+        _key("rpush key element [element ...]",
+             -3, lists.rpush, "adds elements at the end", _WRITE, Trait.PUSHES),
+        _key("lpushx key element [element ...]",
+             -3, lists.lpushx, "the same as `LPUSH`, if the list exists", _WRITE, Trait.PUSHES),
+        _key("rpushx key element [element ...]",
+             -3, lists.rpushx, "the same as `RPUSH`, if the list exists", _WRITE, Trait.PUSHES),
+        _key("lpop key [count]",
+             -2, lists.lpop, "takes the first elements", _ENDS, Trait.ANSWERS_VALUE,
+             Trait.CONSUMES),
+        _key("rpop key [count]",
+             -2, lists.rpop, "takes the last elements", _ENDS, Trait.ANSWERS_VALUE, Trait.CONSUMES),
+        _key("llen key", 2, lists.llen, "how many elements there are", _READ, Trait.SHOWS_MISS),
+        _key("lrange key start stop", 4, lists.lrange, "a part of the elements", "readonly"),
+        _key("lindex key index", 3, lists.lindex, "one element", "readonly"),
+        _key("lpos key element [RANK rank] [COUNT count] [MAXLEN length]",
+             -3, lists.lpos, "where an element is", "readonly"),
+        _key("lset key index element", 4, lists.lset, "replaces one element", _WRITE),
+        _key("linsert key (BEFORE | AFTER) pivot element",
+             5, lists.linsert, "adds an element next to another one", _WRITE, Trait.PUSHES),
+        _key("lrem key count element",
+             4, lists.lrem, "removes equal elements", _ENDS, Trait.CONSUMES),
+        _key("ltrim key start stop", 4, lists.ltrim, "keeps a part of the elements", _ENDS),
+        _ordered("lmove source destination (LEFT | RIGHT) (LEFT | RIGHT)",
+                 5, 2, "moves an element to another list", _GROWS, Trait.CONSUMES),
+        _ordered("rpoplpush source destination",
+                 3, 2, "`LMOVE` with `RIGHT LEFT`", _GROWS, Trait.CONSUMES),
+        _ordered("lmpop numkeys key [key ...] (LEFT | RIGHT) [COUNT count]",
+                 -4, _AFTER_1, "takes from the first list that exists", "write"),
+        _ordered("blpop key [key ...] timeout",
+                 -3, -2, "takes a first element, or waits for one", _WAITS),
+        _ordered("brpop key [key ...] timeout",
+                 -3, -2, "takes a last element, or waits for one", _WAITS),
+        _ordered("blmove source destination (LEFT | RIGHT) (LEFT | RIGHT) timeout",
+                 6, 2, "`LMOVE` that waits", _MOVES, Trait.CONSUMES),
+        _ordered("brpoplpush source destination timeout",
+                 4, 2, "`RPOPLPUSH` that waits", _MOVES, Trait.CONSUMES),
+        _ordered("blmpop timeout numkeys key [key ...] (LEFT | RIGHT) [COUNT count]",
+                 -5, _AFTER_2, "`LMPOP` that waits", _WAITS),
+    ),
+    "hash": (
+        _key("hset key field value [field value ...]", -4, hashes.hset, "sets fields", _WRITE),
+        _key("hmset key field value [field value ...]",
+             -4, hashes.hmset, "the old name of `HSET`", _WRITE),
+        _key("hsetnx key field value", 4, hashes.hsetnx, "sets a field if it is absent", _WRITE),
+        _key("hget key field", 3, hashes.hget, "the value of a field", _READ),
+        _key("hmget key field [field ...]",
+             -3, hashes.hmget, "the values of several fields", _READ),
+        _key("hgetall key",
+             2, hashes.hgetall, "all fields with their values", "readonly", Trait.SHOWS_MISS),
+        _key("hdel key field [field ...]", -3, hashes.hdel, "removes fields", _ENDS),
+        _key("hexists key field", 3, hashes.hexists, "whether a field exists", _READ),
+        _key("hkeys key", 2, hashes.hkeys, "the names of all fields", "readonly", Trait.SHOWS_MISS),
+        _key("hvals key",
+             2, hashes.hvals, "the values of all fields", "readonly", Trait.SHOWS_MISS),
+        _key("hlen key", 2, hashes.hlen, "how many fields there are", _READ, Trait.SHOWS_MISS),
+        _key("hstrlen key field", 3, hashes.hstrlen, "the length of a value", _READ),
+        _key("hincrby key field increment",
+             4, hashes.hincrby, "adds to the integer in a field", _WRITE),
+        _key("hincrbyfloat key field increment",
+             4, hashes.hincrbyfloat, "adds to the number in a field", _WRITE),
+        _key("hrandfield key [count [WITHVALUES]]",
+             -2, hashes.hrandfield, "fields picked by chance", "readonly", Trait.PICKS),
+        _key("hscan key cursor [MATCH pattern] [COUNT count]",
+             -3, scans.hscan, "fields that match a pattern", "readonly"),
+    ),
+    "set": (
+        _key("sadd key member [member ...]", -3, hashes.sadd, "adds members", _WRITE),
+        _key("srem key member [member ...]",
+             -3, hashes.srem, "removes members", _ENDS, Trait.CONSUMES),
+        _key("smembers key", 2, hashes.smembers, "all members", "readonly", Trait.SHOWS_MISS),
+        _key("sismember key member", 3, hashes.sismember, "whether it has a member", _READ),
+        _key("smismember key member [member ...]",
+             -3, hashes.smismember, "the same for several members", _READ),
+        _key("scard key", 2, hashes.scard, "how many members there are", _READ, Trait.SHOWS_MISS),
+        _key("spop key [count]",
+             -2, hashes.spop, "takes members by chance", _ENDS, Trait.ANSWERS_VALUE),
+        _key("srandmember key [count]",
+             -2, hashes.srandmember, "members picked by chance", "readonly", Trait.PICKS),
+        _key("sscan key cursor [MATCH pattern] [COUNT count]",
+             -3, scans.sscan, "members that match a pattern", "readonly"),
+        _keys("sunion key [key ...]",
+              -2, hashes.smembers, Join.UNION, "the members of any of the sets", "readonly"),
+        _keys("sinter key [key ...]",
+              -2, hashes.smembers, Join.INTERSECTION, "those of all sets", "readonly"),
+        _keys("sdiff key [key ...]",
+              -2, hashes.smembers, Join.DIFFERENCE, "those of the first set only", "readonly"),
+        _ordered("smove source destination member", 4, 2, "moves a member to another set", _ENDS),
+        _ordered("sintercard numkeys key [key ...] [LIMIT limit]",
+                 -3, _AFTER_1, "counts the members of `SINTER`", "readonly"),
+        _ordered("sunionstore destination key [key ...]",
+                 -3, -1, "stores the result of `SUNION`", _GROWS),
+        _ordered("sinterstore destination key [key ...]",
+                 -3, -1, "stores the result of `SINTER`", _GROWS),
+        _ordered("sdiffstore destination key [key ...]",
+                 -3, -1, "stores the result of `SDIFF`", _GROWS),
+    ),
+    "sorted-set": (
+        _key("zadd key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
+             -4, zsets.zadd, "adds members, or changes their scores", _WRITE),
+        _key("zincrby key increment member", 4, zsets.zincrby, "adds to a score", _WRITE),
+        _key("zrem key member [member ...]",
+             -3, zsets.zrem, "removes members", _ENDS, Trait.CONSUMES),
+        _key("zscore key member", 3, zsets.zscore, "the score of a member", _READ),
+        _key("zmscore key member [member ...]",
+             -3, zsets.zmscore, "the scores of several members", _READ),
+        _key("zcard key", 2, zsets.zcard, "how many members there are", _READ, Trait.SHOWS_MISS),
+        _key("zcount key min max", 4, zsets.zcount, "how many have a score in a range", _READ),
+        _key("zlexcount key min max", 4, zsets.zlexcount, "how many have a name in a range", _READ),
+        _key("zrank key member [WITHSCORE]", -3, zsets.zrank, "the place of a member", _READ),
+        _key("zrevrank key member [WITHSCORE]",
+             -3, zsets.zrevrank, "the same, from the highest score", _READ),
+        _key("zrange key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
+             -4, zsets.zrange, "members by place, score or name", "readonly"),
+        _key("zrevrange key start stop [WITHSCORES]",
+             -4, zsets.zrevrange, "`ZRANGE` with `REV`", "readonly"),
+        _key("zrangebyscore key min max [WITHSCORES] [LIMIT offset count]",
+             -4, zsets.zrangebyscore, "`ZRANGE` with `BYSCORE`", "readonly"),
+        _key("zrevrangebyscore key max min [WITHSCORES] [LIMIT offset count]",
+             -4, zsets.zrevrangebyscore, "with `REV`, too", "readonly"),
+        _key("zrangebylex key min max [LIMIT offset count]",
+             -4, zsets.zrangebylex, "`ZRANGE` with `BYLEX`", "readonly"),
+        _key("zpopmin key [count]",
+             -2, zsets.zpopmin, "takes the members with the lowest scores", _ENDS,
+             Trait.ANSWERS_VALUE, Trait.CONSUMES),
+        _key("zpopmax key [count]",
+             -2, zsets.zpopmax, "takes those with the highest scores", _ENDS, Trait.ANSWERS_VALUE,
+             Trait.CONSUMES),
+        _key("zremrangebyrank key start stop",
+             4, zsets.zremrangebyrank, "removes members by place", _ENDS),
+        _key("zremrangebyscore key min max", 4, zsets.zremrangebyscore, "by score", _ENDS),
+        _key("zremrangebylex key min max", 4, zsets.zremrangebylex, "by name", _ENDS),
+        _key("zrandmember key [count [WITHSCORES]]",
+             -2, zsets.zrandmember, "members picked by chance", "readonly", Trait.PICKS),
+        _key("zscan key cursor [MATCH pattern] [COUNT count]",
+             -3, scans.zscan, "members that match a pattern", "readonly"),
+        _ordered("zunion numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE (SUM | MIN | MAX)]"
+                 " [WITHSCORES]",
+                 -3, _AFTER_1, "the members of any of the sorted sets", "readonly"),
+        _ordered("zinter numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE (SUM | MIN | MAX)]"
+                 " [WITHSCORES]",
+                 -3, _AFTER_1, "those of all sorted sets", "readonly"),
+        _ordered("zdiff numkeys key [key ...] [WITHSCORES]",
+                 -3, _AFTER_1, "those of the first sorted set only", "readonly"),
+        _ordered("zintercard numkeys key [key ...] [LIMIT limit]",
+                 -3, _AFTER_1, "counts the members of `ZINTER`", "readonly"),
+        _ordered("zunionstore destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE "
+                 "(SUM | MIN | MAX)]",
+                 -4, _stored, "stores the result of `ZUNION`", _GROWS),
+        _ordered("zinterstore destination numkeys key [key ...] [WEIGHTS weight ...] [AGGREGATE "
+                 "(SUM | MIN | MAX)]",
+                 -4, _stored, "stores the result of `ZINTER`", _GROWS),
+        _ordered("zdiffstore destination numkeys key [key ...]",
+                 -4, _stored, "stores the result of `ZDIFF`", _GROWS),
+        _ordered("zrangestore destination source start stop [BYSCORE | BYLEX] [REV] [LIMIT offset"
+                 " count]",
+                 -5, 2, "stores the result of `ZRANGE`", _GROWS),
+        _ordered("zmpop numkeys key [key ...] (MIN | MAX) [COUNT count]",
+                 -4, _AFTER_1, "takes from the first sorted set that exists", "write"),
+        _ordered("bzpopmin key [key ...] timeout", -3, -2, "`ZPOPMIN` that waits", _WAITS),
+        _ordered("bzpopmax key [key ...] timeout", -3, -2, "`ZPOPMAX` that waits", _WAITS),
+        _ordered("bzmpop timeout numkeys key [key ...] (MIN | MAX) [COUNT count]",
+                 -5, _AFTER_2, "`ZMPOP` that waits", _WAITS),
+    ),
+    "hyperloglog": (
+        _key("pfadd key [element ...]", -2, pfadd, "adds elements to a HyperLogLog", _WRITE),
+        _keys("pfcount key [key ...]",
+              -2, pfcount, Join.ESTIMATE, "about how many are distinct", "readonly"),
+        _ordered("pfmerge destination [source ...]",
+                 -2, -1, "adds the elements of other keys", _GROWS),
+    ),
+    "stream": (
+        _ordered("xadd key [NOMKSTREAM] [(MAXLEN | MINID) [= | ~] threshold] (* | id) field value"
+                 " [field value ...]",
+                 -5, 1, "adds an entry to a stream", _WRITE),
+        _ordered("xlen key", 2, 1, "how many entries there are", _READ),
+        _ordered("xrange key start end [COUNT count]",
+                 -4, 1, "the entries between two ids", "readonly"),
+        _ordered("xrevrange key end start [COUNT count]",
+                 -4, 1, "the same, the newest first", "readonly"),
+        _ordered("xdel key id [id ...]", -3, 1, "removes entries", _ENDS),
+        _ordered("xtrim key (MAXLEN | MINID) [= | ~] threshold [LIMIT count]",
+                 -4, 1, "removes the oldest entries", "write"),
+        _ordered("xread [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
+                 -4, _streams, "newer entries; may wait", "readonly blocking"),
+        _ordered("xgroup (CREATE key group id [MKSTREAM] [ENTRIESREAD count] | DESTROY key group "
+                 "| SETID key group id [ENTRIESREAD count] | CREATECONSUMER key group consumer | "
+                 "DELCONSUMER key group consumer | RESTORE key [note ...])",
+                 -2, _SECOND, "manages consumer groups", "write", Trait.SUBCOMMANDS),
+        _ordered("xreadgroup GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key "
+                 "[key ...] id [id ...]",
+                 -7, _streams, "entries for a consumer; may wait", _WAITS),
+        _ordered("xack key group id [id ...]", -4, 1, "acknowledges delivered entries", _ENDS),
+        _ordered("xpending key group [[IDLE idle-ms] start end count [consumer]]",
+                 -3, 1, "those that are not acknowledged", "readonly"),
+        _ordered("xclaim key group consumer idle-ms id [id ...] [IDLE idle-ms] [TIME time-ms] "
+                 "[RETRYCOUNT count] [FORCE] [JUSTID] [LASTID id]",
+                 -6, 1, "gives these to another consumer", _ENDS),
+        _ordered("xautoclaim key group consumer idle-ms start [COUNT count] [JUSTID]",
+                 -6, 1, "the same for all that have waited long", _ENDS),
+        _ordered("xinfo (STREAM key [FULL [COUNT count]] | GROUPS key | CONSUMERS key group)",
+                 -2, _SECOND, "describes a stream and its groups", "readonly", Trait.SUBCOMMANDS),
+    ),
+    "server": (
+        _other("dbsize", 1, "how many keys the database has", "readonly"),
+        _other("flushdb [ASYNC | SYNC]", -1, "deletes all keys of the database", "write"),
+        _other("flushall [ASYNC | SYNC]", -1, "deletes all keys of all databases", "write"),
+        _other("command [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command [arg "
+               "...]]",
+               -1, "the commands of this table", "fast", Trait.SUBCOMMANDS),
+        _other("config (GET name [name ...] | RESETSTAT)",
+               -2, "`GET` answers what benchmarks and libraries ask for", "fast",
+               Trait.SUBCOMMANDS),
+        _other("info [section ...]", -1, "version, role, number of keys, memory and load"),
+        attrs.evolve(_other("memory (USAGE key [SAMPLES count])",
+                            -2, "`USAGE`: the bytes of a key", "readonly", Trait.SUBCOMMANDS),
+                     first=2, last=2, step=1),
+        _other("slowlog (GET [count] | LEN | RESET)",
+               -2, "the latest slow commands at this node", "fast", Trait.SUBCOMMANDS),
+        _other("sentinel (MASTERS | MASTER name | GET-MASTER-ADDR-BY-NAME name | REPLICAS name | "
+               "SENTINELS name)",
+               -2, "names this node as the master", "fast", Trait.SUBCOMMANDS),
+        _other("role", 1, "always `master`"),
+        _other("time", 1, "the wall clock of the node"),
+    ),
+    "transactions": (
+        _other("multi", 1, "begins a transaction"),
+        _other("exec", 1, "executes it"),
+        _other("discard", 1, "ends it without executing it"),
+        _other("watch key [key ...]",
+               -2, "lets the next one run only if these keys stay unchanged"),
+        _other("unwatch", 1, "forgets the watched keys"),
+    ),
+    "scripting": (
+        _other("eval script numkeys [key] [arg ...]",
+               -3, "runs a script that uses one key", "write movablekeys"),
+        _other("evalsha sha1 numkeys [key] [arg ...]",
+               -3, "the same, by the name of the script", "write movablekeys"),
+        _other("eval_ro script numkeys [key] [arg ...]",
+               -3, "runs a script that only reads", "readonly movablekeys"),
+        _other("evalsha_ro sha1 numkeys [key] [arg ...]",
+               -3, "the same, by its name", "readonly movablekeys"),
+        _other("script (LOAD script | EXISTS sha1 [sha1 ...] | FLUSH)",
+               -2, "`LOAD`, `EXISTS` and `FLUSH`: the scripts of the cluster", "fast",
+               Trait.SUBCOMMANDS),
+    ),
+    "pubsub": (
+        _other("publish channel message",
+               3, "sends a message to all clients that listen to a channel"),
+        _other("subscribe channel [channel ...]", -2, "listens to channels"),
+        _other("unsubscribe [channel ...]", -1, "ends that"),
+        _other("psubscribe pattern [pattern ...]",
+               -2, "listens to all channels that match a pattern"),
+        _other("punsubscribe [pattern ...]", -1, "ends that"),
+        _other("pubsub (CHANNELS [pattern] | NUMSUB [channel ...] | NUMPAT)",
+               -2, "the channels that clients of all nodes listen to", "fast", Trait.SUBCOMMANDS),
+    ),
+    "connection": (
+        _other("ping [message]", -1, "answers"),
+        _other("echo message", 2, "answers with its argument"),
+        _other("hello [version [AUTH username password] [SETNAME name]]",
+               -1, "chooses the version of the protocol; may authenticate"),
+        _other("auth [username] password", -2, "authenticates"),
+        _other("select index", 2, "chooses one of 16 databases"),
+        _other("client (ID | INFO | LIST [...] | KILL ... | GETNAME | SETNAME name | SETINFO key "
+               "val | NO-EVICT ON)",
+               -2, "names this connection, and tells about it", "fast", Trait.SUBCOMMANDS),
+        _other("readonly", 1, "lets the node answer reads from its own copy"),
+        _other("readwrite", 1, "ends that"),
+        _other("reset", 1, "makes the connection as new"),
+        _other("quit", -1, "closes the connection"),
+    ),
+}  # fmt: skip
+"""The commands of each group."""
+_ALL: Final = [attrs.evolve(row, group=group) for group, rows in _ROWS.items() for row in rows]
 
 COMMANDS: Final[Mapping[str, RedisCommand]] = {each.name: each for each in _ALL}
 
@@ -431,9 +621,14 @@ _KINDS: Final[Mapping[bytes, CommandKind]] = {
     **{each.word: STEP for each in _ALL if each.is_write},
     **{each.word: READ for each in _ALL if "readonly" in each.flags},
     **{each.word: SCRIPT for each in _ALL if "movablekeys" in each.flags},
-    **dict.fromkeys(b"mset psetex set setex".split(), REPLACE),
-    **dict.fromkeys(b"getdel getex getset lpop rpop spop zpopmax zpopmin".split(), TAKE),
+    **{each.word: REPLACE for each in _ALL if Trait.REPLACES in each.traits},
+    **{each.word: TAKE for each in _ALL if Trait.ANSWERS_VALUE in each.traits},
 }
+
+
+def words_with(trait: Trait) -> frozenset[bytes]:
+    """The `word` of each command that has a trait."""
+    return frozenset(each.word for each in _ALL if trait in each.traits)
 
 
 def plan_of(command: RedisCommand, words: Sequence[bytes]) -> CommandPlan:

@@ -40,7 +40,7 @@ from cluster.core.ordered.transactions import Words
 from cluster.core.redis.answers import OK, Answer, Problem, bytes_in, encoded
 from cluster.core.redis.calls import execute
 from cluster.core.redis.cell import cell_of
-from cluster.core.redis.table import READ, READS, REPLACE, STEP, WRITES, Join, plan_of
+from cluster.core.redis.table import READ, READS, REPLACE, STEP, WRITES, Join, Trait, plan_of
 from cluster.core.storage.record import BYTES, HEADER_BYTES
 from cluster.errors import ClusterError, Unauthorized
 from cluster.gateway.access.access_control import Principal
@@ -80,8 +80,6 @@ _SETS: Final = frozenset((b"SET", b"set"))
 _SET_WORDS: Final = 3
 _TEXT: Final = bytes((BYTES,))
 _STORED: Final = encoded(OK)
-_PICKS: Final = frozenset((b"hrandfield", b"srandmember", b"zrandmember"))
-"""Commands that can make much work out of a small record."""
 
 
 @attrs.define
@@ -342,7 +340,7 @@ class LoneCommands:
         services, plan = self._services, plan_of(command, words)
         key = served.prefix + plan.keys[0]
         if plan.kind is READ:
-            return None if command.word in _PICKS else self._begin_read(served, [key])
+            return None if Trait.PICKS in command.traits else self._begin_read(served, [key])
         call = [command.word, *words[2:]]
         if plan.kind is not REPLACE:
             may_begin = plan.kind is STEP and served.may(plan.scopes, [key])

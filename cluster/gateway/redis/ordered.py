@@ -47,7 +47,7 @@ from cluster.core.redis.answers import (
 )
 from cluster.core.redis.calls import discarded
 from cluster.core.redis.cell import CommandError
-from cluster.core.redis.table import SCRIPT, RedisCommand, kind_of
+from cluster.core.redis.table import SCRIPT, RedisCommand, Trait, kind_of, words_with
 from cluster.core.telemetry.calls import Step
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Draining, Effect, Overloaded, Timeout, Unavailable
@@ -92,9 +92,7 @@ FLUSH_OTHERS: Final = "flush others"
 _MESSAGES_LOST: Final = "ERR it was executed, but messages may be lost"
 _RESTARTED: Final = "the actor `ordered` has restarted: it may or may not have taken effect"
 _STOPS: Final = Problem("ERR this node shuts down: the command has taken nothing; connect again")
-_WHOLE_READS: Final = frozenset(
-    b"get getdel getex hgetall hkeys hlen hvals llen scard smembers zcard".split()
-)
+_WHOLE_READS: Final = words_with(Trait.SHOWS_MISS)
 _MISSES: Final = (b"$-1", b"_", b":0", b"*0", b"%0", b"~0")
 """Commands whose answers tell whether their keys exist, and how those for absent keys begin."""
 _MULTI: Final = [b"MULTI"], [b"multi"]

@@ -1,15 +1,14 @@
 """What `HELP` shows of each command agrees with the table of commands."""
 
-from cluster.core.redis.syntax import SYNTAX, described, help_of
+from cluster.core.redis.syntax import described, help_of
 from cluster.core.redis.table import COMMANDS
 
 
 def test_each_command_takes_as_many_words_as_its_arguments_say():
-    assert list(SYNTAX) == list(COMMANDS)
-    for name, arguments in SYNTAX.items():
+    for name, found in COMMANDS.items():
+        arguments = found.syntax
         least = 1 + sum(not each.startswith("[") for each in arguments)
         takes_more = any(each.startswith("[") for each in arguments)
-        found = COMMANDS[name]
         assert abs(found.arity) == least, name
         assert found.arity < 0 or not takes_more, name
 

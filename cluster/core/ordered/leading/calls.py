@@ -13,7 +13,7 @@ from cluster.core.redis.answers import Answer, Problem, pieces
 from cluster.core.redis.calls import command_in_script, keyless_in_script
 from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.shebang import flags_of
-from cluster.core.redis.table import RedisCommand
+from cluster.core.redis.table import RedisCommand, Trait
 
 FULL: Final = Problem(
     "OOM command not allowed when used memory > 'maxmemory': a node is at --memory-max or at "
@@ -25,17 +25,13 @@ PIECE_STEPS: Final = 200
 """The work of writing a full piece of an answer."""
 
 _SEED_BITS: Final = 48
-_MOVES: Final = frozenset(("lmove", "blmove", "rpoplpush", "brpoplpush"))
 _NEW_IN_GROUP: Final = frozenset((b"create", b"createconsumer", b"restore"))
-_PUSHES: Final = frozenset(("lpush", "rpush", "lpushx", "rpushx", "linsert"))
-_TAKES: Final = _MOVES | {"lpop", "rpop", "lrem", "zpopmin", "zpopmax", "zrem", "srem"}
-"""A transaction that pushes is a producer's, unless it has taken something by one of these."""
 
 
 def needs_memory(words: Words) -> bool:
     """Whether a full database refuses a command. Moves go on, since workers take tasks by them."""
     command = command_of(words)
-    if command is None or command.name in _MOVES:
+    if command is None or Trait.CONSUMES in command.traits:
         return False
     if command.name == "xgroup":
         return b"".join(words[1:2]).lower() in _NEW_IN_GROUP
@@ -121,7 +117,8 @@ class TransactionCalls:
         if command.name == "publish":  # among scripts; its answer is the place of its message
             return self._publish(*words[1:]) or len(self.messages) // 2 - 1
         if self.uses_reserve and self._transaction.kind is TransactionKind.PIPELINE:
-            self._may_push, is_full = False, command.name in _PUSHES
+            self._may_push = False
+            is_full = Trait.PUSHES in command.traits
         if command.name not in SCRIPTS:
             return self._call_on_keys(command, words, is_full=is_full)
         try:
@@ -150,11 +147,12 @@ class TransactionCalls:
         if is_full and needs_memory(words):
             self._flows.counts.refused_full += 1
             return FULL
-        if self.uses_reserve and command.name in _PUSHES and not self._may_push:
+        if self.uses_reserve and Trait.PUSHES in command.traits and not self._may_push:
             self._flows.counts.refused_full += 1
             raise LimitMetError(FULL)
         mark, answer = self._rows.mark(), self.database.call(command, words)
-        self._may_push |= command.name in _TAKES and self._rows.mark() > mark
+        # A transaction that pushes is a producer's, unless it has taken something before.
+        self._may_push |= Trait.CONSUMES in command.traits and self._rows.mark() > mark
         return answer
 
     def _forbidden(self) -> Problem:
