@@ -14,7 +14,7 @@ def _subcommands(name: str) -> list[str]:
 
 def help_of(name: str, arguments: Sequence[bytes]) -> list[Answer] | None:
     """Answer HELP, if that is the subcommand."""
-    if Trait.SUBCOMMANDS not in COMMANDS[name].traits:
+    if name not in COMMANDS or Trait.SUBCOMMANDS not in COMMANDS[name].traits:
         return None
     if [word.upper() for word in arguments] != [b"HELP"]:
         return None

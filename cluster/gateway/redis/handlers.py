@@ -306,7 +306,8 @@ async def _randomkey(services: Services, client: RespClient, _: Sequence[bytes])
 
 
 async def _dbsize(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
-    return await services.keyspace.count(client.database, client.identity)
+    pages = services.keyspace.pages(client.database, client.identity)
+    return sum([len(keys) async for keys in pages])
 
 
 async def _flush(

@@ -183,7 +183,7 @@ class Keyspace(StoredKeys):
     ) -> None:
         super().__init__(store, node_id, scan_own, partitions)
         self._rng: Final = rng
-        self._counts: Final = OwnerCounts(self._ask, partitions)
+        self._counts: Final = OwnerCounts(self._ask, self._poll, partitions)
 
     async def page(
         self, database: int, identity: Identity, start: int, count: int, pattern: bytes = b"*"

@@ -479,7 +479,7 @@ async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
     asked, ask = Counter(), RecordStore.ask
 
     def noted(store, topic, node=None, **arguments):
-        asked[node] += topic == "keys"
+        asked[node] += topic in ("keys", "key_counts")
         return ask(store, topic, node, **arguments)
 
     monkeypatch.setattr(RecordStore, "ask", noted)
@@ -489,12 +489,12 @@ async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
     async with redis_cluster(3) as cluster, cluster.client("n1") as own:
         say = await talker(cluster)
         await own.set_many({f"k:{number}": "v" for number in range(200)})
-        assert await say("DBSIZE") == 200
+        assert len(await say("KEYS *")) == await say("DBSIZE") == 200
         assert asked["n2"] > 5 > asked["n3"] == 0
         asked.clear()
         cluster["n2"].node.system.suspend_all()
         begun = trio.current_time()
-        assert await say("DBSIZE") == 200
+        assert len(await say("KEYS *")) == await say("DBSIZE") == 200
         assert trio.current_time() - begun < 2 * HEDGE_S
         assert asked["n3"] > 5 > asked["n2"] == 1
 

@@ -1,4 +1,8 @@
-"""Union, intersection and difference of sets and sorted sets, and the commands that store them."""
+"""Union, intersection and difference of sets and sorted sets, and the commands that store them.
+
+HyperLogLogs are sets that can only be counted and united. Their commands count their work here, so
+that long ones run in slices.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -11,9 +15,15 @@ import attrs
 
 from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
 from cluster.core.ordered.commands.members import RowSet, RowSortedSet
-from cluster.core.redis.answers import Answer
+from cluster.core.redis.answers import OK, Answer
 from cluster.core.redis.cell import SYNTAX, CommandError, integer, integer_from
+from cluster.core.redis.hyperloglog.commands import count_of, merged, pfadd
 from cluster.core.redis.sorted_sets import range_to_store, score_in, told
+
+SKETCH_STEPS: Final = 100
+"""The work of reading a sketch."""
+HASHED_BYTES: Final = 64
+"""An element is one step, and one more for so many of its bytes."""
 
 _Items: TypeAlias = Iterable[tuple[bytes, float]]
 _Join: TypeAlias = Callable[[float, float], float]
@@ -183,10 +193,40 @@ def _zrangestore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return _store(keys, arguments[0], RowSortedSet, [(name, score) for score, name in found])
 
 
+def _elements(keys: KeyRows, elements: Sequence[bytes]) -> Iterator[bytes]:
+    for element in elements:
+        keys.rows.spend(1 + len(element) // HASHED_BYTES)
+        yield element
+
+
+def _texts(keys: KeyRows, names: Sequence[bytes]) -> Iterator[bytes | None]:
+    for name in names:
+        keys.rows.spend(SKETCH_STEPS)
+        yield keys.cell(name).text()
+
+
+def _pfadd(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    keys.rows.spend(SKETCH_STEPS)
+    return pfadd(keys.cell(arguments[0]), _elements(keys, arguments[1:]))
+
+
+def _pfcount(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return count_of(_texts(keys, arguments))
+
+
+def _pfmerge(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    text = merged(_texts(keys, arguments))
+    keys.cell(arguments[0]).put(text)
+    return OK
+
+
 FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
     **{f"s{name}": partial(_sets, each) for name, each in _OPERATIONS.items()},
     **{f"s{name}store": partial(_store_sets, each) for name, each in _OPERATIONS.items()},
     **{name: partial(_sorted_sets, name) for name in _OPTIONS},
     "sintercard": _sintercard,
     "zrangestore": _zrangestore,
+    "pfadd": _pfadd,
+    "pfcount": _pfcount,
+    "pfmerge": _pfmerge,
 }

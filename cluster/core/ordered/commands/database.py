@@ -11,7 +11,6 @@ from cluster.core.ordered.commands import (
     groups,
     layout,
     moves,
-    sketches,
     stream_reports,
     streams,
 )
@@ -49,7 +48,6 @@ _FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
     **blocking.FUNCTIONS,
     **combinations.FUNCTIONS,
     **moves.FUNCTIONS,
-    **sketches.FUNCTIONS,
     **streams.FUNCTIONS,
     **groups.FUNCTIONS,
     **stream_reports.FUNCTIONS,

@@ -5,7 +5,7 @@ copies has the same keys, by the same ring. Nodes up to release 0.3.0 cannot cou
 """
 
 from base64 import b64encode
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from cluster.client.control.answers import copies_per_key
@@ -14,14 +14,24 @@ from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.storage.counting import KeyCount, agreed_count
 from cluster.core.values import quorum
 
+DISPUTED_SHARE: Final = 0.25
+"""If the owners differ on a larger share of a page, one may be stale: all of them are asked."""
+
 
 class OwnerCounts:
-    """See the module. `control` reaches every node, and the ring has so many `partitions`."""
+    """See the module.
 
-    def __init__(self, control: Control, partitions: int) -> None:
+    Args:
+        control: reaches every node.
+        poll: asks as few owners as are needed.
+        partitions: of the ring.
+    """
+
+    def __init__(self, control: Control, poll: OwnerPoll, partitions: int) -> None:
         self._control: Final = control
+        self._few_owners: Final = poll
+        self._all_owners: Final = OwnerPoll()
         self._partitions: Final = partitions
-        self._poll: Final = OwnerPoll()
 
     async def agreed(self, prefix: bytes, *, is_first_database: bool) -> dict[int, int]:
         """Return the number of keys by partition, where owners agree on it; see `count_keys`.
@@ -31,42 +41,42 @@ class OwnerCounts:
         """
         ring = await self._control("ring")
         wanted = {"prefix_b64": b64encode(prefix).decode(), "first_database": is_first_database}
-        agreed = dict[int, int]()
-        first = 0
-        while first < self._partitions:
-            answers = await self._page(ring, partition=first, **wanted)
-            if not answers:
+        counts = list[int | None]()
+        poll = self._few_owners
+        while ring["nodes"] and len(counts) < self._partitions:
+            page = await self._page(ring, poll, len(counts), wanted)
+            if not page:
                 break
-            majority = quorum(copies_per_key(ring))
-            # The page ends where the first owner has stopped.
-            page = [*zip(*(_votes_in(each, first) for each in answers), strict=False)]
-            for partition, votes in enumerate(page, first):
-                if (count := agreed_count(filter(None, votes), majority)) is not None:
-                    agreed[partition] = count
-            first += len(page)
-        return agreed
+            if poll is self._few_owners and page.count(None) > DISPUTED_SHARE * len(page):
+                poll = self._all_owners
+            else:
+                counts += page
+        return {partition: count for partition, count in enumerate(counts) if count is not None}
 
-    async def _page(self, ring: Any, **arguments: Any) -> Sequence[Any]:
-        """The answers of the owners that have this ring; none if too few do, or it is outdated."""
+    async def _page(
+        self, ring: Any, poll: OwnerPoll, first: int, wanted: Mapping[str, Any]
+    ) -> list[int | None]:
+        """Count the partitions from `first` up to where the first owner has stopped.
+
+        None stands for a disputed one. There are no counts if too few owners answer by this ring.
+        """
         answers = list[Any]()
 
         async def ask(owner: str) -> None:
-            answers.append(await self._control("key_counts", node=owner, **arguments))
+            answers.append(await self._control("key_counts", node=owner, partition=first, **wanted))
 
-        owners = [each["id"] for each in ring["nodes"]]
-        if not owners:
-            return []
         copies = copies_per_key(ring)
-        await self._poll(owners, copies - quorum(copies), ask)
-        if any(each["epoch"] > ring["epoch"] for each in answers):
+        majority = quorum(copies)
+        await poll([each["id"] for each in ring["nodes"]], copies - majority, ask)
+        votes = [_votes_in(each, first) for each in answers if each["epoch"] == ring["epoch"]]
+        is_outdated = any(each["epoch"] > ring["epoch"] for each in answers)
+        if is_outdated or len(votes) < majority:
             return []
-        current = [each for each in answers if each["epoch"] == ring["epoch"]]
-        return current if len(current) >= quorum(copies) else []
+        return [agreed_count(filter(None, each), majority) for each in zip(*votes, strict=False)]
 
 
 def _votes_in(answer: Any, first: int) -> Iterator[KeyCount | None]:
     """An owner's count for each partition from the first on; None where it has no voting copy."""
-    assert answer["counts"], "an owner counts at least one partition"
     voting = int(answer["voting"], 16)
     for partition, count in enumerate(answer["counts"], first):
         yield KeyCount(*count) if voting >> partition & 1 else None

@@ -74,6 +74,16 @@ async def test_owners_that_have_missed_writes_and_deletes_change_nothing():
         assert await count(say) == 800
 
 
+@virtual()
+async def test_one_stale_owner_is_outvoted_without_a_listing():
+    async with redis_cluster(3) as cluster:
+        say = await filled(cluster, 300)
+        for number in range(300):
+            table_of(cluster, "n1").remove(b"k%d" % number)
+        listed = note_pages(say)
+        assert (await count(say), listed) == (300, [])
+
+
 def as_release_0_3_0(_):
     raise InvalidValue("no such topic")
 

@@ -53,7 +53,8 @@ async def test_pages_are_long_unless_a_limit_forbids_it(monkeypatch, limit):
             await cache.set_many({f"{at + more:050}": "" for more in range(100)})
         say = await talker(cluster)
         lengths = note_pages(say)
-        assert len(await say("KEYS *")) == await say("DBSIZE") == 2900
+        assert len(await say("KEYS *0")) == 290
+        assert await say("DBSIZE") == 2900
         assert (max(lengths) <= 1000) == bool(limit)
         await cache.clear("")
         assert await say("DBSIZE") == 0
