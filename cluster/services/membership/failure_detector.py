@@ -68,8 +68,6 @@ _WAKE: Final = _Wake()
 class FailureDetector(Behaviour[Any]):
     """The actor that probes members, and reports their state; see the module."""
 
-    never_waits = True
-
     def __init__(self, node: NodeContext, settings: SwimSettings) -> None:
         """Start without members. It passes clock readings of other nodes to the node's clock."""
         self._node: Final = node
