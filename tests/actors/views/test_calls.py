@@ -291,3 +291,78 @@ async def test_a_list_of_calls_says_if_they_are_sampled(sample, tmp_path, capsys
         await nursery.start(TraceWriter(tmp_path / "n1", log("n1"), sample=sample).run)
         nursery.cancel_scope.cancel()
     assert ("--trace-sample" in run(capsys, tmp_path / "n1", "--failed")[2]) is (sample < 1)
+
+
+def watched(delays=""):
+    return 900, "Watched", 1.0, delays
+
+
+@pytest.mark.parametrize(
+    ("notes", "why"),
+    [
+        ([], "n3: its records are missing"),
+        ([watched()], "the way between n1 and n3"),
+        ([watched("disk=20 request=300")], "the way between n1 and n3"),
+        (
+            [watched("disk=280")],
+            "n3: its records are missing, but at that time its disk took up to 280 ms",
+        ),
+        ([watched(), (450, "Stall", 0.15, "")], "n3: the round trip from n1 (cause unknown)"),
+        (
+            [(300, "Stall", 0.3, ""), (300, "Stall", 0.1, "")],
+            "n3: it stood still for 300 ms or more",
+        ),
+        ([(300, "Stall", 0.1, ""), (300, "Busy", 0.35, "working")], "n3: it was busy"),
+        ([(300, "Stall", 0.3, ""), (300, "Busy", 0.35, "no core")], "n3: it waited for a core"),
+    ],
+)
+def test_an_owner_without_records_of_a_call_is_judged_by_its_own_notes(story, notes, why):
+    story.trip("n3", 0, None, 300)
+    for ms, name, took_s, outcome in notes:
+        story.add(ms, "n3", "note", name, chain=0, took=took_s, outcome=outcome)
+    assert story.end(300) == f"waited 300 ms for {why}"
+
+
+def reported(story, took_ms, late_ms=0):
+    """Add the report of the client, which has been on its way for `late_ms`."""
+    end_ms = took_ms + late_ms
+    story.add(late_ms, "n1", "attempt", "Write", "c1", message_id=CHAIN, outcome="n1")
+    story.add(end_ms, "n1", "answer", "ok", "c1", cause=CHAIN, outcome="n1")
+    story.add(end_ms, "n1", "call", "set", "c1", outcome="ok", took=took_ms / 1000)
+
+
+def test_a_blocked_client_is_named_in_place_of_its_node(story):
+    reported(story, 1500)
+    story.add(1500, "n1", "note", "Stall", "c1", took=1.45)
+    assert story.end(1) == "waited 1450 ms for c1: its own program was blocked or busy"
+
+
+@pytest.mark.parametrize("late_ms", [0, 9, 300])
+def test_late_records_put_no_answer_before_its_work(story, late_ms):
+    story.trip("n3", 0, 1, 17)
+    story.trip("n2", 0, 5, 1324.3)
+    story.add(1341, "n1", "note", "set", cause=CHAIN, took=1.324, outcome="ok")
+    reported(story, 1330, late_ms)
+    *_, end, answer, _, why = story.show("--chain", "abc", "--tree")
+    assert "n1 set: ok" in end
+    assert "c1 has the answer" in answer
+    assert why.startswith("waited 1324 ms for n2")
+
+
+def test_attempts_that_were_lost_to_rivals_count_as_contention(story):
+    story.trip("n3", 0, 1, 90)
+    story.add(89, "n3", "wait", "disk", chain=0, cause=ROUND, took=0.088)
+    story.add(100, "n1", "wait", "contention", cause=CHAIN, took=0.01)
+    story.trip("n3", 100, 101, 102, NEXT_ROUND)
+    assert story.end(102) == "waited 100 ms for other changes of the same key (contention)"
+
+
+@pytest.mark.parametrize(
+    ("node", "when"), [("n1", "before it read the call,"), ("n3", "around that time")]
+)
+def test_a_stall_behind_the_wait_for_a_commit_is_named(story, node, when):
+    story.add(-2, node, "note", "Stall", chain=0, took=3.0)
+    story.add(248, "n1", "wait", "the commit before", took=0.248)
+    assert story.end(248) == (
+        f"waited 248 ms for the commit before; {when} {node} stood still for 3000 ms or more"
+    )

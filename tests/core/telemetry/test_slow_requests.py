@@ -1,5 +1,8 @@
 """The slowest requests of the last ten minutes."""
 
+from types import SimpleNamespace
+
+import attrs
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -51,3 +54,11 @@ def test_old_requests_are_left_out():
     found = slow.slowest(14 * MINUTE_MS + 2)
     assert [each.took_s for each in found] == [float(took) for took in range(15, 5, -1)]
     assert slow.slowest(100 * MINUTE_MS) == []
+
+
+def test_exactly_the_listed_requests_are_pinned():
+    pinned = []
+    slow = SlowRequests(SimpleNamespace(pin=pinned.append, unpin=pinned.remove))
+    for number in range(900):
+        slow.add(attrs.evolve(request(number * 37 % 101, number * 1000), chain=number))
+    assert sorted(pinned) == sorted(each.chain for each in slow.slowest(899_000))

@@ -1,5 +1,7 @@
+from actors import TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.turns import ChangesSaved
+from cluster.core.messages.operations import ReplicaWriteReply
 from cluster.core.storage.unsaved import Unsaved
 from cluster.services.messages.journal import SaveNow
 from cluster.services.replicator.held_replies import HELD_MAX_S, HeldReplies
@@ -67,3 +69,13 @@ def test_replies_that_nobody_waits_for_any_more_are_dropped():
         held.hold_all({}, {1: [at]}, at)
     journal.begin()
     assert released(held, journal.end()) == [{1: [1.0]}, {1: [HELD_MAX_S + 0.5]}]
+
+
+def test_only_the_time_that_the_disk_took_is_traced_as_the_disk():
+    journal = Journal()
+    journal.ledger.note_saved(ChangesSaved(disk_s=7.0))
+    held = HeldReplies(journal.ledger, journal)
+    held.hold(1, {"n2": [ReplicaWriteReply(5, 1, [])]}, {}, 0.0)
+    trace = TraceLog("n1", prefix=1, clock=lambda: 1.0)
+    held.release(1)[0].trace_wait(trace, "/n1/replicator", 1.0, 7.25)
+    assert [(it.type, it.took) for it in trace.records()] == [("journal", 0.75), ("disk", 0.25)]

@@ -1,0 +1,73 @@
+"""Trace files that are sampled, and that rotate."""
+
+from contextlib import asynccontextmanager, closing
+
+import pytest
+import trio
+
+from actors._trace_files.entries import Filter
+from actors._views.follow import FollowedFile
+from actors.testing import virtual
+from actors.tracing import TraceReader, TraceWriter, sampled
+from tests.actors.kit.requests import PATH, Coordinator
+from tests.actors.kit.trace_files import handled, log
+
+
+@asynccontextmanager
+async def writing(path, trace, **options):
+    async with trio.open_nursery() as nursery:
+        await nursery.start(TraceWriter(path, trace, threads=False, **options).run)
+        yield
+        nursery.cancel_scope.cancel()
+
+
+def read(path):
+    with TraceReader(path) as reader:
+        return list(reader)
+
+
+@virtual()
+async def test_a_sample_has_its_share_and_all_slow_and_failed_requests_once(tmp_path):
+    node = Coordinator()
+    async with writing(tmp_path / "n1", node.trace, sample=0.1):
+        node.serve(1_000, slow=0.3, failed=0.1)
+        await trio.sleep(1)
+        written = sorted(each.seq for each in read(tmp_path / "n1"))
+    chains = [each for each in node.records if each in node.notable or sampled(each, 0.1)]
+    assert written == sorted(number for each in chains for number in node.records[each])
+
+
+@virtual()
+async def test_a_sample_has_its_share_of_messages_and_all_that_is_rare(tmp_path):
+    trace = log()
+    rare = [("decision", "suspects"), ("fault", ""), ("note", "Stall"), ("restart", "")]
+    async with writing(tmp_path / "n1", trace, sample=0.1):
+        for _ in range(1_000):
+            handled(trace, 0.0, PATH, trace.new_id(), chain=0)
+        for kind, name in rare:
+            trace.add(kind, PATH, name, took=0.5)
+    records = read(tmp_path / "n1")
+    assert [(each.kind, each.type) for each in records if each.type != "Put"] == rare
+    assert len(records) == pytest.approx(300, rel=0.1)
+
+
+@virtual()
+async def test_full_files_rotate_and_a_follower_misses_nothing(tmp_path):
+    trace = log()
+    path = tmp_path / "n1.trace"
+    path.touch(0o600)
+    followed = []
+    with closing(FollowedFile(str(path), Filter(), pytest.fail)) as follower:
+        async with writing(path, trace, file_bytes_max=2_000, older_files=2):
+            for number in range(300):
+                trace.add("note", PATH, "Step")
+                await trio.sleep(1)
+                if number % 10 == 9:
+                    followed += follower.read() + follower.read()
+    files = [tmp_path / name for name in ("n1.older2.trace", "n1.older1.trace", "n1.trace")]
+    assert set(tmp_path.iterdir()) == set(files)
+    assert all(it.stat().st_size <= 2_000 and it.stat().st_mode & 0o777 == 0o600 for it in files)
+    numbers = [each.seq for file in files for each in read(file)]
+    assert numbers == list(range(300 - len(numbers), 300))
+    assert len(numbers) > 50
+    assert [record[0] for *_, record in followed] == list(range(300))

@@ -1,0 +1,72 @@
+"""Slow and failed requests keep all their records, in bounded memory."""
+
+import pickle
+
+import pytest
+
+from actors._retention import followed, kept
+from tests.actors.kit.requests import PATH, Coordinator
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_good_requests_displace_nothing_and_are_not_kept(seed):
+    node = Coordinator(seed)
+    node.serve(600, slow=0.03, failed=0.03)
+    chains = list(node.records)
+    node.now += 7 * 86_400
+    node.serve(1_000)
+    assert len(node.notable) > 10
+    assert set(filter(node.is_kept, chains)) == node.notable
+
+
+def test_a_pinned_request_outlasts_slower_ones():
+    node = Coordinator()
+    list(node.request(0.001))
+    (chain,) = node.records
+    node.trace.kept.pin(chain)
+    node.trace.kept.pin(chain)
+    node.serve(300, slow=1.0)
+    node.serve(2_000)
+    node.trace.kept.unpin(chain)
+    assert node.is_kept(chain)
+    node.trace.kept.unpin(chain)
+    assert not node.is_kept(chain)
+
+
+def test_a_bad_minute_does_not_displace_the_one_before():
+    node = Coordinator()
+    list(node.request(0.01))
+    (chain,) = node.records
+    node.now += 61
+    node.serve(300, slow=1.0)
+    node.serve(2_000)
+    assert node.is_kept(chain)
+    assert not all(map(node.is_kept, node.notable))
+
+
+@pytest.mark.slow
+def test_memory_is_bounded_if_all_requests_are_slow_fail_or_never_end(monkeypatch):
+    monkeypatch.setattr(kept, "PERIODS", ((1.0, 3, 4_000),))
+    monkeypatch.setattr(kept, "FAILED_BYTES", 4_000)
+    monkeypatch.setattr(followed, "OPEN_MAX", 50)
+    node = Coordinator()
+    for _ in range(50):
+        node.serve(50, slow=1.0, failed=0.5)
+        for _ in range(100):
+            chain = node.trace.new_id()
+            node.trace.add("note", PATH, "ClientRequest", chain=chain, message_id=chain)
+        node.trace.kept.sift()
+        assert len(pickle.dumps(node.trace.kept)) < 70_000
+
+
+def test_the_longest_delays_are_told_once_and_calm_times_are_joined():
+    node = Coordinator()
+    trace = node.trace
+    trace.add("wait", PATH, "disk", cause=1, took=0.3)
+    trace.add("wait", PATH, "disk", cause=2, took=0.2)
+    trace.add("wait", PATH, "blocked", chain=3, took=9.0)
+    trace.add("note", "client-1", "Stall", chain=4, took=9.0)
+    for node.now in (1.0, 2.0, 3.0, 9.0):
+        trace.add("note", "/n1", "Watched", took=1.0, outcome=trace.kept.take_delays())
+    watched = [(it[1], *it[11:13]) for it in sorted(trace.kept.records_for([]))]
+    assert watched == [(1.0, 1.0, "disk=300"), (3.0, 2.0, ""), (9.0, 1.0, "")]

@@ -1,0 +1,31 @@
+"""The pulse tells a process that works from one that lacks a core, or stands still."""
+
+import pytest
+import trio
+
+from actors import TraceLog
+from cluster.process.pulse import BEAT_S, QUIET_REPORTS, Pulse
+
+
+@pytest.mark.parametrize(
+    ("worked_s", "waited_s", "busy"),
+    [(0.0, 0.0, []), (0.5, 0.0, ["working"]), (0.1, 0.4, ["working"]), (0.0, 0.5, ["no core"])],
+)
+async def test_a_late_beat_is_noted_with_its_cause(
+    worked_s, waited_s, busy, autojump_clock, nursery
+):
+    trace = TraceLog("n1", prefix=1)
+    times = (1.0, 1.0)
+    nursery.start_soon(Pulse(trace, lambda: times).run)
+    await trio.sleep(60)
+    assert not trace.raw(), "an idle node has no pulse"
+    trace.add("call", "/n1/http", "GET", chain=1, outcome="ok")
+    await trio.sleep(BEAT_S / 2)
+    times = (1.0 + worked_s, 1.0 + waited_s)
+    autojump_clock.jump(0.5 + BEAT_S / 2)
+    await trio.sleep(60)
+    assert [each.took for each in trace.where(type="Stall")] == [pytest.approx(0.5)]
+    assert [each.outcome for each in trace.where(type="Busy")] == busy
+    first, *calm = trace.where(type="Watched")
+    assert first.outcome == "stall=500" + " busy=550" * len(busy)
+    assert [each.outcome for each in calm] == [""] * (QUIET_REPORTS - 1)
