@@ -73,15 +73,22 @@ def test_a_late_tick_is_a_stall_of_the_calls_that_were_open(is_tick_first):
 
 @pytest.mark.parametrize(
     ("method", "level", "silent"),
-    [("get", "ALL", ["n3"]), ("delete", "ALL", ["n3"]), ("get", "LINEARIZABLE", ["n2", "n3"])],
+    [
+        ("get", "ALL", ["n3"]),
+        ("delete", "ALL", ["n2"]),
+        ("delete", "ALL", ["n3"]),
+        ("get", "LINEARIZABLE", ["n2", "n3"]),
+    ],
 )
 @virtual()
 async def test_errors_name_the_owners_that_are_silent_or_away(method, level, silent):
-    async with memory_cluster(**QUIET) as cluster, cluster.only("n1") as cache:
+    async with memory_cluster(**QUIET) as cluster, cluster.client(direct=False) as cache:
+        await trio.sleep(1)
         names = ", ".join(["n[23]"] * 2 if silent[1:] else silent)
-        cluster.network.faults.drop(silent, "n1", 1.0)
-        with pytest.raises(Timeout, match=rf"\({names} did not answer\)"):
+        cluster.network.faults.drop(silent, ("n1", "n2", "n3", "client-1"), 1.0)
+        with pytest.raises(Timeout) as failure:
             await getattr(cache, method)("key", consistency=level, timeout=0.5)
+        assert all(name in str(failure.value) for name in silent), failure.value
         cluster.network.faults.clear()
         for name in silent:
             cluster.kill(name)

@@ -336,7 +336,7 @@ def test_too_few_reachable_owners_are_told_at_once_and_nothing_is_written():
         reply = cluster.reply(request)
         assert isinstance(reply, Refused)
         assert reply.code is FailureCode.UNAVAILABLE
-        assert "QUORUM needs 2 of 3 owners and 1 can be reached" in reply.message
+        assert "QUORUM needs 2 of 3 owners and 1 can be reached (not n" in reply.message
     assert cluster.held(b"k") == {"n1": None, "n2": None, "n3": None}
 
 

@@ -5,7 +5,7 @@ is enough to log in. So no message contains a key. The caller knows it, and a `B
 errors by key.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from itertools import chain
 from typing import Final
 
@@ -28,15 +28,16 @@ _SILENCE: Final = ("connection refused", "no answer", "timed out")
 """Parts of the reasons for which no node may run at an address. Other reasons name their cause."""
 
 
-def no_answer(part: NodePart, why: str, failures: str) -> Timeout:
+def no_answer(part: NodePart, why: str, failures: str, owners: Collection[str] = ()) -> Timeout:
     """The error if a node got the request and gave no answer.
 
-    The node may not accept this client any more; then the text says so.
+    The node may not accept this client any more; then the text says so. `owners` are those that
+    do not answer this client either: the node may have waited for them.
     """
     operation = part.operation
     unknown = "" if operation.moves_freely else f"; {_UNKNOWN}"
     had_it = f"while node {part.link.node_id} had it and gave no answer"
-    had_it += _silent(operation, but=part.link.node_id)
+    had_it += _silent(operation, owners, but=part.link.node_id)
     if type(failures) is NotAccepted:
         had_it += f" ({failures})"
     return Timeout(f"{_shown(operation, part.all_indices())}: {why} {had_it}{unknown}")
@@ -83,7 +84,8 @@ def nowhere_to_ask(
         return may_be_done(operation, indices, why)
     what = _shown(operation, indices)
     if operation.silent_node and type(failures) is not NotAccepted:
-        return Timeout(f"{what}: {why}; node {operation.silent_node} gave no answer before")
+        others = _silent(operation, but=operation.silent_node)
+        return Timeout(f"{what}: {why}; node {operation.silent_node} gave no answer before{others}")
     if isinstance(operation, ControlOperation) and operation.node is not None:
         return Unavailable(f"{what}: {why}, and no node {operation.node!r:.80} was connected")
     why += _silent(operation)
@@ -147,15 +149,15 @@ def no_budget() -> Overloaded:
     return Overloaded("this client has made many retries lately: nothing was sent")
 
 
-def _silent(operation: BatchOperation, but: str = "") -> str:
-    """The part of an error text that names the nodes that were asked and have not answered."""
+def _silent(operation: BatchOperation, owners: Collection[str] = (), but: str = "") -> str:
+    """The part of an error text that names these owners, and the nodes that owe an answer."""
     awaited = set()
     for _, kind, name, node, request, _ in chain.from_iterable(operation.steps):
         if kind == "attempt":
             awaited.add((node, request))
         elif name != "lost":
             awaited.discard((node, request))
-    nodes = sorted({node for node, _ in awaited} - {but})
+    nodes = sorted({node for node, _ in awaited}.union(owners) - {but})
     return f" ({', '.join(nodes)} did not answer)" if nodes else ""
 
 

@@ -630,14 +630,21 @@ class OperationsInFlight:
             self.resent += 1
             self.requests.put(part)
 
+    def _silent_owners(self, part: NodePart) -> set[str]:
+        """Return the owners of a part's keys that are late with an answer to this client."""
+        late = {node for node, link in self._links.up.items() if link.is_awaited}
+        if type(part.operation) is ControlOperation or not late - {part.link.node_id}:
+            return set()
+        keys = part.operation.keys
+        return late & {node for at in part.all_indices() for node in self._router.owners(keys[at])}
+
     def _give_up(self, operation: BatchOperation, why: str) -> None:
         """Fail all keys without an outcome; the error says whether they may have been written."""
         for request_id in operation.request_ids:
             part = self.requests.answered(request_id)
             if part is not None and part.sent:
-                operation.set_same_outcome(
-                    part.all_indices(), no_answer(part, why, self._links.failures())
-                )
+                timeout = no_answer(part, why, self._links.failures(), self._silent_owners(part))
+                operation.set_same_outcome(part.all_indices(), timeout)
         open_keys: dict[bool, list[int]] = {}
         """The open keys, by whether an owner may have stored them."""
         for index, outcome in enumerate(operation.outcomes):
