@@ -32,8 +32,11 @@ class CallReports:
             f"Calls that clients have reported beyond {PER_SECOND_MAX} a second; traces lack them.",
         ).labels()
 
-    def take(self, session_id: int, report: CallReport) -> None:
-        """Record a call; raises `ProtocolError` if it makes no sense."""
+    def take(self, session_id: int, report: CallReport, arrived_at: float = inf) -> None:
+        """Record a call; raises `ProtocolError` if it makes no sense.
+
+        Its times count back from `arrived_at`, since a report may wait long for its turn.
+        """
         now = self._node.environment.now()
         if now >= self._until:
             self._left, self._until = PER_SECOND_MAX, now + 1.0
@@ -41,12 +44,14 @@ class CallReports:
             self._dropped.value += 1
             return
         self._left -= 1
+        sent = min(now, arrived_at)
         steps = [
-            (now - _seconds(ago_s), kind, name[:TEXT_MAX], node[:TEXT_MAX], link, _seconds(took_s))
+            (sent - _seconds(ago_s), kind, name[:TEXT_MAX], node[:TEXT_MAX], link, _seconds(took_s))
             for ago_s, kind, name, node, link, took_s in report.steps[:STEPS_MAX]
             if kind in _KINDS or (kind == "note" and name in _NOTES)  # later releases may have more
         ]
-        ended, chain = now - _seconds(report.ago_s), chain_of(session_id, report.chain)
+        ended = sent - _seconds(report.ago_s)
+        chain = chain_of(session_id, report.chain)
         call = Call(
             report.name[:TEXT_MAX], ended - _seconds(report.took_s), ended, report.key[:KEY_MAX],
             report.key_count, report.level, [steps], chain, report.outcome[:TEXT_MAX],

@@ -15,6 +15,7 @@ import trio
 from actors.tracing import explain_calls
 from cluster.client import connect
 from cluster.client.control.link import ask_node
+from cluster.client.machine.call_log import REPORT_AFTER_S
 from cluster.launch import launch_cluster
 from tests.process.kit.breaking import through
 from tests.process.kit.outside_faults import DelayingProxy, flood, node_with_slow_disk
@@ -70,6 +71,8 @@ class Incidents:
                 await trio.sleep(0.5)
                 while nursery.child_tasks and len(calls) < 5:
                     await timed(calls, cache, partial(cache.get_many, keys, consistency="ONE"))
+            await trio.sleep(2 * REPORT_AFTER_S)
+            await cache.get("key")  # it is answered after the reports before it were read
         return max(calls)[1]
 
     async def large_value(self, cache):
