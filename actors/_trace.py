@@ -77,7 +77,7 @@ class Kind(enum.StrEnum):
     FAULT = "fault"
     """An injected fault has hit the request or round `cause_id`; `outcome` names it."""
     DECISION = "decision"
-    """An actor has decided what `type` says. `outcome` is the peer, and after ": " any detail;
+    """An actor has decided what `type` says. `outcome` names the peers, with commas between them;
     `bytes` is the amount."""
 
 

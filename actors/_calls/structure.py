@@ -87,6 +87,7 @@ class CallStructure:
         holds: The times in which nodes may have done no work.
         size_bytes: Of the values that its requests or answers carried; 0 unless they were large.
         exchanges: Those of all places.
+        decisions: Those that nodes have made about it; the call has not waited for them.
     """
 
     def __init__(self, chain: int, records: CallRecords) -> None:
@@ -102,6 +103,7 @@ class CallStructure:
             it.record.kind != "note" or it.record.type in REQUESTS for it in events
         )
         self.holds = [CallEvent.of(each) for each in dict.fromkeys(records.holds)]
+        self.decisions = [CallEvent.of(it) for it in records.entries if it[2][KIND] == "decision"]
         self.size_bytes = 0
         self.roots: list[PlaceWork] = []
         self.works: dict[tuple[int, str], PlaceWork] = {}
@@ -133,6 +135,12 @@ class CallStructure:
                 for it in halts
                 if it.place == each.peer and it.begin_s < until_s and it.end_s > sent_s
             ]
+
+    @property
+    def key(self) -> str:
+        """Its first key; empty if the caller has not recorded it."""
+        keys = (each.record for each in self.events if each.record.type == "Key")
+        return next((each.outcome for each in keys if each.chain_id == self.chain), "")
 
     def _sort_in(self, event: CallEvent) -> None:
         record, end = event.record, self.end and self.end.record
@@ -188,7 +196,7 @@ class CallStructure:
                 least_s, most_s = self._shift_bounds(first.peer, shifts)
                 shifts[first.peer] = max(least_s, min(usual_s, most_s))
         shifts = unrecorded | shifts
-        for event in {*self.events, *(each.sends[0] for each in self.exchanges)}:
+        for event in {*self.events, *self.decisions, *(each.sends[0] for each in self.exchanges)}:
             event.begin_s += shifts.get(event.clock, 0.0)
             event.end_s += shifts.get(event.clock, 0.0)
 

@@ -16,7 +16,7 @@ from actors._views.mermaid import Diagram
 from actors._views.sequence import ANSWERED, HANDLED, LOST
 
 CALLS_AT_ONCE: Final = 100  # whose records are in memory together
-HEADINGS: Final = ("ms", "since", "caller", "call", "outcome", "chain", "why")
+HEADINGS: Final = ("ms", "since", "caller", "call", "outcome", "chain", "key", "why")
 
 
 class _ShownStep(NamedTuple):
@@ -119,6 +119,8 @@ def _of_fault(fault: CallEvent, depth: int) -> _ShownStep:
 def tree(call: CallStructure) -> Iterator[str]:
     """Yield the steps as indented lines, and last where the time went."""
     steps = _steps(call)
+    for each in call.decisions:  # not in JSON, whose rows stay as released
+        steps.append(_ShownStep(1, each.end_s, each, f"{each.record.type} {each.record.outcome}"))
     yield f"chain {call.chain:x} at {time_text(steps[0].at_s)}"
     for step in steps:
         since_ms = (step.at_s - steps[0].at_s) * 1000
@@ -160,13 +162,14 @@ def call_diagram(call: CallStructure) -> Iterator[str]:
 def listed_calls(
     source: Source, count: int, *, failed: bool = False, wanted: Filter | None = None
 ) -> list[dict[str, Any]]:
-    """Return the slowest or the last failed calls: their end, `seconds`, `caller` and `why`."""
+    """Return the slowest or the last failed calls: end, `seconds`, `caller`, `key`, `why`."""
     ends = worst_calls(source, count, wanted or Filter(), failed=failed)
     calls = calls_in(source, [end[2][CHAIN_ID] for end in ends])
     return [
         {
             "slow": "call", "seconds": end[2][TOOK], "since": time_text(span_of(end)[0]),
             "caller": CallEvent.of(end).place, "why": explain(call), **json.loads(as_json(end)),
+            "key": call.key,
         }
         for end, call in zip(ends, calls, strict=True)
     ]  # fmt: skip
@@ -174,7 +177,7 @@ def listed_calls(
 
 def table(calls: list[dict[str, Any]]) -> Iterator[str]:
     """Return listed calls as lines."""
-    fields = ("since", "caller", "type", "outcome", "chain_id", "why")
+    fields = ("since", "caller", "type", "outcome", "chain_id", "key", "why")
     rows = [
         (f"{it['seconds'] * 1000:.1f}", *(printable(it[name]) for name in fields)) for it in calls
     ]

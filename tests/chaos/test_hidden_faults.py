@@ -65,7 +65,7 @@ def test_the_cause_is_named(cause, direct, tmp_path, monkeypatch):
     assert "HELD" in output_of("python -m chaos run hidden.py --trace traces --report run.html")
 
     slow = output_of("python -m actors traces/*.trace --slow")
-    ms, *_, chain, why = slow.splitlines()[1].split(maxsplit=6)
+    ms, *_, chain, _key, why = slow.splitlines()[1].split(maxsplit=7)
     assert re.match(rf"waited [\d.]+ ms for {named}", why), slow
     assert [each for each in HIDDEN if each in slow] == [cause]
     parts_ms = sum(map(float, re.findall(r"(?:waited|;) ([\d.]+) ms", why)))
