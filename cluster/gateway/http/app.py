@@ -282,7 +282,8 @@ class _ControlEndpoints:
 
     async def readyz(self, request: Request) -> Response:
         """Answer whether this node serves requests. Only authenticated clients get the reason."""
-        reason = await self._control.readiness(self._timeout_s)
+        needs_quorum = Arguments("readyz", query_of(request)).flag("quorum")
+        reason = await self._control.readiness(self._timeout_s, needs_quorum=needs_quorum)
         if reason:
             if not await is_known(request, self._control.access_control):
                 reason = "this node does not serve now; authenticated requests get the reason"
