@@ -18,6 +18,7 @@ QUEUE_LEN: Final = 9
 WAITED: Final = 10
 TOOK: Final = 11
 OUTCOME: Final = 12
+BYTES: Final = 13
 WIDTH: Final = 14
 
 HOLD_NOTES: Final = frozenset({"Stall", "Silence", "Busy", "Watched"})

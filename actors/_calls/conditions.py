@@ -67,12 +67,26 @@ class PlaceConditions:
         notes = self._during(place, "Watched", begin_s, end_s)
         return _covered_s(notes, begin_s, end_s) > ALL * (end_s - begin_s)
 
+    def unseen_s(self, place: str, begin_s: float, end_s: float) -> float:
+        """Return for how long a watched node may have stood still without noticing it."""
+        notes = self._during(place, "Watched", begin_s, end_s)
+        return max((each.record.bytes for each in notes), default=0) / 1000
+
+    def stall_after(self, place: str, at_s: float, end_s: float) -> str:
+        """Describe a stall that ended with a wait, and may have begun before timers showed it."""
+        for each in self._during(place, "Stall", at_s, at_s + self.unseen_s(place, at_s, end_s)):
+            if abs(end_s - each.end_s) < MOST * each.record.took:
+                return self.stalled(each)
+        return ""
+
     def has_run(self, place: str, begin_s: float, end_s: float) -> bool:
         """Whether a place had no stall or busy time that could explain a wait, by any clock."""
         around = begin_s - AROUND_S, end_s + AROUND_S
         notes = self._during(place, "Stall", *around) + self._during(place, "Busy", *around)
         longest_s = max((each.record.took for each in notes), default=0.0)
-        return max(longest_s, _covered_s(notes, begin_s, end_s)) < MOST * (end_s - begin_s)
+        return max(
+            longest_s, self.unseen_s(place, begin_s, end_s), _covered_s(notes, begin_s, end_s)
+        ) < MOST * (end_s - begin_s)
 
     def longest_delay(self, place: str, begin_s: float, end_s: float, *, of_requests: bool) -> str:
         """Describe a delay of a node that is long enough to explain a wait; empty if it had none.

@@ -28,7 +28,7 @@ PROMPT_S: Final = 0.001  # a step that follows an answer so soon is its effect
 NEXT_ROUND_S: Final = 0.02  # the same for a new round, which no timer begins so soon
 SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
-WAY_MIN_S: Final = 0.1  # in a shorter trip, a stall may hide between two looks at the clock
+WAY_MIN_S: Final = 0.1  # in a shorter trip, no timer of a client is due that could show a stall
 UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = f"inside that node {UNKNOWN}"
 MISSING: Final = "its records are missing"
@@ -276,7 +276,8 @@ class _CriticalPath:
         if why := self._held(peer, at_s, served_s) or conditions.busy(peer, leg.begin_s, until_s):
             return _Blame(peer, why)
         if conditions.is_watched(peer, leg.begin_s, until_s):
-            return self._by_exclusion(exchange, leg)
+            stall = conditions.stall_after(peer, at_s, served_s)
+            return _Blame(peer, stall) if stall else self._by_exclusion(exchange, leg)
         silent = is_overdue and self._silent(peer, exchange.sends[0].end_s + SILENCE_S, served_s)
         return _Blame(peer, silent or _why_unknown(exchange))
 

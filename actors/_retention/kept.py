@@ -7,6 +7,7 @@ absence of a record means. Quick calls displace none of this.
 """
 
 import itertools
+import operator
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from typing import Any, Final
@@ -16,6 +17,7 @@ import msgpack
 from actors._fields import (
     ACTOR,
     AT,
+    BYTES,
     CAUSE_ID,
     CHAIN_ID,
     KIND,
@@ -67,6 +69,8 @@ class KeptCalls:
         self._failed_bytes = 0
         self._watched: Final = deque[Record](maxlen=WATCHED_MAX)
         self._delays_s: dict[str, float] = {}
+        self._recorded_at = 0.0
+        self._silence_s = 0.0
         self._pins: Final = Counter[int]()
         self._new_pins: Final = set[int]()
         self._pinned: Final[dict[int, list[bytes]]] = {}
@@ -106,11 +110,20 @@ class KeptCalls:
         self._delays_s = {}
         return " ".join(f"{name}={took_s * 1000:.0f}" for name, took_s in delays_s.items())
 
+    def take_silence_s(self, now: float) -> float:
+        """Return the longest time without a record since the last time."""
+        self.sift()
+        silence_s = max(self._silence_s, now - self._recorded_at)
+        self._silence_s = 0.0
+        return silence_s
+
     def sift(self) -> None:
         """Keep what matters of the fresh records, and drop the rest."""
         if self.fresh:
             block = RecordBlock(self.fresh.copy())
-            now = self.fresh[AT - WIDTH]
+            times = [self._recorded_at, *self.fresh[AT::WIDTH]]
+            self._silence_s = max(self._silence_s, *map(operator.sub, times[1:], times))
+            self._recorded_at = now = times[-1]
             self.fresh.clear()
             notable = self._notable_in(block)
             wanted = self._new_pins.union(*(chains for _, _, chains in notable)) - {0}
@@ -172,11 +185,11 @@ class KeptCalls:
                 self._failed_bytes -= ENTRY_BYTES + len(self._failed.popleft())
 
     def _keep_watched(self, record: Record) -> None:
-        """Keep a note `Watched`. Those without a delay are joined, so that they displace none."""
+        """Keep a note `Watched`. Equal ones without a delay are joined, to displace none."""
         if self._watched and not record[OUTCOME] and not (last := self._watched[-1])[OUTCOME]:
             added_s = record[AT] - last[AT]
-            if added_s < record[TOOK] + GAP_S:
-                record = (*record[:TOOK], last[TOOK] + added_s, "", 0)
+            if added_s < record[TOOK] + GAP_S and record[BYTES] == last[BYTES]:
+                record = (*record[:TOOK], last[TOOK] + added_s, "", last[BYTES])
                 self._watched.pop()
         self._watched.append(record)
 

@@ -30,6 +30,8 @@ class LongestEvents:
 
     def add(self, at: float, took_s: float, data: bytes) -> None:
         """Add an event, and drop the shortest ones of its period until the rest fits."""
+        if ENTRY_BYTES + len(data) > self._period_bytes:
+            return
         if at >= self._until:
             self._heaps.append([])
             self._until = at + self._period_s

@@ -15,9 +15,12 @@ from actors import TraceLog
 from cluster.process.cpu_time import core_wait_s
 from cluster.services.loop_lag import STALL_S
 
-BEAT_S: Final = 0.05
-REPORT_S: Final = 1.0
-QUIET_REPORTS: Final = 5
+BEAT_S: Final = 0.5
+"""Waking a process costs up to a millisecond. Between beats, its records show that it runs."""
+UNSEEN_S: Final = (0.05, 0.25)
+"""The longest time without a record is rounded up to one of these; else the beats limit it."""
+REPORT_S: Final = 2.0
+QUIET_REPORTS: Final = 3
 """The pulse pauses after so many reports without a request."""
 BUSY_SHARE: Final = 0.8
 """The event loop is busy if it works, or waits for a core, for this part of the time."""
@@ -76,7 +79,9 @@ class Pulse:
         self._note_busy()
         delays = self._trace.kept.take_delays()
         took_s = trio.current_time() - began
-        self._trace.add("note", self._path, "Watched", took=took_s, outcome=delays)
+        silence_s = self._trace.kept.take_silence_s(trio.current_time())
+        unseen_ms = round(1000 * next((each for each in UNSEEN_S if each >= silence_s), BEAT_S))
+        self._trace.add("note", self._path, "Watched", took=took_s, outcome=delays, bytes=unseen_ms)
 
     def _beat(self) -> None:
         times = self._loop_times()
@@ -91,7 +96,7 @@ class Pulse:
             self._worked_s += worked_s
         else:
             self._note_busy()
-            if late_s >= STALL_S and wanted_s >= BUSY_SHARE * late_s:  # it was idle at first
+            if late_s >= BEAT_S / 2 and wanted_s >= BUSY_SHARE * late_s:  # it was idle at first
                 self._busy_s = late_s
                 self._worked_s = late_s * worked_s / wanted_s
         if late_s >= STALL_S:

@@ -27,5 +27,18 @@ async def test_a_late_beat_is_noted_with_its_cause(
     assert [each.took for each in trace.where(type="Stall")] == [pytest.approx(0.5)]
     assert [each.outcome for each in trace.where(type="Busy")] == busy
     first, *calm = trace.where(type="Watched")
-    assert first.outcome == "stall=500" + " busy=550" * len(busy)
+    assert first.bytes == 1000 * BEAT_S
+    assert first.outcome == "stall=500" + " busy=500" * len(busy)
     assert [each.outcome for each in calm] == [""] * (QUIET_REPORTS - 1)
+
+
+async def test_records_show_that_a_node_runs_between_its_beats(autojump_clock, nursery):
+    trace = TraceLog("n1", prefix=1)
+    nursery.start_soon(Pulse(trace, lambda: (trio.current_time(), 0.0)).run)
+    for pause_s in [0.03] * 100 + [0.2] + [0.03] * 100:
+        await trio.sleep(pause_s)
+        trace.add("call", "/n1/http", "GET", chain=1, outcome="ok")
+    assert [each.bytes for each in trace.where(type="Watched")][:2] == [50, 250]
+    assert {(each.outcome, each.took >= 1.9) for each in trace.where(type="Busy")} == {
+        ("working", True)
+    }

@@ -6,6 +6,7 @@ This node gathers those of one request from all members, and draws them like `py
 this node makes for the purpose.
 """
 
+import heapq
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
@@ -40,6 +41,8 @@ LINKS_MAX: Final = 32
 """Most chains of one call for which the nodes are asked."""
 ROUNDS_MAX: Final = 8
 """The same for its rounds."""
+HOLDS_MAX: Final = 200
+"""The longest holds by which a call is explained. The work for that grows with their square."""
 TRACE_RECORDS_MAX: Final = 2000
 """Most records of a trace in one answer; the newest are kept."""
 
@@ -197,9 +200,13 @@ def call_of(chain: int, traces: Sequence[_Row]) -> CallStructure:
             {(it["anchor_s"] + row["at"], it["node"], record_of(row)) for it, row in rows}
         )
 
-    return CallStructure(
-        chain, CallRecords(entries("records", "answers", "related"), entries("holds"))
-    )
+    holds = heapq.nlargest(HOLDS_MAX, entries("holds"), key=_length_of)
+    return CallStructure(chain, CallRecords(entries("records", "answers", "related"), holds))
+
+
+def _length_of(hold: tuple[float, str, Record]) -> float:
+    record = TraceRecord(*hold[2])
+    return record.took or record.waited
 
 
 def record_of(row: Mapping[str, Any]) -> Record:

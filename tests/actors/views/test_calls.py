@@ -323,6 +323,15 @@ def test_an_owner_without_records_of_a_call_is_judged_by_its_own_notes(story, no
     assert story.end(300) == f"waited 300 ms for {why}"
 
 
+def test_the_way_is_not_blamed_if_a_stall_may_have_gone_unseen(story):
+    story.trip("n3", 0, None, 600)
+    story.add(900, "n3", "note", "Watched", chain=0, took=1.0, size=500)
+    assert story.end(600) == "waited 600 ms for n3: the round trip from n1 (cause unknown)"
+    story.add(600, "n3", "note", "Stall", chain=0, took=0.2)
+    why = story.show("--chain", "abc", "--tree")[-1]
+    assert why == "waited 600 ms for n3: it stood still for 200 ms or more"
+
+
 def reported(story, took_ms, late_ms=0):
     """Add the report of the client, which has been on its way for `late_ms`."""
     end_ms = took_ms + late_ms

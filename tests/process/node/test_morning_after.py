@@ -65,10 +65,10 @@ class Incidents:
         async with through(ways, self.cluster.nodes[2]) as cache:
             calls = []
             async with trio.open_nursery() as nursery:
-                for _ in range(100):
-                    nursery.start_soon(flood, self.redis_port, 2_000)
-                keys = [f"key-{number}" for number in range(5_000)]
-                await trio.sleep(0.5)
+                for _ in range(60):
+                    nursery.start_soon(flood, self.redis_port, 3_000)
+                keys = [f"key-{number}" for number in range(3_000)]
+                await trio.sleep(0.3)
                 while nursery.child_tasks and len(calls) < 5:
                     await timed(calls, cache, partial(cache.get_many, keys, consistency="ONE"))
             await trio.sleep(2 * REPORT_AFTER_S)
