@@ -109,15 +109,21 @@ def wait_until(holds, what):
 def start_hypercache(processes, _programs):
     """Start three nodes with three copies of each record; return their addresses and pids."""
     ports = free_ports(MEMBERS)
-    addresses = [f"127.0.0.1:{port}" for port in ports]
+    return start_nodes(processes, "h", ports, ports)
+
+
+def start_nodes(processes, prefix, ports, advertised_ports):
+    """Start a cluster whose nodes may be reached at other ports than their own."""
+    addresses = [f"127.0.0.1:{port}" for port in advertised_ports]
+    names = [f"{prefix}{number}" for number in range(1, MEMBERS + 1)]
     pids = []
-    for number, address in enumerate(addresses, 1):
-        command = [sys.executable, "-m", "cluster.node", "--node-id", f"h{number}"]
-        command += ["--bind", address, "--http", "off", "--bootstrap-expect", MEMBERS]
-        command += ["--seed", addresses[0]] if number > 1 else []
-        pids.append(processes.start(f"h{number}", command))
-    for number in range(1, MEMBERS + 1):
-        name = f"h{number}"
+    for name, port, address in zip(names, ports, addresses, strict=True):
+        command = [sys.executable, "-m", "cluster.node", "--node-id", name, "--http", "off"]
+        command += ["--bind", f"127.0.0.1:{port}", "--advertise", address]
+        command += ["--bootstrap-expect", MEMBERS]
+        command += ["--seed", addresses[0]] if pids else []
+        pids.append(processes.start(name, command))
+    for name in names:
         wait_until(lambda name=name: f"ready node={name}" in processes.log(name), name)
     return addresses, pids
 
