@@ -213,6 +213,8 @@ class UnackedWrites:
 
     keys: list[bytes] = attrs.field(factory=list)
     records: list[bytes] = attrs.field(factory=list)
+    chains: list[int] = attrs.field(factory=list)
+    """Of the requests that wrote them, as far as this node has coordinated these; for the trace."""
 
 
 @attrs.define
@@ -402,7 +404,13 @@ class CoordinatorContext:
         request.took_s = self.now - request.started
         self.effects.delivered.append(request)
 
-    def missed(self, node: NodeId, keys: Sequence[bytes], records: Sequence[bytes]) -> None:
+    def missed(
+        self,
+        node: NodeId,
+        keys: Sequence[bytes],
+        records: Sequence[bytes],
+        chains: Sequence[int] = (),
+    ) -> None:
         """Report completed writes that an owner has not acked.
 
         If this node itself has missed them, its copies are compared instead: a node keeps no hints
@@ -414,6 +422,7 @@ class CoordinatorContext:
         found = self.effects.missed.setdefault(node, UnackedWrites())
         found.keys.extend(keys)
         found.records.extend(records)
+        found.chains.extend(filter(None, chains))
 
     def take_output(self) -> Effects | None:
         """Take the output since the last call, without the replies; None if there is none."""

@@ -669,7 +669,12 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         keys, records = round_.keys, round_.records
         for node in round_.owners if round_.tells_missed else ():
             if node not in round_.answers and (some := round_.done_at(node)):
-                self._context.missed(node, [keys[at] for at in some], [records[at] for at in some])
+                self._context.missed(
+                    node,
+                    [keys[at] for at in some],
+                    [records[at] for at in some],
+                    round_.chains(some),
+                )
 
     def _fail_delivery(self, round_: WriteRound, code: FailureCode, text: str) -> None:
         self._fail(round_, code, f"{round_.owners[0]} {text}")

@@ -634,7 +634,7 @@ class PeerReader:
             else:
                 self._pass_on(header, message)
         for detector in self._context.node.present("failure_detector") if swim else ():
-            detector.hand_over(SwimHeard(self._sender, self._boot, swim))
+            detector.tell(SwimHeard(self._sender, self._boot, swim))
         return data
 
     async def _submit_batch(self) -> None:

@@ -9,11 +9,23 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from actors import Context, Ref
+from actors.tracing import Kind
 from cluster.core.replication.context import Effects
 from cluster.core.replication.push import Pusher
 from cluster.core.replication.request import PendingRequest
 from cluster.core.values import NodeId, partition_of, partition_shift
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
+from cluster.services.node_context import NodeContext
+
+
+def record_missed(node: NodeContext, ctx: Context[Any], output: Effects) -> None:
+    """Add to the trace of each write the owners that have missed it."""
+    what = "gives up writing to" if "hint_queue" in node.absent else "asks for a hint for"
+    for owner, missed in output.missed.items():
+        for chain in missed.chains:
+            node.trace.add(
+                Kind.DECISION.value, ctx.path, what, chain=chain, cause=chain, outcome=owner
+            )
 
 
 class Pushes:

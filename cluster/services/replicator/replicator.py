@@ -72,7 +72,7 @@ from cluster.services.replicator.memory_manager import Evict, FreeMarkers, Memor
 from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.options import ReplicatorOptions, buggified
-from cluster.services.replicator.pushes import Pushes
+from cluster.services.replicator.pushes import Pushes, record_missed
 from cluster.services.replicator.record_queries import RecordQueries
 from cluster.services.replicator.request_spans import RequestSpans
 from cluster.wire.client_messages import FrameHeader
@@ -480,6 +480,7 @@ class Replicator(Behaviour[Any]):
         """Report missed writes and finished requests."""
         if output.delivered or output.missed or output.doubtful or self._pushes.untold:
             self._pushes.tell(output)
+            record_missed(self._node, ctx, output)
         for done in output.finished:
             chain, outcome, keys = done.chain, done.outcome, len(done.keys)
             self._metrics.finished(done, outcome, self._context.wall_ms)
