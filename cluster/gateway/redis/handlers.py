@@ -306,8 +306,7 @@ async def _randomkey(services: Services, client: RespClient, _: Sequence[bytes])
 
 
 async def _dbsize(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
-    pages = services.keyspace.pages(client.database, client.identity)
-    return sum([len(keys) async for keys in pages])
+    return await services.keyspace.count(client.database, client.identity)
 
 
 async def _flush(

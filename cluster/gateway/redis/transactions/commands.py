@@ -474,6 +474,12 @@ class EarlierKeyspace(Keyspace):
             keys += [key for key, kind in self._types.items() if kind != _ABSENT]
         return ScanResult(keys, page.after)
 
+    async def count(self, database: int, identity: Identity) -> int:
+        """Count the keys. Owners know only the present ones, so earlier ones need a listing."""
+        if not self._types:
+            return await super().count(database, identity)
+        return sum([len(keys) async for keys in self.pages(database, identity)])
+
     async def of_type(self, database: int, keys: Sequence[bytes], kind: bytes) -> list[bytes]:
         """Those of these keys that had a type."""
         types = self._types

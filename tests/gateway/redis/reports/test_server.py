@@ -120,4 +120,4 @@ async def test_an_empty_database_beside_a_large_one_takes_one_page(monkeypatch):
         say = await talker(cluster)
         await own.set_many({f"k{number}": 1 for number in range(12_000)})
         await say("SELECT 1")
-        assert (await say("DBSIZE"), len(pages)) == (0, 1)
+        assert (await say("KEYS *"), await say("DBSIZE"), len(pages)) == ([], 0, 1)
