@@ -45,7 +45,7 @@ def test_nodes_keep_the_true_time(tool, request):
 
 
 @pytest.mark.parametrize("turn", range(2))
-def test_each_test_has_an_empty_store(turn, hypercache, hypercache_address, hypercache_redis_url):
+def test_each_store_is_empty(turn, hypercache, hypercache_address, hypercache_redis_url, request):
     import redis
     from cluster.client.blocking import connect
 
@@ -54,6 +54,8 @@ def test_each_test_has_an_empty_store(turn, hypercache, hypercache_address, hype
         assert other.incr("n") == 2
     with redis.Redis.from_url(hypercache_redis_url) as client:
         assert client.get("n") == b"2"
+    with redis.Redis.from_url(request.getfixturevalue("hypercache_ordered_redis_url")) as client:
+        assert client.incr("n") == 1
 
 
 @pytest.mark.parametrize("hypercache_options", [{"value_max": "1KiB"}])

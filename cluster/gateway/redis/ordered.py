@@ -61,7 +61,7 @@ from cluster.gateway.redis.records.repeats import (
     may_outlast_timeout,
 )
 from cluster.gateway.redis.records.store import problem_of
-from cluster.gateway.redis.reports.refusals import Refusals
+from cluster.gateway.redis.reports.refusals import RefusalLog
 from cluster.gateway.redis.scripts import Scripts
 from cluster.services.asking import ask
 from cluster.services.messages.ordered import (
@@ -240,7 +240,7 @@ class OrderedCommands:
         refusal: Callable[[RedisCommand, Words], Problem | None],
         repeats: RepeatGuard,
         has_sentinels: Callable[[], bool],
-        refusals: Refusals,
+        refusals: RefusalLog,
     ) -> None:
         self._refusals: Final = refusals
         self._access: Final = access

@@ -64,7 +64,6 @@ class Activity:
             "total_net_input_bytes": self.input_bytes,
             "total_net_output_bytes": self.output_bytes,
             "rejected_connections": total_of(registry, "resp_connections_total", "refused"),
-            "expired_keys": total_of(registry, "expired_total"),
             "evicted_keys": total_of(registry, "evicted_total"),
             "keyspace_hits": total_of(registry, "keys_read_total", "hit") + reads[True],
             "keyspace_misses": total_of(registry, "keys_read_total", "miss") + reads[False],

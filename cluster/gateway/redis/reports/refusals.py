@@ -18,7 +18,7 @@ UNKNOWN_NAMES_MAX: Final = 50
 """Further unknown commands are counted as `OTHER`."""
 
 
-class Refusals:
+class RefusalLog:
     """The refused commands of one node."""
 
     def __init__(self, node: NodeContext) -> None:

@@ -22,7 +22,7 @@ from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import SLOWLOG_MAX, CommandLog
 from cluster.gateway.redis.records.store import RecordStore
 from cluster.gateway.redis.reports.activity import Activity
-from cluster.gateway.redis.reports.refusals import Refusals
+from cluster.gateway.redis.reports.refusals import RefusalLog
 from cluster.net.addresses import parse_address
 from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
@@ -101,7 +101,7 @@ class Reports:
         self.clients: Callable[[], int] = lambda: 0
         self.listed: Callable[[], Iterable[RespClient]] = tuple
         self.activity: Final = Activity(log.node)
-        self.refusals: Final = Refusals(log.node)
+        self.refusals: Final = RefusalLog(log.node)
 
     def command(self, arguments: Sequence[bytes]) -> Answer:
         """COMMAND [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command]."""
