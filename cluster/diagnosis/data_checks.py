@@ -5,9 +5,12 @@ hold. Then both are estimated from what they do report.
 """
 
 from collections.abc import Iterator, Sequence
+from statistics import median_high
 from typing import Final
 
 from cluster.client.control.answers import copies_per_key
+from cluster.core.telemetry.history import percentile
+from cluster.core.telemetry.load import RECENT
 from cluster.core.values import quorum
 from cluster.diagnosis.answers import Answer, database_text, memory_of, span_text
 from cluster.diagnosis.findings import Finding, Survey, judged, named, nodes_that
@@ -27,6 +30,8 @@ EXPIRY_WRONG_S: Final = 2 * DAY_S
 """Time before it expires at which it counts as wrong: afterwards, others refuse the node."""
 BEHIND_S: Final = 30.0
 """Age of changes that are not on the disk from which on that is wrong."""
+SYNC_S_MAX: Final = 0.1
+"""How long a usual sync may take. A hard disk needs a tenth of that."""
 GONE_SHARE_MAX: Final = 0.1
 """Share of `--memory-max` above which tombstones and markers are named as a cause."""
 MARKER_BYTES: Final = 190
@@ -330,6 +335,13 @@ def _disks(nodes: Sequence[NodeAnswers]) -> Finding:
             "free space on the disk of --data-dir, or replace it "
             "(docs/alerts/HyperCacheDiskBehind.md); the running node then saves everything"
         )
+    if slow := {each.id: took_s for each in nodes if (took_s := _sync_s(each)) > SYNC_S_MAX}:
+        seen += [f"a sync takes about {took_s:.1f} s on {node}" for node, took_s in slow.items()]
+        headlines.append(nodes_that(slow, "has a slow disk", "have slow disks"))
+        advice.append(
+            "look for other users of these disks, or move --data-dir to faster ones: ordered "
+            "databases wait for syncs, and with --fsync-interval 0 all writes do"
+        )
     if damaged := [each.id for each in nodes if each.metric("journal_damaged")]:
         seen.append(f"the journal of {named(damaged, ', ')} was damaged when it was loaded")
         headlines.append(nodes_that(damaged, "had a damaged journal", "had damaged journals"))
@@ -353,6 +365,15 @@ def _disks(nodes: Sequence[NodeAnswers]) -> Finding:
         passed="Disks are up to date",
         is_warning=not any(seconds > BEHIND_S for seconds in behind.values()),
     )
+
+
+def _sync_s(node: NodeAnswers) -> float:
+    """Return the median of the medians in the latest samples that have syncs; 0 without any.
+
+    Each sample counts once, or the many syncs of a quick disk would hide that it has become slow.
+    """
+    medians_s = [percentile(each.syncs, 0.5) or 0.0 for each in node.samples if each.syncs]
+    return median_high(medians_s[-RECENT:] or [0.0])
 
 
 def _set_aside(nodes: Sequence[NodeAnswers]) -> Finding:

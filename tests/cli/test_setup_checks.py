@@ -1,0 +1,103 @@
+"""The doctor's findings about how a cluster is set up: hosts, disks, and the ports of programs."""
+
+import attrs
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.core.telemetry.history import SampleHistory
+from cluster.core.telemetry.metrics import Registry
+from cluster.diagnosis.answers import Answer, SurveyedMember
+from cluster.diagnosis.checks import diagnose
+from cluster.diagnosis.findings import Survey
+from cluster.diagnosis.host_checks import check_hosts, may_share_hosts
+from tests.cli.commands.test_survey import status, three_nodes
+from tests.cli.kit.simulated_shell import SimulatedShell
+from tests.cli.test_data_checks import DAY_S, DISK, seen_by
+from tests.cli.test_load_checks import finding
+from tests.cluster.kit.memory_cluster import memory_cluster
+
+
+@pytest.mark.parametrize(
+    ("hosts", "owners", "seen"),
+    [
+        ("a a b c", [[0, 2, 3], [1, 2, 3]], ""),
+        (
+            "a a b c",
+            [[0, 1, 2], [1, 2, 3]],
+            "1 of 2 partitions have owners on one host: a has n0, n1",
+        ),
+        ("a a b b", [[0, 1, 2], [1, 2, 3]], ""),
+        (
+            "a a a b",
+            [[0, 1, 2], [1, 2, 3]],
+            "1 of 2 partitions have owners on one host: a has n0, n1, n2",
+        ),
+        ("127.0.0.1 localhost [::1] localhost", [[0, 1, 3], [0, 1, 2]], ""),
+    ],
+)
+def test_owners_share_a_host_although_there_is_another(hosts, owners, seen):
+    members = [SurveyedMember(f"n{at}", f"{host}:1{at}") for at, host in enumerate(hosts.split())]
+    statuses = [Answer(each, status(each.id)) for each in members]
+    partitions = {"members": [{"id": each.id} for each in members], "owners": owners}
+    (found,) = check_hosts(Survey({}, statuses, [], partitions=partitions))
+    assert (found.seen if found.is_warning else "") == seen
+    assert may_share_hosts(statuses) == hosts.startswith("a")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_the_advice_of_doctor_and_console_separates_the_owners(monkeypatch):
+    hosts = {"n1": "a", "n2": "a", "n3": "b", "n4": "c"}
+    monkeypatch.setattr("cluster.diagnosis.host_checks.host_of", lambda address: hosts[address[:2]])
+    async with memory_cluster(4) as cluster:
+        shell = SimulatedShell(cluster)
+        assert b"LOOK\towners are on different hosts" in (await shell.run("doctor")).out
+        findings = (await cluster.ask("n1", "overview"))["findings"]
+        assert any(each["seen"].endswith("a has n1, n2") for each in findings)
+        for node, host in hosts.items():
+            await cluster.stop(node)
+            await cluster.start(node, seeds=cluster.names, zone=host)
+            await trio.sleep(5)
+        ran = await shell.run("plan", "weight", *hosts, "--commit")
+        assert ran.code == 0, ran.err
+        await trio.sleep(5)
+        assert b"ok\towners are on different hosts" in (await shell.run("doctor")).out
+
+
+@pytest.mark.parametrize(("age_s", "is_told"), [(600, True), (DAY_S + 1, False)])
+def test_a_refusal_is_reported_for_a_day(age_s, is_told):
+    labels = {"command": "set", "reason": "too_large"}
+    metrics = [
+        ("resp_refused_total", {"labels": labels, "value": 4}),
+        ("resp_refused_timestamp_seconds", {"labels": labels, "value": 1000 - age_s}),
+    ]
+    findings = diagnose(seen_by("n2", metrics=metrics))
+    assert [each.seen[:35] for each in findings if each.is_warning] == is_told * [
+        "refused: 4 SET, the last 10 min ago"
+    ]
+
+
+@pytest.mark.parametrize(("slow_steps", "is_named"), [(1, False), (6, True)])
+def test_a_disk_that_has_become_slow_is_named(slow_steps, is_named):
+    registry = Registry()
+    syncs = registry.histogram("hypercache_dist_journal_sync_seconds", "Syncs.").labels()
+    history = SampleHistory(registry, 0.0)
+    for number, times_s in enumerate([[0.002] * 100] * 50 + [[1.0]] * slow_steps + [[]] * 20, 1):
+        for each in times_s:
+            syncs.observe(each)
+        history.take(number, 5.0 * number)
+    asked = attrs.evolve(seen_by("n2", disk=DISK), samples={"n2": history.after(0)})
+    found = finding(asked, "disks keep what nodes hold")
+    assert (found.headline == "Node n2 has a slow disk") == is_named
+
+
+async def test_people_get_one_line_for_the_checks_that_have_passed():
+    world = three_nodes()
+    world.environment = {"HYPERCACHE_TARGET": "n1:1"}
+    del world.nodes["n2:1"]
+    short = (await world.run("doctor", for_people=True)).out
+    assert b"WRONG" in short
+    assert b"Clocks" not in short
+    assert short.endswith(b"ok: 23 of 24 checks have passed; --all lists them\n")
+    assert b"Clocks" in (await world.run("doctor", "--all", for_people=True)).out
