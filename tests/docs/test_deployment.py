@@ -40,22 +40,34 @@ def test_the_image_has_all_packages_and_asks_for_the_health_of_its_node():
     assert ASKED.findall(DOCKERFILE) == [(str(ports[1]), "/healthz")]
 
 
+def check_for_applications(config, limit_mib):
+    assert config.resp_ordered
+    assert config.auth_file
+    assert config.value_max_bytes == 16 << 20
+    assert config.memory_max_bytes
+    assert planned_bytes(config.memory_max_bytes) <= limit_mib << 20
+
+
 def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
     compose = yaml.safe_load((DEPLOY / "compose.yaml").read_text())
     configs = {}
-    for name, service in compose["services"].items():
+    for name in compose["services"]["redis"]["depends_on"]:
+        service = compose["services"][name]
         given = {option: str(value) for option, value in service["environment"].items()}
         config = configs[name] = load([], IMAGE | given)
         assert config.node_id == name
-        assert config.memory_max_bytes
-        assert planned_bytes(config.memory_max_bytes) <= int(service["mem_limit"][:-1]) << 20
+        check_for_applications(config, int(service["mem_limit"].removesuffix("m")))
         assert config.advertise in config.seeds
-        assert service["volumes"] == [f"{name}:{config.data_dir}"]
+        identities = f"auth:{Path(config.auth_file).parent}:ro"
+        assert service["volumes"] == [f"{name}:{config.data_dir}", identities]
+        server = f"server {name} {name}:{port_of(config.resp_ordered)} port {port_of(config.http)}"
+        assert server in (DEPLOY / "haproxy/haproxy.cfg").read_text()
         [(port, path)] = ASKED.findall(service["healthcheck"]["test"][-1])
         assert port == str(port_of(config.http))
         assert path in HEALTH_CHECKS
     assert sum("build" in service for service in compose["services"].values()) == 1
-    assert set(compose["volumes"]) == set(configs)
+    assert set(compose["volumes"]) == {*configs, "auth"}
+    assert set(compose["services"]) == {*configs, "identities", "redis"}
     assert {config.founders for config in configs.values()} == {len(configs)}
     assert {len(config.seeds) for config in configs.values()} == {len(configs)}
 
@@ -107,15 +119,30 @@ def test_a_pod_of_kubernetes_is_a_node_that_finds_the_others():
     assert config.data_dir == mounts[claim["metadata"]["name"]]
 
 
+def test_the_service_for_redis_leads_to_the_ordered_port_of_ready_pods():
+    spec, base, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)
+    _, container, given = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
+    service = yaml.safe_load((DEPLOY / "kubernetes-redis/service.yaml").read_text())
+    link = service["metadata"]["name"].upper().replace("-", "_") + "_SERVICE_HOST"
+    config = load([], plain | given | {link: "10.96.0.7"})
+    check_for_applications(config, int(base["resources"]["limits"]["memory"].removesuffix("Mi")))
+    assert service["spec"].keys() == {"selector", "ports"}
+    assert service["spec"]["selector"] == spec["selector"]["matchLabels"]
+    [port] = service["spec"]["ports"]
+    opened = {"name": port["targetPort"], "containerPort": port_of(config.resp_ordered)}
+    assert container["ports"] == [opened]
+
+
 def test_secure_pods_know_each_other_by_names_of_their_certificate():
     """The service name stands for several addresses, and is not in the certificate."""
     _, _, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)
     _, container, given = pod_of("kubernetes-secure/patch.yaml", **FIELDS)
-    config = load([], plain | given)
+    _, below, identities = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
+    config = load([], plain | identities | given)
     names = [f"hypercache-{number}.hypercache.shop.svc:7946" for number in range(3)]
     assert config.advertise == given["HYPERCACHE_TARGET"] == names[1]
     assert list(config.seeds) == names
-    mounts = [each["mountPath"] for each in container["volumeMounts"]]
+    mounts = [each["mountPath"] for each in container["volumeMounts"] + below["volumeMounts"]]
     files = (config.tls_cert, config.tls_key, config.tls_ca, config.auth_file)
     assert sorted({str(Path(each).parent) for each in files}) == sorted(mounts)
 
@@ -224,6 +251,25 @@ def test_systemd_gives_a_node_its_directory_and_the_time_that_its_commands_take(
     _, _, stop = service["ExecStop"].partition("hypercache ")
     [drain_time] = parse_line(stop.split()).timeout_s
     assert duration_s(service["TimeoutStopSec"]) > duration_s(drain_time)
+
+
+def test_the_nodes_of_a_machine_share_a_zone_and_nothing_else():
+    template = (DEPLOY / "systemd/hypercache@.service").read_text()
+    own = []
+    for instance in ("01", "99"):
+        unit = template.replace("%i", instance).replace("%H", "a.example").replace("%S", "/var/lib")
+        service = dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
+        config = load([], dict(re.findall(r"(HYPERCACHE_\w+)=(\S+)", unit)))
+        check_for_applications(config, int(service["MemoryMax"].removesuffix("M")))
+        assert config.zone == "a.example"
+        assert config.data_dir == f"/var/lib/{service['StateDirectory']}"
+        assert port_of(config.advertise) == port_of(config.bind)
+        stop = service["ExecStop"].replace("${HYPERCACHE_ADVERTISE}", config.advertise).split()[1:]
+        assert stop[:2] == ["drain", config.node_id]
+        [drain_time] = parse_line(stop).timeout_s
+        assert duration_s(service["TimeoutStopSec"]) > duration_s(drain_time)
+        own += [config.node_id, config.data_dir, config.bind, config.http, config.resp_ordered]
+    assert len(set(own)) == len(own)
 
 
 def test_kubernetes_gives_a_node_the_time_that_its_commands_take():

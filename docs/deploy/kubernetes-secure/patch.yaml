@@ -20,10 +20,7 @@ spec:
             - {name: HYPERCACHE_TLS_CERT, value: /etc/tls/tls.crt}
             - {name: HYPERCACHE_TLS_KEY, value: /etc/tls/tls.key}
             - {name: HYPERCACHE_TLS_CA, value: /etc/tls/ca.crt}
-            - {name: HYPERCACHE_AUTH_FILE, value: /etc/auth/auth.toml}
-            - {name: HYPERCACHE_TOKEN, valueFrom: {secretKeyRef: {name: hypercache-auth, key: ops.token}}}
           readinessProbe: {httpGet: {scheme: HTTPS}}
-          volumeMounts: [{name: tls, mountPath: /etc/tls}, {name: auth, mountPath: /etc/auth}]
+          volumeMounts: [{name: tls, mountPath: /etc/tls}]
       volumes:
         - {name: tls, secret: {secretName: hypercache-tls, defaultMode: 0440}}
-        - {name: auth, secret: {secretName: hypercache-auth, defaultMode: 0440}}

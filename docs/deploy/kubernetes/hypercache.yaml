@@ -57,6 +57,7 @@ spec:
             - {name: HYPERCACHE_BOOTSTRAP_EXPECT, value: "3"}  # only if the API does not say how many replicas there are
             - {name: HYPERCACHE_JOIN, value: "1"}
             - {name: HYPERCACHE_MEMORY_MAX, value: "1GiB"}
+            - {name: HYPERCACHE_VALUE_MAX, value: "16MiB"}
             - {name: HYPERCACHE_DATA_DIR, value: /var/lib/hypercache}
           resources: {requests: {cpu: "1", memory: 1800Mi}, limits: {memory: 1800Mi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
