@@ -43,20 +43,26 @@ def install():
     return pip[0]
 
 
-@contextmanager
 def running(python, code, urls, folder, *paths, **more):
-    """Run a program in a folder, whose file `output` it adds to. It ends with its workers."""
+    """Run Python code as a `process_group`, with the URLs and further variables."""
     paths = map(str, filter(None, (HERE, *paths, os.environ.get("PYTHONPATH"))))
     variables = {**os.environ, "PYTHONPATH": os.pathsep.join(paths), "REDIS_URLS": " ".join(urls)}
     variables |= {name: str(value) for name, value in more.items()}
+    return process_group([python, "-c", code], folder, variables)
+
+
+@contextmanager
+def process_group(command, folder, variables, user=None):
+    """Run a program in a folder, whose file `output` it adds to. It ends with its workers."""
     with Path(folder, "output").open("a") as output:
         process = subprocess.Popen(
-            [python, "-c", code],
+            command,
             cwd=folder,
             env=variables,
             stdout=output,
             stderr=output,
             start_new_session=True,
+            user=user,
         )
     try:
         yield process

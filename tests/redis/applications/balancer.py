@@ -1,0 +1,57 @@
+"""The HAProxy of `docs/deploy/haproxy`, in front of node processes, and their troubles."""
+
+import os
+import re
+import socket
+from contextlib import contextmanager
+from pathlib import Path
+
+import trio
+
+from cluster.parsing.values import port_of
+from tests.redis.applications.application import Visitor, wait_for
+from tests.redis.differential import free_port
+from tests.redis.programs.run import process_group
+
+CONFIGURATION = Path(__file__).parents[3] / "docs/deploy/haproxy/haproxy.cfg"
+
+
+@contextmanager
+def haproxy(nodes, folder):
+    """Run it with the addresses of the nodes; yields its port. Its log is the folder's `output`."""
+    # A test stays with its own account, and looks up no names
+    text = re.sub("(user|group) haproxy|parse-resolv-conf", "", CONFIGURATION.read_text())
+    for node in nodes:
+        line = f"server {node.id} {node.resp_ordered} port {port_of(node.http)}"
+        text, count = re.subn(rf"server {node.id} \S+ port \d+", line, text)
+        assert count == 1, f"the configuration has to name {node.id} once"
+    Path(folder, "haproxy.cfg").write_text(text)
+    port = free_port()
+    variables = {**os.environ, "REDIS_BIND": f"127.0.0.1:{port}"}
+
+    def is_listening():
+        assert process.poll() is None, Path(folder, "output").read_text()
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    with process_group(["haproxy", "-db", "-f", "haproxy.cfg"], folder, variables) as process:
+        wait_for(is_listening)
+        yield port
+
+
+@contextmanager
+def killed(node):
+    trio.from_thread.run(node.kill)
+    yield
+    trio.from_thread.run(node.restart)
+
+
+@contextmanager
+def frozen(node):
+    def is_back():
+        return "status" in Visitor(port_of(node.http)).ask("/readyz?quorum=true", also=[503, 504])
+
+    node.pause()
+    yield
+    node.resume()
+    wait_for(is_back)
