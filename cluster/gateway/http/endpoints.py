@@ -102,7 +102,18 @@ _IN_DATABASE: Final = (
 
 ENDPOINTS: Final = (
     Endpoint("/healthz", "The process runs."),
-    Endpoint("/readyz", "This node serves; 503 with the reason otherwise.", failures=(503, 504)),
+    Endpoint(
+        "/readyz",
+        "This node serves; 503 with the reason otherwise.",
+        parameters=(
+            Parameter(
+                "quorum",
+                "also require that it reaches a quorum for at least half of the keys",
+                schema={"type": "boolean"},
+            ),
+        ),
+        failures=(400, 503, 504),
+    ),
     Endpoint("/metrics", "Metrics for Prometheus.", content="text/plain"),
     _question("/cluster/members", "Every member as this node sees it.", "members"),
     _question(

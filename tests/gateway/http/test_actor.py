@@ -173,6 +173,16 @@ async def test_metrics_are_text_for_prometheus():
         assert b"hypercache_dist_things_total 2\n" in reply.body
 
 
+@pytest.mark.parametrize(("beyond_half", "status"), [(0, 200), (1, 503)])
+async def test_a_balancer_can_ask_whether_the_node_is_cut_off(beyond_half, status):
+    async with served() as (node, get):
+        lacking = node.world.ring.view.virtual_nodes // 2 + beyond_half
+        node.world.recovery = attrs.evolve(node.world.recovery, without_quorum=lacking)
+        assert (await get("/readyz?quorum=true")).status == status
+        assert (await get("/readyz?quorum=perhaps")).status == 400
+        assert (await get("/readyz?other=1")).status == 200
+
+
 async def test_not_ready_says_why_but_is_healthy():
     async with served() as (node, get):
         node.world.ring = RingStatus(view=None, expected=3, known=1, conflict="")
