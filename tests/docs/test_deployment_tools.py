@@ -17,7 +17,7 @@ from cluster.launch import launch_cluster
 from cluster.launch.certificate import make_certificate
 from tests.docs.test_deployment import DEPLOY
 from tests.redis.applications.application import wait_for
-from tests.redis.applications.balancer import frozen, haproxy, killed
+from tests.redis.applications.balancer import frozen, haproxy, killed, wait_for_nodes
 from tests.redis.differential import free_port
 from tests.redis.programs.run import process_group
 from tests.redis.worst_day.run import Nodes
@@ -98,7 +98,7 @@ async def test_haproxy_closes_the_connections_of_a_lost_node_and_no_others(troub
                 stack.callback(connection.disconnect)
                 connection.send_command("BLPOP", "jobs", 0)
             stack.enter_context(trouble(nodes if trouble is cut_off else nodes[0]))
-            wait_for(lambda: "is DOWN" in (tmp_path / "output").read_text())
+            wait_for_nodes(tmp_path, 2)
             for _ in nodes:
                 stack.enter_context(redis.Redis("127.0.0.1", port, **options)).rpush("jobs", "job")
             assert sorted(map(is_served, waiting)) == [False, True, True]

@@ -282,7 +282,7 @@ class _ControlEndpoints:
 
     async def readyz(self, request: Request) -> Response:
         """Answer whether this node serves requests. Only authenticated clients get the reason."""
-        needs_quorum = Arguments("readyz", query_of(request)).flag("quorum")
+        needs_quorum = Arguments("readyz", query_of(request)).whole("quorum", 0, 0, 1) == 1
         reason = await self._control.readiness(self._timeout_s, needs_quorum=needs_quorum)
         if reason:
             if not await is_known(request, self._control.access_control):

@@ -108,8 +108,8 @@ ENDPOINTS: Final = (
         parameters=(
             Parameter(
                 "quorum",
-                "also require that it reaches a quorum for at least half of the keys",
-                schema={"type": "boolean"},
+                "with 1, it also has to reach a quorum for at least half of the keys",
+                schema={"type": "integer", "minimum": 0, "maximum": 1},
             ),
         ),
         failures=(400, 503, 504),

@@ -10,7 +10,7 @@ spec:
             - {name: HYPERCACHE_RESP_ORDERED, value: "0.0.0.0:6379"}
             - {name: HYPERCACHE_AUTH_FILE, value: /etc/auth/auth.toml}
             - {name: HYPERCACHE_TOKEN, valueFrom: {secretKeyRef: {name: hypercache-auth, key: ops.token}}}  # for preStop
-          readinessProbe: {httpGet: {path: "/readyz?quorum=true"}}  # a pod that is cut off gets no new clients
+          readinessProbe: {httpGet: {path: "/readyz?quorum=1"}}  # a pod that is cut off gets no new clients
           ports: [{name: redis, containerPort: 6379}]
           volumeMounts: [{name: auth, mountPath: /etc/auth}]
       volumes: [{name: auth, secret: {secretName: hypercache-auth, defaultMode: 0440}}]

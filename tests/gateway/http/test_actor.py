@@ -178,7 +178,7 @@ async def test_a_balancer_can_ask_whether_the_node_is_cut_off(beyond_half, statu
     async with served() as (node, get):
         lacking = node.world.ring.view.virtual_nodes // 2 + beyond_half
         node.world.recovery = attrs.evolve(node.world.recovery, without_quorum=lacking)
-        assert (await get("/readyz?quorum=true")).status == status
+        assert (await get("/readyz?quorum=1")).status == status
         assert (await get("/readyz?quorum=perhaps")).status == 400
         assert (await get("/readyz?other=1")).status == 200
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import trio
 
 from cluster.parsing.values import port_of
-from tests.redis.applications.application import Visitor, wait_for
+from tests.redis.applications.application import wait_for
 from tests.redis.differential import free_port
 from tests.redis.programs.run import process_group
 
@@ -39,6 +39,16 @@ def haproxy(nodes, folder):
         yield port
 
 
+def wait_for_nodes(folder, count):
+    """Wait until the last change in the log of an HAProxy leaves it so many nodes."""
+
+    def has_haproxy_followed():
+        counts = re.findall(r"(\d+) active and", Path(folder, "output").read_text())
+        return counts[-1:] == [str(count)]
+
+    wait_for(has_haproxy_followed)
+
+
 @contextmanager
 def killed(node):
     trio.from_thread.run(node.kill)
@@ -48,10 +58,6 @@ def killed(node):
 
 @contextmanager
 def frozen(node):
-    def is_back():
-        return "status" in Visitor(port_of(node.http)).ask("/readyz?quorum=true", also=[503, 504])
-
     node.pause()
     yield
     node.resume()
-    wait_for(is_back)

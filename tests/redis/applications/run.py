@@ -29,7 +29,7 @@ import trio
 
 from cluster.launch import launch_cluster
 from tests.redis.applications.application import BUILD, JobFailed
-from tests.redis.applications.balancer import frozen, haproxy, killed
+from tests.redis.applications.balancer import frozen, haproxy, killed, wait_for_nodes
 from tests.redis.applications.with_gitea import Gitea
 from tests.redis.applications.with_litellm import LiteLLM
 from tests.redis.applications.with_prefect import Prefect
@@ -128,7 +128,6 @@ def strike(application, node, trouble, job_s):
         time.sleep(min(job_s, TROUBLE_S) / 2)
         with trouble(node):
             say(application.name, f"{node.id} {trouble.__name__}: {report.result()}")
-    seconds_of_job(application)
 
 
 def play(kind, given, origin, nodes):
@@ -141,7 +140,8 @@ def play(kind, given, origin, nodes):
             yield application
 
     with ExitStack() as stack:
-        balancer = stack.enter_context(haproxy(nodes, emptied(origin.with_name("haproxy"))))
+        haproxy_folder = emptied(origin.with_name("haproxy"))
+        balancer = stack.enter_context(haproxy(nodes, haproxy_folder))
         with (
             redis_with_disk(given.redis, origin.with_name("redis")) as port,
             started("at-redis", port) as theirs,
@@ -150,6 +150,8 @@ def play(kind, given, origin, nodes):
             job_s = compare(ours, theirs, given.jobs)
         for trouble, node in itertools.product((killed, frozen), nodes):
             strike(ours, node, trouble, job_s)
+            wait_for_nodes(haproxy_folder, len(nodes))
+            seconds_of_job(ours)
 
 
 async def at_nodes(kind, given, origin):
