@@ -205,6 +205,12 @@ async def test_an_http_request_is_one_call():
             assert await traced("PUT", "cache/a", **new) == ("ok", ["Read", "Atomic"])
             cluster.network.faults.drop(NODES, NODES, 1.0)
             assert await traced("DELETE", "cache/b") == ("timeout", ["Delete"])
+            await traced("GET", "browse/value?key=a")  # as the console does
+            rows = (await cluster.ask("n1", "slow_requests"))["requests"]
+            assert [
+                each["op"].split()[0] for each in rows if each["client"].startswith("127.")
+            ] == ["DELETE"]
+            assert not any("browse" in each["op"] for each in rows)
 
 
 @virtual()
