@@ -1,7 +1,7 @@
 """Counts the keys of partitions, so that owners can agree on a number without listing them."""
 
-from collections import Counter
-from collections.abc import Iterable
+from collections import Counter, OrderedDict
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from cluster.core.reserved_keys import of_first_database, without_reserved
@@ -10,9 +10,11 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.values import hash_of
 
 COUNT_LOOKED_MAX: Final = 5_000
-"""Records looked at after which a count ends with their partition: about 2 ms of work."""
+"""Records looked at after which a count ends with their partition: some ms of work."""
 PARTITION_RECORDS: Final = 32
 """Each partition counts as so many more, which limits the length of an answer."""
+KNOWN_MAX: Final = 16_384
+"""Most counts that are remembered: by default, those of all partitions for 16 databases."""
 
 _DIGESTS: Final = 1 << 53
 """Digests are below this, so that they are exact in JSON."""
@@ -25,31 +27,65 @@ class KeyCount(NamedTuple):
     digest: int
 
 
-def count_keys(
-    table: RecordTable, first: int, prefix: bytes, wall_ms: int, *, is_first_database: bool
-) -> list[KeyCount]:
-    """Count the keys that readers can see in each of some partitions; none is reserved.
+class KeySelection(NamedTuple):
+    """The keys with a prefix; with `is_first_database`, only those that database 0 shows."""
 
-    Args:
-        table: the table to look at.
-        first: the first of these partitions.
-        prefix: count only keys that begin with this.
-        wall_ms: the wall clock in milliseconds, which decides what has expired.
-        is_first_database: count only the keys that clients of Redis see in database 0.
-    """
-    counts = list[KeyCount]()
-    looked = 0
-    for partition in range(first, table.partitions):
-        records = table.partition(partition)
-        looked += len(records) + PARTITION_RECORDS
-        if prefix:
-            records = {key: records[key] for key in records if key.startswith(prefix)}
-        visible = without_reserved(visible_keys(records, records.values(), wall_ms), b"")
-        keys = of_first_database(visible) if is_first_database else visible
-        counts.append(KeyCount(len(keys), sum(map(hash_of, keys)) % _DIGESTS))
-        if looked >= COUNT_LOOKED_MAX:
-            break
-    return counts
+    prefix: bytes
+    is_first_database: bool
+
+
+class _PartitionState(NamedTuple):
+    """While this stays the same, readers see the same keys in a partition."""
+
+    root: int
+    unexpired_until_ms: int
+
+
+class KeyCounter:
+    """Counts the keys of a table. It remembers a count until its partition changes."""
+
+    def __init__(self, table: RecordTable) -> None:
+        self._table: Final = table
+        self._known: Final = OrderedDict[
+            tuple[KeySelection, int], tuple[_PartitionState, KeyCount]
+        ]()
+
+    def count(self, selection: KeySelection, first: int, wall_ms: int) -> list[KeyCount]:
+        """Count the keys that readers can see in each of some partitions, from the first on."""
+        counts = list[KeyCount]()
+        looked = 0
+        for partition in range(first, self._table.partitions):
+            state = self._state_of(partition, wall_ms)
+            known_state, count = self._known.pop((selection, partition), (None, None))
+            if count is None or known_state != state:
+                records = self._table.partition(partition)
+                looked += len(records)
+                count = _count_of(records, selection, wall_ms)
+            if state is not None:
+                self._known[selection, partition] = state, count
+            if len(self._known) > KNOWN_MAX:
+                self._known.popitem(last=False)
+            counts.append(count)
+            looked += PARTITION_RECORDS
+            if looked >= COUNT_LOOKED_MAX:
+                break
+        return counts
+
+    def _state_of(self, partition: int, wall_ms: int) -> _PartitionState | None:
+        """None if its digest is stale, or if values may have expired, which changes no digest."""
+        digests = self._table.digests
+        until_ms = self._table.unexpired_until_ms(partition)
+        if wall_ms >= until_ms or not digests.are_exact([partition]):
+            return None
+        return _PartitionState(digests.root(partition), until_ms)
+
+
+def _count_of(records: Mapping[bytes, bytes], selection: KeySelection, wall_ms: int) -> KeyCount:
+    if prefix := selection.prefix:
+        records = {key: records[key] for key in records if key.startswith(prefix)}
+    visible = without_reserved(visible_keys(records, records.values(), wall_ms), b"")
+    keys = of_first_database(visible) if selection.is_first_database else visible
+    return KeyCount(len(keys), sum(map(hash_of, keys)) % _DIGESTS)
 
 
 def agreed_count(counts: Iterable[KeyCount], majority: int) -> int | None:

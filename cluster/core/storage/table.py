@@ -579,6 +579,10 @@ class RecordTable:
             marker_bytes=self.marker_bytes,
         )
 
+    def unexpired_until_ms(self, partition: int) -> int:
+        """Wall clock time before which no value that a partition holds has expired."""
+        return int.from_bytes(self._sweep_at[partition])
+
     def next_sweep_ms(self) -> int | None:
         """Wall clock time from which on `expire` has work to do; None if no held value expires."""
         earliest = min(self._sweep_at)

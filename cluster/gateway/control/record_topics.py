@@ -14,6 +14,7 @@ import trio
 from actors import Request
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.storage import record as records
+from cluster.core.storage.counting import KeySelection
 from cluster.core.values import Stamp, partition_of, partition_shift
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
@@ -157,10 +158,10 @@ class RecordTopics:
     async def _key_counts(self, given: Arguments, timeout_s: float) -> Any:
         """Number and digest of this node's own keys in each of some partitions."""
         partition = given.whole("partition", 0, 0, self._partitions - 1)
+        selection = KeySelection(given.raw("prefix"), given.flag("first_database"))
         pages = list[CountedKeys]()
         while partition < self._partitions and len(pages) < COUNT_ASKS_MAX:
-            request = CountKeys(partition, given.raw("prefix"), given.flag("first_database"))
-            pages.append(await self._ask(request, timeout_s))
+            pages.append(await self._ask(CountKeys(partition, selection), timeout_s))
             partition += len(pages[-1].counts)
         return {"counts": [[*each] for page in pages for each in page.counts], **state_of(pages)}
 

@@ -28,7 +28,7 @@ from cluster.core.messages.paxos import (
     RegisterPromise,
 )
 from cluster.core.owners.known_boots import BootRows
-from cluster.core.storage.counting import KeyCount
+from cluster.core.storage.counting import KeyCount, KeySelection
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.transfer.majority import PossibleLoss
 from cluster.core.transfer.source import TransferRead, WarmBits, WarmBitsHeard
@@ -305,11 +305,10 @@ class CountedKeys:
 
 @attrs.frozen
 class CountKeys(Request[CountedKeys]):
-    """Asks `replicator` to count its visible keys, from a partition on; see `count_keys`."""
+    """Asks `replicator` to count its visible keys, from a partition on."""
 
     partition: int
-    prefix: bytes
-    is_first_database: bool
+    selection: KeySelection
 
 
 @attrs.frozen

@@ -10,7 +10,7 @@ from cluster.core.anti_entropy.digest_queries import OtherRingError
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.requests.replica import Replica
-from cluster.core.storage.counting import count_keys
+from cluster.core.storage.counting import KeyCounter
 from cluster.core.storage.scanning import largest, scan
 from cluster.core.transfer.recovery import RecoveryCounters
 from cluster.core.values import CoreError
@@ -45,6 +45,7 @@ class RecordQueries:
         self._digests: Final = digests
         self._recovery_counters: Final = recovery_counters
         self._voting: Final = voting
+        self._counter: Final = KeyCounter(self._context.table)
         self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
             GetRecord: self._on_get_record,
             ScanKeys: self._on_scan,
@@ -75,13 +76,7 @@ class RecordQueries:
         ctx.reply(RecordPage(page.keys, page.cursor, *self._state_of_copies()))
 
     def _on_count(self, ctx: Context[Any], message: CountKeys) -> None:
-        counts = count_keys(
-            self._context.table,
-            message.partition,
-            message.prefix,
-            self._context.wall_ms,
-            is_first_database=message.is_first_database,
-        )
+        counts = self._counter.count(message.selection, message.partition, self._context.wall_ms)
         ctx.reply(CountedKeys(counts, *self._state_of_copies()))
 
     def _state_of_copies(self) -> tuple[int, bool, int]:

@@ -34,7 +34,7 @@ class OwnerCounts:
         self._partitions: Final = partitions
 
     async def agreed(self, prefix: bytes, *, is_first_database: bool) -> dict[int, int]:
-        """Return the number of keys by partition, where owners agree on it; see `count_keys`.
+        """Return the number of keys by partition, where owners agree on it; see `KeySelection`.
 
         Raises:
             ClusterError: the ring is unknown.

@@ -1,5 +1,8 @@
 """DBSIZE adds the counts on which owners agree, and lists only the other partitions."""
 
+import random
+from unittest.mock import patch
+
 import pytest
 import trio
 
@@ -7,6 +10,8 @@ from actors.testing import virtual
 from cluster.core.identity.identity import ALL_SCOPES, Identity
 from cluster.core.storage import counting
 from cluster.core.storage import record as rec
+from cluster.core.storage.scanning import scan
+from cluster.core.storage.table import RecordTable
 from cluster.errors import InvalidValue
 from tests.gateway.redis.records.test_keyspace import note_pages
 from tests.gateway.redis.talk import redis_cluster, talker
@@ -82,6 +87,37 @@ async def test_one_stale_owner_is_outvoted_without_a_listing():
             table_of(cluster, "n1").remove(b"k%d" % number)
         listed = note_pages(say)
         assert (await count(say), listed) == (300, [])
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_remembered_count_is_that_of_a_scan(seed):
+    rng = random.Random(seed)
+    table = RecordTable(4)
+    counter = counting.KeyCounter(table)
+    wall_ms = 1000
+    for step in range(1, 600):
+        key = b"%d" % rng.randrange(30)
+        stamp = step.to_bytes(8) + bytes(8)
+        expiry_ms = rng.choice((0, wall_ms + rng.randrange(60)))
+        value = rec.make(stamp, bytes([rec.BYTES]), expiry_ms)
+        table.apply(key, rng.choice((value, value, rec.tombstone(stamp))))
+        wall_ms += rng.randrange(-3, 9)
+        if rng.random() < 0.5:
+            table.expire(wall_ms, 100)
+        prefix = rng.choice((b"", b"1"))
+        counts = counter.count(counting.KeySelection(prefix, True), 0, wall_ms)
+        listed = scan(table, prefix=prefix, wall_ms=wall_ms).keys
+        assert sum(each.keys for each in counts) == len(listed)
+
+
+@virtual()
+async def test_only_changed_partitions_are_counted_again():
+    async with redis_cluster(1) as cluster:
+        say = await filled(cluster, 50)
+        assert await say("DBSIZE") == 50
+        await say("SET new 1 EX 99")
+        with patch.object(counting, "_count_of", wraps=counting._count_of) as counted:
+            assert (await say("DBSIZE"), counted.call_count) == (51, 1)
 
 
 def as_release_0_3_0(_):
