@@ -17,12 +17,24 @@ LOOK_S: Final = 0.1
 NEAR_LOOK_S: Final = 0.02
 """Least time between two measurements; the second applies near a limit of the system."""
 
+FAR_LOOK_S: Final = 1.0
+FILLING_BYTES_PER_S: Final = 2 << 30
+"""A look costs as much as several requests. So the next one waits for as long as the spare memory
+would last at this rate, which no node reaches, but at most `FAR_LOOK_S`."""
+
 BUGGIFIED_LOOK_S: Final = 0.5
 BUGGIFIED_RATE: Final = 0.15
 """How long and how often a simulated container is full, if buggify chooses that."""
 
 _FULL: Final = Spare("a simulated container", 1024 * MIB, 8 * MIB, 64 * MIB)
 _EMPTY: Final = Spare("a simulated container", 1024 * MIB, 1024 * MIB, 64 * MIB)
+
+
+def pause_s(spare: Spare) -> float:
+    """Return the seconds until the next look at the memory of the machine."""
+    if is_near(spare):
+        return NEAR_LOOK_S
+    return min(max(spare.above_reserve / FILLING_BYTES_PER_S, LOOK_S), FAR_LOOK_S)
 
 
 class MemoryWatch:
@@ -55,7 +67,7 @@ class MemoryWatch:
             spare = machine.spare()
             self._follow(spare)
             self._warn_early(spare)
-            self.look_at = context.now + (NEAR_LOOK_S if is_near(spare) else LOOK_S)
+            self.look_at = context.now + pause_s(spare)
         else:
             self._count_waste(limit, machine.resident_bytes())
             self.look_at = context.now + LOOK_S

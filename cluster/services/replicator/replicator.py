@@ -257,12 +257,15 @@ class Replicator(Behaviour[Any]):
             self._is_timed = True
             self._context.now = now = ctx.now()
             self._context.wall_ms = self._environment.wall_ms(now)
-            if now >= self._memory_watch.look_at:
-                self._memory_watch.look()
-                self._has_only_read = False
-        if type(message) is not ClientBatch:
-            self._has_only_read = False
+        if self._has_only_read and type(message) is not ClientBatch:
+            self._begin_changes()
         self._handlers[type(message)](ctx, message)
+
+    def _begin_changes(self) -> None:
+        """Prepare for the first message of a batch that may change something."""
+        self._has_only_read = False
+        if self._context.now >= self._memory_watch.look_at:
+            self._memory_watch.look()
 
     def settled(self, ctx: Context[Any]) -> None:
         """Send all output of the last batch of mail, one item per receiver."""
@@ -361,8 +364,8 @@ class Replicator(Behaviour[Any]):
         requests: list[ClientRequest | Settled] = []
         unanswered = 0
         for request in batch.requests:
-            if type(request) is not DirectRead:
-                self._has_only_read = False
+            if type(request) is not DirectRead and self._has_only_read:
+                self._begin_changes()
             if isinstance(request, (DirectRead, DirectWrite)):
                 unanswered += not self._serve_direct(ctx, session_id, request, same_ring=same_ring)
             elif isinstance(request, DirectMissed):
