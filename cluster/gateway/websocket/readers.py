@@ -113,6 +113,11 @@ PEER_TURN_FRAMES: Final = 500
 PEER_TURN_BYTES: Final = 256 * 1024
 """The turn of a peer ends with the frame that reaches one of these limits."""
 
+CROWD: Final = 2
+"""If so many batches for the coordinator before it are unanswered and of other connections, a batch
+waits for the next pass of the event loop. The batches of one pass share their rounds, and their
+frames to peers. Requests on the direct path have nothing to share."""
+
 ANSWERED_S: Final = 65.0
 """Every request of a client is answered by then, since no deadline is later."""
 
@@ -125,6 +130,7 @@ BUGGIFY_REFUSE_RATE: Final = 0.03
 _REQUESTS: Final = frozenset(
     (Write, Read, Delete, Touch, Expire, Atomic, Settled, DirectWrite, DirectRead, DirectMissed)
 )
+_DIRECT: Final = frozenset((DirectWrite, DirectRead))
 _REPLICA: Final = frozenset(get_args(PeerMessage))
 
 
@@ -150,6 +156,8 @@ class ReaderContext:
     draining: bool = False
     roots: Roots = ()
     tickets: LastTickets = attrs.field(factory=LastTickets)
+    crowd: deque[InFlight] = attrs.field(factory=lambda: deque(maxlen=CROWD))
+    """The connections of the last batches for the coordinator."""
 
     @property
     def roots_told(self) -> list[int]:
@@ -332,7 +340,7 @@ class ClientReader:
         self._traffic.bytes_in.value += len(data)
         frame = self._codec.decode(data, arrived_at)
         self._take_ticket(frame.ticket)
-        requests = self._sort(frame)
+        requests = self._sort(frame, arrived_at)
         turn.work += DECODING_WORK * (1 + len(frame.messages))
         if len(requests) == 1 and turn.waited_until is None:  # neither to split, nor overdue
             turn.work += len(data) // BYTES_PER_WORK + _work_of(requests[0])
@@ -407,13 +415,13 @@ class ClientReader:
             raise ConnectionLost("another connection has continued this session")
         self._ticket = ticket
 
-    def _sort(self, frame: Frame) -> list[Any]:
+    def _sort(self, frame: Frame, arrived_at: float) -> list[Any]:
         """Dispatch messages for other actors; returns those for the replicator."""
         requests = frame.messages
         if not _REQUESTS.issuperset(map(type, requests)):
             for message in requests:
                 if type(message) not in _REQUESTS:
-                    self._dispatch(message)
+                    self._dispatch(message, arrived_at)
             requests = [each for each in requests if type(each) in _REQUESTS]
         view, digest = self._context.view, frame.header.digest
         if view is not None and view.digest not in (digest, self._ring_told):
@@ -423,7 +431,7 @@ class ClientReader:
             self._tell_session(SendRing(self._context.header, state))
         return requests if self._principal.identity.is_free else self._permitted(requests)
 
-    def _dispatch(self, message: Any) -> None:
+    def _dispatch(self, message: Any, arrived_at: float) -> None:
         """Dispatch a message that is not for the replicator."""
         if isinstance(message, ControlRequest):
             self._tell_session(message)
@@ -433,7 +441,7 @@ class ClientReader:
             self._follow(message)
         elif isinstance(message, CallReport):
             if self._principal.may(REQUESTS[CallReport], (message.key,)):
-                self._context.reports.take(self._session_id, message)
+                self._context.reports.take(self._session_id, message, arrived_at)
         else:
             raise ProtocolError(f"a client sends no {type(message).__name__}")
 
@@ -492,7 +500,9 @@ class ClientReader:
         refuses = environment.is_buggified and environment.buggify(
             "door_refuses_clients", BUGGIFY_REFUSE_RATE
         )
-        if refuses or not context.replicator.hand_over(batch):
+        gathers = type(messages[0]) not in _DIRECT and self._join_crowd()
+        send = context.replicator.tell if gathers else context.replicator.hand_over
+        if refuses or not send(batch):
             flight.answered(answered)
             text = f"{context.node.node_id} is overloaded: try again later"
             self._refuse(messages, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
@@ -507,6 +517,14 @@ class ClientReader:
         if is_full or self._queued_work >= TURN_WORK:
             self._room = trio.Event()
             flight.on_room = self._go_on
+
+    def _join_crowd(self) -> bool:
+        """Note a batch for the coordinator; returns whether it should wait for others."""
+        crowd = self._context.crowd
+        are_others = len(crowd) == CROWD and self._flight not in crowd
+        is_crowded = are_others and all(each.requests for each in crowd)
+        crowd.append(self._flight)
+        return is_crowded
 
     async def _wait_room(self) -> None:
         """Wait until fewer requests of this connection are pending."""

@@ -1,5 +1,6 @@
 """A client hands over what has arrived in turns, and is refused what has waited too long."""
 
+from contextlib import AsyncExitStack
 from functools import partial
 
 import pytest
@@ -13,9 +14,11 @@ from cluster.errors import ConnectionLost
 from cluster.gateway.access import turns
 from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
 from cluster.gateway.websocket.graceful_close import GracefulClose
+from cluster.gateway.websocket.readers import CROWD
 from cluster.services.messages.front_door import Replies
 from cluster.services.messages.replicator import ClientBatch
 from cluster.wire.client_messages import FrameHeader
+from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 from tests.gateway.kit.door_world import NOBODY, client, front_door, write
 
 CYCLE_S = 0.1
@@ -154,3 +157,21 @@ async def test_a_client_whose_token_ends_learns_that_its_waiting_requests_were_n
         batch.reply_to.tell(Replies(NOBODY, answers))
         assert await caller.receive() == answers
         assert await caller.receive() == [Refused(0, FailureCode.DRAINING, "the token has expired")]
+
+
+@virtual()
+async def test_coordinated_reads_of_many_connections_share_a_round():
+    async def rounds():
+        return sum([(await cluster.ask(n, "stats"))["replicator"]["rounds"] for n in cluster.lives])
+
+    async with memory_cluster(3, **QUIET) as cluster, AsyncExitStack() as stack:
+        connecting = [cluster.client(direct=False) for _ in range(10)]
+        caches = [await stack.enter_async_context(each) for each in connecting]
+        await trio.sleep(1)
+        for life in cluster.lives.values():  # so that frames arrive together
+            cluster.network.delivery.busy_s[life.host] = 0.01
+        before = await rounds()
+        async with trio.open_nursery() as nursery:
+            for cache in caches:
+                nursery.start_soon(cache.get, "k")
+        assert 0 < await rounds() - before <= CROWD + 2
