@@ -21,7 +21,7 @@ def visit_each_page(browser):
     page.get_by_label("Value").get_by_text("green tea").wait_for()
 
     page.get_by_role("link", name="Requests").click()
-    page.get_by_role("table", name="Hot keys").get_by_role("link", name="cart").wait_for()
+    page.get_by_role("table", name="Large keys").get_by_role("link", name="photo").wait_for()
     page.goto(f"{browser.url}#/request/abc/Y2FydA==")
     page.get_by_text("The nodes have forgotten the trace of this request.").wait_for()
     assert page.locator(".sequence svg").count() == 0, "no other call stands in for it"
@@ -36,7 +36,5 @@ def visit_each_page(browser):
 async def test_each_page_shows_what_the_node_has():
     find_chromium()
     async with launch_cluster(1) as nodes, connect(*nodes.addresses, timeout=60) as cache:
-        await cache.set_many({"cart": "green tea", "stock": 9})
-        for _ in range(200):
-            await cache.get("cart")
+        await cache.set_many({"cart": "green tea", "photo": bytes(200_000)})
         assert await in_browser(nodes.nodes[0].http, visit_each_page) == []

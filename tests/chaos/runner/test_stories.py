@@ -38,6 +38,21 @@ def test_hints_that_expire_are_made_up_for_by_a_comparison(tmp_path, capsys):
     assert "replays hints to" not in amounts
 
 
+def test_the_tree_of_a_write_has_its_hint_and_the_list_of_calls_its_key(tmp_path, capsys):
+    async def scenario(world):
+        await world.crash("n3")
+        async with world.cache() as cache:
+            await cache.set("cart", "tea")
+            await world.sleep(3)
+
+    (call,) = play(scenario, trace_dir=tmp_path, trace=True).own_calls
+    files = [*map(str, tmp_path.glob("*.trace"))]
+    assert main([*files, "--chain", f"{call.chain:x}", "--tree"]) == 0
+    assert capsys.readouterr().out.count("asks for a hint for n3") == 1
+    assert main([*files, "--slow"]) == 0
+    assert " cart " in capsys.readouterr().out
+
+
 def test_a_healthy_cluster_decides_nothing_after_its_start(tmp_path, capsys):
     async def scenario(world):
         async with world.workload(clients=1, rate=5):

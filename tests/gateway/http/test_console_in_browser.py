@@ -51,7 +51,8 @@ def look_around(browser, data):
     page.get_by_text("This key does not exist.").wait_for()
     page.go_back()
     page.get_by_role("table", name="Slow requests").get_by_role("link").first.click()
-    page.get_by_text(re.compile(r"^This call waited [\d.]+ ms for ")).wait_for()
+    why = re.compile(r"^This call (carried [\d.]+ MB and )?waited [\d.]+ ms for ")
+    page.get_by_text(why).wait_for()
     page.locator(".sequence svg").get_by_text(re.compile(r"^\w+: ok after")).first.wait_for()
 
     page.get_by_role("link", name="Ring").click()
