@@ -43,18 +43,6 @@ __all__ = [
 ]
 
 
-class ChainId(int):
-    """The id of a call: an integer that is printed in hexadecimal, as traces show it."""
-
-    __slots__ = ()
-
-    def __str__(self) -> str:
-        return f"{self:x}"
-
-    def __repr__(self) -> str:
-        return f"{self:#x}"
-
-
 class ClusterError(Exception):
     """Root of every error of this package."""
 
@@ -87,7 +75,7 @@ class ClusterError(Exception):
     def with_chain(self, chain: int) -> Self:
         """Set `chain` unless it is set, name it in tracebacks, and return this error."""
         if chain and not self.chain:
-            self.chain = ChainId(chain)
+            self.chain = chain
             self.add_note(f"chain {chain:x} in the traces of the nodes")
         return self
 

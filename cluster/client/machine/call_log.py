@@ -22,7 +22,7 @@ from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.trace_context import current_context, end_span, start_span
 from cluster.core.messages.operations import chain_of
 from cluster.core.telemetry.calls import LARGE_BYTES, OK, SLOW_S, STEPS_MAX, Call, Step
-from cluster.errors import ChainId, ClusterError
+from cluster.errors import ClusterError
 
 PERIOD_S: Final = 10.0
 SLOWEST: Final = 5
@@ -137,7 +137,7 @@ class CallLog:
         call = self._last
         if call is not None and not self._is_last_known:
             self.end(call, is_wanted=True)
-        return ChainId(0 if call is None else call.chain)
+        return 0 if call is None else call.chain
 
     def ticked(self, due_at: float, now: float) -> None:
         """Note a tick of the client. If it is late, the program has kept it from running."""

@@ -94,14 +94,14 @@ class SequenceTopic:
         """
         members = (await self._answer("members", {}, timeout_s))["members"]
         if given.has("key", "key_b64"):
-            chain = f"{await self._read(given.key(), members, timeout_s):x}"
+            ids = [await self._read(given.key(), members, timeout_s)]
         else:
-            chain = f"{given.ids('chain')[0]:x}"
+            ids = list(given.ids("chain"))
         search = _TraceSearch(self._node, self._answer, members, timeout_s)
-        call = await search.find(chain)
+        call = await search.find_any(ids)
         why = explain(call) if call.end else ""
         return {
-            "chain": chain,
+            "chain": f"{call.chain:x}",
             "mermaid": [*call_diagram(call)],
             "why": why,
             "silent": sorted(search.silent),
@@ -140,13 +140,22 @@ class _TraceSearch:
         self._traces: Final[list[_Row]] = []
         self.silent: Final = {each["id"] for each in members if each["state"] != ALIVE}
 
-    async def find(self, chain: str) -> CallStructure:
+    async def find_any(self, ids: Sequence[int]) -> CallStructure:
+        """Return the call by the first meaning of its id that a member knows."""
+        for each in ids:
+            self._traces.clear()
+            call = await self._find(f"{each:x}")
+            if call.events:
+                return call
+        return call_of(ids[0], [])
+
+    async def _find(self, chain: str) -> CallStructure:
         """Return the call with all that the members have of it."""
         chains = [chain]
         for asked in chains:  # grows by the requests that carried the call
             async with trio.open_nursery() as nursery:
                 for member in self._addresses:
-                    nursery.start_soon(self._ask, member, {"chain": asked})
+                    nursery.start_soon(self._ask, member, {"chain": f"0x{asked}"})
             rows = [row for body in self._traces for row in body["records"]]
             links = {row["message_id"] for row in rows if row["kind"] in {"call", "attempt"}}
             chains += sorted(links - {"0", *chains})[: LINKS_MAX - len(chains)]
@@ -165,7 +174,7 @@ class _TraceSearch:
         unrecorded = [each for each in call.exchanges if each.work is None][:ROUNDS_MAX]
         async with trio.open_nursery() as nursery:
             for each in dict.fromkeys([*one_each, *unrecorded]):
-                nursery.start_soon(self._ask, each.peer, {"chain": f"{each.id:x}", **span})
+                nursery.start_soon(self._ask, each.peer, {"chain": f"{each.id:#x}", **span})
 
     async def _ask(self, member: str, arguments: Mapping[str, str | int]) -> None:
         if member in self.silent or member not in self._addresses:

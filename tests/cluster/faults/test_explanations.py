@@ -1,6 +1,5 @@
 """Slow calls keep their explanation after the rings have moved on, and errors name owners."""
 
-import json
 import re
 
 import pytest
@@ -96,8 +95,21 @@ async def test_errors_name_the_owners_that_are_silent_or_away(method, level, sil
         with pytest.raises(Unavailable, match=rf"can be reached \(not {names}\)") as failure:
             await getattr(cache, method)("key", consistency=level)
         chain = cache.last_chain
-        assert f"{chain}" == str(failure.value.chain) == f"{int(chain):x}"
-        assert json.loads(json.dumps(chain)) == chain
+        assert chain == failure.value.chain
+        assert type(chain) is type(failure.value.chain) is int  # programs print and store them
+
+
+@virtual()
+async def test_a_printed_chain_is_found_even_if_it_looks_hexadecimal():
+    async with memory_cluster(**QUIET) as cluster:
+        await trio.sleep(1)
+        trace = cluster["n2"].node.system.trace
+        trace.add("call", "client-1", "get", chain=4_294_967_297, took=0.5, outcome="ok")
+        found = await cluster.ask("n1", "sequence", chain="4294967297")
+        assert found["chain"] == "100000001"
+        assert found["why"].startswith("waited 500 ms")
+        unknown = await cluster.ask("n1", "sequence", chain="77")
+        assert (unknown["chain"], unknown["why"]) == ("77", "")
 
 
 @pytest.mark.parametrize("timeout_s", [0.02, 0.5])
