@@ -52,6 +52,8 @@ class TraceSample:
 
     def takes(self, record: Record) -> bool:
         """Whether a new record is written at once."""
+        if record[KIND] == "fail":
+            return True
         if not record[CHAIN_ID] and record[KIND] in _OF_ROUNDS and record[CAUSE_ID]:
             return record[CAUSE_ID] in self._rounds and self._takes_once(record)
         if not record[CHAIN_ID] and record[KIND] not in _OF_MESSAGES:

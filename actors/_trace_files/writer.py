@@ -35,6 +35,7 @@ GATHER_S: Final = 0.05  # records are collected this long and written together
 FILE_BYTES_MAX: Final = 4 << 30
 FLUSH_TIMEOUT_S: Final = 2.0  # for the last slices: a pipe may have no reader
 
+_FORMAT_WITHIN: Final = 64  # bytes from the start of a file
 _LOG = logging.getLogger("actors")
 
 
@@ -227,7 +228,10 @@ class TraceWriter:
     def _rotate(self, mode: int) -> None:
         """Begin a new file with the same permissions; the oldest one is dropped."""
         path = self.path.resolve()
-        older = [path.with_stem(f"{path.stem}.older{age + 1}") for age in range(self._older_files)]
+        if not _is_trace_or_free(path):
+            raise FileExistsError(errno.EEXIST, "another file has taken its place")
+        names = (path.with_stem(f"{path.stem}.older{age}") for age in itertools.count(1))
+        older = list(itertools.islice(filter(_is_trace_or_free, names), self._older_files))
         for target, source in itertools.pairwise([*reversed(older), path]):
             with contextlib.suppress(FileNotFoundError):  # not made yet, or moved by the operator
                 source.replace(target)
@@ -249,6 +253,18 @@ class TraceWriter:
             trace.next_seq(), trace.clock(), Kind.NOTE.value, "", 0, 0, 0, 0, "records dropped",
             0, 0.0, 0.0, str(self.dropped), 0,
         )  # fmt: skip
+
+
+def _is_trace_or_free(path: Path) -> bool:
+    """Whether rotation may use a name. It moves and replaces nothing but traces."""
+    try:
+        if not stat.S_ISREG(path.lstat().st_mode):
+            return False
+        with path.open("rb") as file:
+            begin = file.read(_FORMAT_WITHIN)
+    except FileNotFoundError:
+        return True
+    return not begin or msgpack.packb(FORMAT) in begin
 
 
 def _open(path: Path) -> io.FileIO:

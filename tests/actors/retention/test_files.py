@@ -10,7 +10,7 @@ from actors._views.follow import FollowedFile
 from actors.testing import virtual
 from actors.tracing import TraceReader, TraceWriter, sampled
 from tests.actors.kit.requests import PATH, Coordinator
-from tests.actors.kit.trace_files import handled, log
+from tests.actors.kit.trace_files import add, handled, log
 
 
 @asynccontextmanager
@@ -71,3 +71,31 @@ async def test_full_files_rotate_and_a_follower_misses_nothing(tmp_path):
     assert numbers == list(range(300 - len(numbers), 300))
     assert len(numbers) > 50
     assert [record[0] for *_, record in followed] == list(range(300))
+
+
+@virtual()
+async def test_a_sample_has_all_handlers_that_failed(tmp_path):
+    trace = log()
+    async with writing(tmp_path / "n1", trace, sample=0.0):
+        handled(trace, 1.0, PATH, trace.new_id())
+        add(trace, 2.0, "fail", PATH, trace.new_id())
+    assert [each.kind for each in read(tmp_path / "n1")] == ["fail"]
+
+
+@pytest.mark.parametrize("name", ["n1.older1.trace", "n1.older2.trace", "n1.trace"])
+@virtual()
+async def test_rotation_leaves_other_files_alone(tmp_path, name):
+    trace = log()
+    path = tmp_path / "n1.trace"
+    other = tmp_path / name
+    async with writing(path, trace, file_bytes_max=500, older_files=2):
+        path.rename(tmp_path / "saved")
+        other.write_text("my notes")
+        for _ in range(50):
+            trace.add("note", PATH, "Step")
+            await trio.sleep(1)
+    assert other.read_bytes() == b"my notes"
+    assert read(tmp_path / "saved")[0].seq == 0
+    if other != path:
+        assert read(path)[-1].seq == 49
+        assert len(list(tmp_path.iterdir())) == 5
