@@ -348,7 +348,7 @@ def _contended_until(work: PlaceWork) -> float:
 def _why_no_request(work: PlaceWork, at_s: float) -> str:
     if any(each.record.actor == work.place for each in work.events):  # a client
         if all(at_s < each.sends[0].end_s for each in work.exchanges.values()):
-            return "nothing was sent yet (its program was busy, or no connection was free)"
+            return f"nothing was sent yet {UNKNOWN}"
         return "no request was under way"
     has_begin = any(it.record.kind == "call" or it.record.type in REQUESTS for it in work.events)
     return INSIDE if has_begin else MISSING

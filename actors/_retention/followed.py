@@ -24,6 +24,7 @@ class FollowedRequests:
         """By request: the chains that have sent it."""
         self._count = 0
         self._sweep_at = CALL_RECORDS_MAX
+        self._swept_s = 0.0
 
     def add(self, block: RecordBlock, wanted: set[int], now: float) -> None:
         """Take the records of open requests and of the wanted chains out of a block."""
@@ -84,9 +85,10 @@ class FollowedRequests:
         return reached
 
     def sweep(self, wanted: set[int], now: float) -> None:
-        """Drop all but the open requests and the wanted chains, once enough has piled up."""
-        if self._count + len(self._records) < self._sweep_at:
+        """Drop all but the open requests and the wanted chains, if the rest is large or old."""
+        if self._count + len(self._records) < self._sweep_at and now < self._swept_s + OPEN_S:
             return
+        self._swept_s = now
         recent = [item for item in self._open.items() if now - item[1][1] < OPEN_S]
         self._open = dict(recent[-OPEN_MAX:])
         senders = [sender for each in self._open for sender in self._senders.get(each, ())]

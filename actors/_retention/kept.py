@@ -17,7 +17,6 @@ import msgpack
 from actors._fields import (
     ACTOR,
     AT,
-    BYTES,
     CAUSE_ID,
     CHAIN_ID,
     KIND,
@@ -34,6 +33,7 @@ from actors._fields import (
 from actors._retention.block import RecordBlock
 from actors._retention.followed import CALL_RECORDS_MAX, FollowedRequests
 from actors._retention.longest import ENTRY_BYTES, LongestEvents
+from actors._retention.watched import WatchedTimes
 
 SLOW_S: Final = 0.01
 BLOCK_FIELDS: Final = 512 * WIDTH
@@ -41,10 +41,8 @@ PERIODS: Final = ((60.0, 11, 64 << 10), (3600.0, 24, 32 << 10))
 """Their seconds, their number, and the bytes that each of `GROUPS` has in one."""
 GROUPS: Final = ("call", "request", "wait", "hold")
 FAILED_BYTES: Final = 256 << 10
-WATCHED_MAX: Final = 1_200
 LONG_STALL_S: Final = 0.1
 BESIDE_STALL: Final = 4  # records on each side of a long stall whose chains are kept with it
-GAP_S: Final = 0.001  # two notes `Watched` that are so close leave no time out
 
 
 class KeptCalls:
@@ -67,7 +65,7 @@ class KeptCalls:
         }
         self._failed: Final = deque[bytes]()
         self._failed_bytes = 0
-        self._watched: Final = deque[Record](maxlen=WATCHED_MAX)
+        self._watched: Final = WatchedTimes()
         self._delays_s: dict[str, float] = {}
         self._recorded_at = 0.0
         self._silence_s = 0.0
@@ -164,7 +162,7 @@ class KeptCalls:
     def _keep(self, record: Record, took_s: float, chains: list[int]) -> None:
         group = _group_of(record)
         if group == "hold" and record[TYPE] == "Watched":
-            self._keep_watched(record)
+            self._watched.add(record)
             return
         if took_s >= SLOW_S and (name := _delay_name(record, group)):
             self._delays_s[name] = max(took_s, self._delays_s.get(name, 0.0))
@@ -183,15 +181,6 @@ class KeptCalls:
             self._failed_bytes += ENTRY_BYTES + len(data)
             while self._failed_bytes > FAILED_BYTES:
                 self._failed_bytes -= ENTRY_BYTES + len(self._failed.popleft())
-
-    def _keep_watched(self, record: Record) -> None:
-        """Keep a note `Watched`. Equal ones without a delay are joined, to displace none."""
-        if self._watched and not record[OUTCOME] and not (last := self._watched[-1])[OUTCOME]:
-            added_s = record[AT] - last[AT]
-            if added_s < record[TOOK] + GAP_S and record[BYTES] == last[BYTES]:
-                record = (*record[:TOOK], last[TOOK] + added_s, "", last[BYTES])
-                self._watched.pop()
-        self._watched.append(record)
 
     def records_for(self, chains: Iterable[int]) -> set[Record]:
         """Return all holds, and at least the kept records that these chains lead to."""

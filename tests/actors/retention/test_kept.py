@@ -5,6 +5,7 @@ import pickle
 import pytest
 
 from actors._retention import followed, kept
+from actors.calls import calls_in, explain, memory_as_source
 from tests.actors.kit.requests import PATH, Coordinator
 
 
@@ -70,3 +71,35 @@ def test_the_longest_delays_are_told_once_and_calm_times_are_joined():
         trace.add("note", "/n1", "Watched", took=1.0, outcome=trace.kept.take_delays())
     watched = [(it[1], *it[11:13]) for it in sorted(trace.kept.records_for([]))]
     assert watched == [(1.0, 1.0, "disk=300"), (3.0, 2.0, ""), (9.0, 1.0, "")]
+
+
+def test_requests_that_never_ended_are_dropped_in_calm_times():
+    node = Coordinator()
+    for chain in range(1, 1_000):
+        node.trace.add("note", PATH, "ClientRequest", chain=chain, message_id=chain)
+    assert node.trace.kept.records_for([1])
+    node.now += 2 * followed.OPEN_S
+    node.serve(1)
+    assert not node.trace.kept.records_for([1])
+
+
+@pytest.mark.parametrize(
+    ("delays", "cause"),
+    [("stall=12", "the way between client-1 and n1"), ("disk=900", "its disk took up to 900 ms")],
+)
+def test_hours_of_small_delays_do_not_change_an_explanation(delays, cause):
+    node = Coordinator()
+    trace = node.trace
+    node.now = 1.5
+    trace.add("attempt", "client-1", "Read", chain=7, message_id=8, outcome="n1", ago=1.0)
+    trace.add("answer", "client-1", "ok", chain=7, cause=8, outcome="n1")
+    trace.add("call", "client-1", "get", chain=7, took=1.0, outcome="ok")
+    node.now = 2.0
+    trace.add("note", "/n1", "Watched", took=2.0, outcome=delays, bytes=50)
+    for notes in (1, 5_000):
+        for number in range(notes):
+            node.now += 2.0
+            unseen_ms = (50, 250)[number % 2]
+            trace.add("note", "/n1", "Watched", took=2.0, outcome="stall=11", bytes=unseen_ms)
+        (call,) = calls_in(memory_as_source(trace, [7]), [7])
+        assert cause in explain(call)
