@@ -44,7 +44,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [tests, pages, planted, swarm, explore, mutants, redis, suites, oldest, newest]
+        part: [tests, pages, planted, swarm, explore, mutants, redis, suites, applications, oldest, newest]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -56,10 +56,17 @@ jobs:
             3.14
             3.11
       - name: Install Redis 7.2
-        if: matrix.part == 'redis'
+        if: matrix.part == 'redis' || matrix.part == 'applications'
         run: |
           conda create -y -p "$RUNNER_TEMP/redis" --override-channels -c conda-forge redis-server=7.2
           echo "REDIS_SERVER=$RUNNER_TEMP/redis/bin/redis-server" >>"$GITHUB_ENV"
+      - name: Install HAProxy and micromamba
+        if: matrix.part == 'tests' || matrix.part == 'applications'
+        run: |
+          conda create -y -p "$RUNNER_TEMP/tools" --override-channels -c conda-forge micromamba
+          echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
+          sudo apt-get update
+          sudo apt-get install -y haproxy
       - name: Get the tests of Redis 7.2
         if: matrix.part == 'suites'
         run: |
