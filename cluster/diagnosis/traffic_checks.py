@@ -176,8 +176,8 @@ def _transactions(nodes: Sequence[NodeAnswers]) -> Finding:
     several = sum(each.metric("resp_transactions_total", scope="several_keys") for each in nodes)
     well = f"{several:.0f} used several keys, a step for each" if several else "all used one key"
     advice = (
-        "the logs of these nodes name the clients and commands; keep the data of such a "
-        "transaction in one key (docs/redis.md, Transactions)"
+        "the logs of these nodes name the clients and commands; give such a program the address "
+        "of --resp-ordered, or keep its transactions to one key (docs/redis.md, Transactions)"
     )
     return _warning(
         "Redis transactions are whole",

@@ -36,8 +36,10 @@ ERROR_CHARS_MAX: Final = 1024
 """How much of an error is searched. A script can return errors of any length."""
 
 _MARKS: Final = re.compile(
-    r"(?P<unknown>ERR unknown (sub)?command '|Unknown Redis command called from script)"
-    r"|(?P<wrong_database>needs an ordered database|has at most \d+ members here)"
+    r"(?P<unknown>ERR unknown (sub)?command '|Unknown Redis command called from script"
+    r"|command is not allowed from script|is not allowed in transactions here"
+    r"|COPY stays within its database|has all its keys in that one)"
+    r"|(?P<wrong_database>needs an ordered database|at most \d+ members (here|of a key))"
     r"|(?P<no_such_database>DB index is out of range)"
     r"|(?P<too_large>proto-max-bulk-len"
     r"|--(value|resp-request|script-steps|ordered-steps|ordered-bytes|client-memory)-max)"

@@ -4,6 +4,8 @@ import itertools
 import string
 
 from actors.testing import virtual
+from cluster.core.redis.calls import TOO_MUCH
+from cluster.core.telemetry.refused_commands import refusal_of
 from cluster.gateway.redis.reports.refusals import UNKNOWN_NAMES_MAX
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.gateway.kit.identities import rules
@@ -15,6 +17,9 @@ EVERYWHERE = {
     "GEOADD k 1 2 m": ("geoadd", "unknown"),
     "CLIENT TRACKING on": ("client|tracking", "unknown"),
     "EVAL return(redis.call('nope')) 0": ("eval", "unknown"),
+    "EVAL return(redis.call('select',1)) 0": ("eval", "unknown"),
+    "MULTI; SELECT 17; EXEC": ("select", "unknown"),
+    "MULTI; SUBSCRIBE news; EXEC": ("subscribe", "unknown"),
     "s3cr3t --value-max": ("other", "unknown"),
     "SELECT 32": ("select", "no_such_database"),
     f"SET k {HALF}{HALF}": ("set", "too_large"),
@@ -32,7 +37,11 @@ BY_DATABASE = {
         "MULTI; EVAL return(redis.call('xlen','a')) 1 a; EXEC": ("eval", "wrong_database"),
         f"MULTI; {APPEND}; EXEC": ("exec", "too_large"),
     },
-    16: {"EVAL return(1) 2 a b": None, f"MULTI; {APPEND}; EXEC": ("exec", "too_large")},
+    16: {
+        "EVAL return(1) 2 a b": None,
+        f"MULTI; {APPEND}; EXEC": ("exec", "too_large"),
+        "COPY a b DB 1": ("copy", "unknown"),
+    },
 }
 
 
@@ -55,6 +64,10 @@ async def test_each_refusal_counts_once():
                 assert taken_counts(cluster) == ({labels: 1} if labels else {}), answers
         assert cluster.logged("SET of talker1", "raise --value-max")
         assert not cluster.logged("S3CR3T")
+
+
+def test_too_much_work_on_one_key_needs_an_ordered_database():
+    assert refusal_of([b"EXEC"], TOO_MUCH) == ("wrong_database", "exec", "")
 
 
 @virtual()
