@@ -5,6 +5,7 @@ from typing import Final
 
 from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring
+from cluster.config.requests import USUAL_FRAME_BYTES
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replication.context import Settings
 from cluster.services.journal.journal import Journal, JournalOptions
@@ -21,6 +22,9 @@ LAST_SAVE_S: Final = 30.0
 
 ROUND_BYTES: Final = 1 << 20
 """Most bytes of one round, so that small requests do not wait behind a huge frame."""
+
+REPLY_BYTES: Final = USUAL_FRAME_BYTES // 2
+"""Most bytes of a reply to a node, which may still have that frame while limits are raised."""
 
 
 def journal_spec(
@@ -87,7 +91,8 @@ def _replicator(
         boot=wiring.boot,
         value_max=config.value_max_bytes,
         round_bytes_max=min(ROUND_BYTES, config.frame_max_bytes // 2),
-        reply_bytes_max=config.frame_max_bytes // 2,
+        reply_bytes_max=min(REPLY_BYTES, config.frame_max_bytes // 2),
+        client_reply_bytes_max=config.frame_max_bytes // 2,
         hedging=not config.no_hedging,
         read_repair=not config.no_read_repair,
         memory_max=config.memory_max_bytes,

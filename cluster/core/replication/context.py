@@ -61,7 +61,8 @@ class Settings:
         round_bytes_max: most bytes of keys and records in one round, at most half a frame. Larger
             batches are split; only a single key may exceed it.
         timeout_max_s: longest time until the deadline of a client's request.
-        reply_bytes_max: most bytes of records in one reply, at most half a frame.
+        reply_bytes_max: most bytes of records in one reply to a node, at most half a frame.
+        client_reply_bytes_max: the same for a client. A single record may exceed either.
         memory_max: most bytes that records may take, see `MemoryLimit`; 0: there is no limit.
         evicts: whether the node evicts records when that limit is reached.
         resend_first_s: pause before the first resend.
@@ -79,6 +80,7 @@ class Settings:
     round_bytes_max: int = 1 << 20
     timeout_max_s: float = 60.0
     reply_bytes_max: int = 1 << 21
+    client_reply_bytes_max: int = attrs.Factory(lambda self: self.reply_bytes_max, takes_self=True)
     resend_first_s: float = 0.2
     hedging: bool = True
     hedge_max_s: float = 0.05
@@ -393,7 +395,7 @@ class CoordinatorContext:
     def finish(self, request: PendingRequest) -> ClientReply:
         """Answer a request whose last part is closed."""
         self.pending -= 1
-        reply = request.reply(self.judged_at_ms(request), self.settings.reply_bytes_max)
+        reply = request.reply(self.judged_at_ms(request), self.settings.client_reply_bytes_max)
         self.answer(request.session_id, reply)
         request.took_s = self.now - request.started
         self.effects.finished.append(request)

@@ -58,6 +58,7 @@ def buggified(settings: Settings, environment: Environment) -> Settings:
         changes["round_bytes_max"] = BUGGIFIED_BYTES_MAX
     if environment.buggify("replicator_small_replies"):
         changes["reply_bytes_max"] = BUGGIFIED_BYTES_MAX
+        changes["client_reply_bytes_max"] = BUGGIFIED_BYTES_MAX
     if environment.buggify("replicator_takes_few_requests"):
         changes["requests_max"] = BUGGIFIED_REQUESTS_MAX
     if environment.buggify("replicator_hedges_at_once"):

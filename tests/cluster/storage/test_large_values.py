@@ -65,3 +65,15 @@ async def test_a_full_cache_makes_room_for_the_largest_values():
         for number in range(22):
             await cache.set(f"k{number}", value)
         assert total(cluster, "evicted_total")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_node_with_the_default_limit_reads_many_values_of_nodes_with_a_higher_one():
+    values = {f"k{number}": bytes(200_000) for number in range(30)}
+    async with memory_cluster(3, value_max_bytes=16 * MIB) as cluster:
+        await cluster.start("n4", seeds=["n1"], value_max_bytes=MIB, frame_max_bytes=4 * MIB)
+        await trio.sleep(5)
+        async with cluster.only("n4") as cache:
+            await cache.set_many(values)
+            assert len(await cache.get_many(values)) == len(values)

@@ -229,7 +229,7 @@ def test_answers_that_do_not_fit_into_one_reply_come_in_pieces():
     cluster.write("n1", items)
     cluster.run()
     context = cluster.nodes["n1"].coordinator.context
-    context.settings = attrs.evolve(context.settings, reply_bytes_max=1 << 20)
+    context.settings = attrs.evolve(context.settings, client_reply_bytes_max=1 << 20)
     request = cluster.read("n1", KEYS)
     cluster.run(0.02)
     assert values(cluster.reply(request)) == list(items.values())
