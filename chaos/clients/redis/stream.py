@@ -29,8 +29,9 @@ RESP_PORTS: Final = {PortKind.ALL: RESP_PORT, PortKind.ORDERED: 6380}
 """Where simulated nodes listen, whatever addresses their options name."""
 CUT_RATE: Final = 0.15
 """Probability that the bytes of a send are cut once more."""
-FRAME_BYTES_MAX: Final = 64 * 1024
 _FIELD_BYTES: Final = 4
+FRAME_BYTES_MAX: Final = 64 * 1024 - 2 * _FIELD_BYTES
+"""Most data in a frame. With its two fields, it fits the lowest `--frame-max`."""
 
 
 class MemoryStream:

@@ -158,7 +158,9 @@ async def test_the_description_names_the_arguments_that_each_endpoint_takes():
                 path += "?unheard=1"
             reply = await get(path, endpoint.method, body=body)
             if reply.status == 200 or endpoint.topic == "faults":
-                assert not names - {"member"}, endpoint.path
+                # `/readyz` has always ignored unknown arguments, so it cannot list its own
+                optional = {"quorum"} if endpoint.path == "/readyz" else set()
+                assert names - {"member"} == optional, endpoint.path
                 continue
             known = reply.json["message"].partition("'unheard'; known: ")[2]
             assert set(known.split(", ")) - {"none"} == names - {"member"}, endpoint.path
