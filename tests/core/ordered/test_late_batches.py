@@ -82,6 +82,15 @@ def test_no_late_copy_of_an_empty_pop_takes_an_element(monkeypatch, delay_s, nex
     assert answers_to(world, next_leader, [b"llen", b"q"]) == [1]
 
 
+def test_the_answers_to_many_empty_pops_cause_no_checkpoint():
+    world = calm()
+    commits = world.counts.commits
+    pop = world.submit("n2", *[[b"lpop", b"q"]] * 40)
+    world.run_for(15)
+    assert pop["answers"] == [None] * 40
+    assert (world.counts.checkpoints, world.counts.commits) == (0, commits)
+
+
 def test_a_consumer_that_has_polled_does_not_seem_idle_to_the_next_leader():
     world = calm()
     poll = b"xautoclaim s g ada 0 -".split()

@@ -150,7 +150,9 @@ class Checkpoints(LoadedTree):
         flows = self._flows
         while True:
             quiet_s = RETRY_S if self._space.is_full else QUIET_S
-            due_at = -inf if self.rows.tail_bytes > tail_bytes else self._changed_at + quiet_s
+            # The answers to polls lengthen the tail, too, but are no change that has to be saved.
+            is_long = self.rows.tail_bytes > tail_bytes and self._changed_at < inf
+            due_at = -inf if is_long else self._changed_at + quiet_s
             due_at = inf if self.is_running or self.rows.is_held else max(due_at, self._not_before)
             if due_at > flows.now:
                 yield due_at
