@@ -293,6 +293,8 @@ class ClientWriter(Behaviour[Any]):
         if self._encoded_bytes and self._outbox.write_now(connection, gathers=False):
             self._note_encoded_written()
             if not self._large:
+                if self._flight is not None and self._flight.is_behind:  # since a first attempt
+                    self._flight.caught_up()
                 return None
         if self._large or self._encoded_bytes:
             if self._flight is not None:

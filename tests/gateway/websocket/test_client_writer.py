@@ -364,6 +364,18 @@ async def test_a_large_reply_leaves_at_once_and_counts_only_while_it_is_not_take
 
 
 @virtual()
+async def test_a_client_is_read_again_if_its_large_reply_leaves_at_the_second_attempt(monkeypatch):
+    monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
+    async with client_writer() as world:
+        await trio.sleep(0.1)
+        world.connection.taken = trio.Event()
+        world.client_writer.hand_over(Replies(HEADER, [value(0)]))
+        world.connection.taken.set()
+        await trio.sleep(0.1)
+        assert (len(world.messages), world.budget.size, world.flight.is_full) == (1, 0, False)
+
+
+@virtual()
 async def test_a_large_reply_asks_for_room_when_others_hold_much(monkeypatch):
     monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
     async with client_writer() as world:
