@@ -262,7 +262,11 @@ class DirectQuorums:
         """Add keys with these owners to a round; single keys share one."""
         slot, way = (type(operation), operation.level, indices[0] in operation.tried), ways[0]
         if len(operation.keys) > 1:
-            round_ = self._new_round(slot, way, operation.keys[indices[0]])
+            key = operation.keys[indices[0]]
+            if operation.level is Level.ONE:
+                key = operation.keys[self._draw(indices)]
+                way = self._ways_of([key])[0]
+            round_ = self._new_round(slot, way, key)
             round_.pieces.append((operation, indices))
         else:
             key = operation.keys[0]
@@ -276,6 +280,15 @@ class DirectQuorums:
             if each is not round_.way:
                 round_.is_mixed = True
                 self._queue(round_, round_.widen(each, self._turn))
+
+    def _draw(self, indices: Sequence[int]) -> int:
+        """Draw the key of a batch at ONE whose first owner is asked.
+
+        A first owner evicts the keys of which it sees no reads, so each of them needs its turns. A
+        plain rotation could fall into step with a program that repeats a few batches.
+        """
+        self._turn += 1
+        return indices[hash_of(b"%d" % self._turn) % len(indices)]
 
     def _new_round(self, slot: _Slot, way: _Way, first_key: bytes) -> DirectRound:
         """Start a round that is not sent yet, for keys with these owners."""

@@ -317,3 +317,15 @@ def test_an_owner_that_sends_a_known_value_agrees_with_those_that_do_not(old):
     caller.world.network.on_post.append(as_release_0_3)
     again = caller.get(KEY, level=Level.ALL)
     assert (again.known, again.outcomes, caller.direct.handed_over) == (whole[0], whole, 0)
+
+
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_repeated_batches_at_one_reach_the_owners_that_decide_on_eviction(nodes):
+    keys = [b"key %d" % number for number in range(6)]
+    caller = Caller(nodes)
+    for _ in range(20):
+        for start in (0, 2, 4):
+            caller.get(*keys[start : start + 2], level=Level.ONE)
+    assert caller.direct.begun >= 60
+    asked = {(key, node) for node, message in caller.sent for key in message.keys}
+    assert {(key, caller.direct._router.owners(key)[0]) for key in keys} <= asked
