@@ -97,8 +97,12 @@ class Cache(BaseCache):
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or the default."""
-        made = self._made_key(key, version)
-        stored = self._bearing(lambda: self._store.get(made, default), default)
+        return self._get(self._made_key(key, version), default, is_deciding=False)
+
+    def _get(self, made: str, default: Any, *, is_deciding: bool) -> Any:
+        stored = self._bearing(
+            lambda: self._store.get(made, default, is_deciding=is_deciding), default
+        )
         return default if stored is default else loaded(self._objects, stored, default)
 
     def set(
@@ -152,6 +156,20 @@ class Cache(BaseCache):
         # If the key expires just now, this counts from 0, and the new key must expire, too.
         return store.client.incr(made, delta, ttl or None, timeout=store.left_s)
 
+    def incr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+        """Move a value to another version of its key; returns that version.
+
+        Raises:
+            ValueError: the key is absent.
+        """
+        old: int = self.version if version is None else version
+        value = self._get(self._made_key(key, old), _ABSENT, is_deciding=True)
+        if value is _ABSENT:
+            raise ValueError("the key is not there")
+        self.set(key, value, version=old + delta)
+        self.delete(key, version=old)
+        return old + delta
+
     def get_or_set(
         self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> Any:
@@ -181,7 +199,7 @@ class Cache(BaseCache):
         with store.within(left_s):  # the time that `default` took does not count
             if self._bearing(lambda: store.fill(miss, stored, ttl), instead=True):
                 return value
-            return self.get(key, value, version)  # another caller was faster
+            return self._get(made_key, value, is_deciding=True)  # another caller was faster
 
     # ---------------------------------------------------------------- several
 
@@ -229,6 +247,7 @@ class Cache(BaseCache):
 
     # Django's own versions read and write in two steps, or take one key after the other.
     aincr = _in_thread("incr")
+    aincr_version = _in_thread("incr_version")
     aget_or_set = _in_thread("get_or_set")
     aget_many = _in_thread("get_many")
     aset_many = _in_thread("set_many")

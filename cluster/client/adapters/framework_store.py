@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from cluster.client._interruption import is_of_signal_handler
 from cluster.client.adapters.objects import Objects
-from cluster.client.blocking import Cache, Entry
+from cluster.client.blocking import Cache, Consistency, Entry
 from cluster.client.drivers import host
 from cluster.client.drivers.background import result_of
 from cluster.client.drivers.on_threads import ThreadsDriver
@@ -136,12 +136,16 @@ class FrameworkStore:
 
     # ---------------------------------------------------------------- reading
 
-    def get(self, key: str, default: Any) -> Any:
-        """Return the stored value of a key; the default if it has none or it cannot be decoded."""
+    def get(self, key: str, default: Any, *, is_deciding: bool = False) -> Any:
+        """Return the stored value of a key; the default if it has none or it cannot be decoded.
+
+        With `is_deciding` the read belongs to a write, so `read_consistency` does not weaken it.
+        """
         if key in self._old:
             self._remove_old(key)
+        level = self._deciding_level if is_deciding else None
         try:
-            return self.client.get(key, default, timeout=self.left_s)
+            return self.client.get(key, default, consistency=level, timeout=self.left_s)
         except InvalidValue as error:
             warn("a stored value cannot be decoded, and counts as missing", error)
             return default
@@ -161,9 +165,14 @@ class FrameworkStore:
             return error.results
 
     def deciding_entry(self, key: str, timeout_s: float) -> Entry | None:
-        """Read a key on which a write depends: from the nodes, and at the level of writes."""
-        level = self._calls._consistency  # noqa: SLF001 - of this package
-        return self.client.get_entry(key, consistency=level, timeout=timeout_s)
+        """Read a key on which a write depends: from the nodes, not from the near cache."""
+        return self.client.get_entry(key, consistency=self._deciding_level, timeout=timeout_s)
+
+    @property
+    def _deciding_level(self) -> Consistency:
+        """The level of reads that belong to a write: the higher one of reads and writes."""
+        calls = self._calls
+        return max(calls._consistency, calls._read_consistency)  # noqa: SLF001 - of this package
 
     # ---------------------------------------------------------------- writing
 

@@ -82,6 +82,26 @@ def test_read_consistency_weakens_no_write_and_no_read_that_decides_one(town, fr
     assert {(name, Level.QUORUM) for name in ("Write", "Read", "Delete")} <= set(levels)
 
 
+@pytest.mark.parametrize("levels", [("QUORUM", "ONE"), ("ONE", "QUORUM")])
+def test_an_owner_that_lags_decides_no_write_of_django(town, levels):
+    def lagging(message):
+        if isinstance(message, Read) and message.level == Level.ONE:
+            return Refused(message.request_id, FailureCode.INVALID, "this answer might be old")
+        return NotImplemented
+
+    options = {"consistency": levels[0], "read_consistency": levels[1], "timeout": PATIENCE_S}
+    cache = django.Cache(town.addresses, {"OPTIONS": options})
+    with cache._client:
+        cache.set(KEY, "ada")
+        for node in town.nodes:
+            node.script = lagging
+        assert cache.incr_version(KEY) == 2
+        with pytest.raises(ValueError, match="not there"):
+            cache.incr(KEY)
+        serve(town)
+        assert cache.get(KEY, version=2) == "ada"
+
+
 def test_delete_removes_the_key_even_when_reads_are_refused(town, store):
     store.set(KEY, "ada", 60)
     refuse(town, Read)
