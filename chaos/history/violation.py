@@ -43,6 +43,8 @@ PAGES_REMOVED: Final = "pages removed"
 """No page of an ordered database stays that nothing refers to."""
 CHANNELS: Final = "channels"
 """A subscriber gets every message in order, or loses its connection."""
+COUNTS: Final = "counts"
+"""PFCOUNT and DBSIZE count all that is surely there, and nothing that is surely absent."""
 REDIS_ANSWERS: Final = "Redis answers"
 """Each answer is one that Redis could give to the command, or an error that the manual lists."""
 CONVERGENCE: Final = "convergence"
@@ -83,6 +85,7 @@ PROPERTIES: Final = (
     SERIALIZABLE,
     QUEUES,
     CHANNELS,
+    COUNTS,
     REDIS_ANSWERS,
     CONVERGENCE,
     CONVERGENCE_AFTER_READS,

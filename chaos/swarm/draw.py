@@ -23,6 +23,7 @@ from chaos.swarm.loads.bursts import (
     steady_burst,
     uneven_steps,
 )
+from chaos.swarm.loads.counts import COUNTING
 from chaos.swarm.loads.deletes import DELETES, deleting_loads
 from chaos.swarm.loads.expiry import EXPIRY, TOKENS, expiring_loads, renewals_step
 from chaos.swarm.loads.large import (
@@ -250,7 +251,15 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
     )
     plan = _with_contention(plan, moments, may_have_redis="redis" in kinds)
     plan = _with_saturation(plan, moments)
-    return _with_expiry(plan) if ALONE.isdisjoint(on) else _with_deletes(plan)
+    plan = _with_expiry(plan) if ALONE.isdisjoint(on) else _with_deletes(plan)
+    return _with_counts(plan)
+
+
+def _with_counts(plan: Plan) -> Plan:
+    """Add the clients of PFCOUNT and DBSIZE to a plan that has a Redis port."""
+    if "resp" not in plan.options or ONLY_ORDERED in plan.kinds:
+        return plan
+    return attrs.evolve(plan, loads=_numbered([*(load.options for load in plan.loads), COUNTING]))
 
 
 def _compatible(on: tuple[str, ...], *, is_large: bool) -> tuple[str, ...]:
@@ -269,7 +278,7 @@ def _with_deletes(plan: Plan) -> Plan:
 
 
 def _with_expiry(plan: Plan) -> Plan:
-    """Add the clients of locks and of other keys that expire, after all other loads."""
+    """Add the clients of locks and of other keys that expire, after the usual loads."""
     loads = [load.options for load in plan.loads]
     if "data_dir" in plan.options:
         loads.append(TOKENS)

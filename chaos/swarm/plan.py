@@ -87,8 +87,8 @@ class PlanStep:
 class Load:
     """Clients that work throughout the first phase.
 
-    `options` are those of `World.workload`; with a `database` those of `World.transactions`, and
-    with a `lock` those of `LockLoad`.
+    `options` are those of `World.workload`; with a `database` those of `World.transactions`,
+    with a `lock` those of `LockLoad`, and with `counting_clients` those of `CountLoad`.
     """
 
     number: int

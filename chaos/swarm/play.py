@@ -30,6 +30,7 @@ from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
 from chaos.swarm.cached_calls import CachedCalls
 from chaos.swarm.loads.bursts import BURST, STEADY_BUSY_MS
+from chaos.swarm.loads.counts import CountLoad
 from chaos.swarm.loads.deletes import DELETES, Deletes
 from chaos.swarm.loads.expiry import LATE_RENEWALS
 from chaos.swarm.loads.locks import LockLoad
@@ -46,6 +47,7 @@ from chaos.swarm.plan import (
     SAFETY_S,
     SETTLE_S,
     SMALL_NODES_MAX,
+    Load,
     Outcast,
     Plan,
     PlanStep,
@@ -108,8 +110,9 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         """Play both phases, then let the cluster come to rest."""
         cached_calls = CachedCalls(world, plan)
         locks = [LockLoad(world=world, **x.options) for x in plan.loads if "lock" in x.options]
+        counts = [CountLoad(world, **x.options) for x in plan.loads if _is_counting(x)]
         deletes = Deletes(world, plan) if DELETES in plan.kinds else None
-        watcher = await _safety(world, plan, cached_calls, locks, deletes)
+        watcher = await _safety(world, plan, cached_calls, [*locks, *counts], deletes)
         await _liveness(world, plan, watcher)
         buggify_sites.stop()
         await _demand_commands(world, plan)
@@ -122,6 +125,8 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         await world.settle(timeout=SETTLE_S, idle_s=IDLE_S if ALONE.isdisjoint(plan.kinds) else 0.0)
         await world.demand_one_leader()
         cached_calls.judge()
+        for count in counts:
+            await count.judge()
         if deletes:
             await deletes.judge()
         for lock in locks:
@@ -130,16 +135,20 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
     return Scenario("swarm", play)
 
 
+def _is_counting(load: Load) -> bool:
+    return "counting_clients" in load.options
+
+
 async def _safety(
     world: World,
     plan: Plan,
     cached_calls: CachedCalls,
-    locks: list[LockLoad],
+    special_loads: list[LockLoad | CountLoad],
     deletes: Deletes | None,
 ) -> KeyWatcher | None:
     async with AsyncExitStack() as stack:
         for load in plan.loads:
-            if "lock" in load.options:
+            if "lock" in load.options or _is_counting(load):
                 continue
             start = world.transactions if "database" in load.options else world.workload
             await stack.enter_async_context(start(**load.options))
@@ -151,8 +160,8 @@ async def _safety(
                 nursery.start_soon(cached_calls.run)
             if deletes:
                 nursery.start_soon(deletes.run)
-            for lock in locks:
-                nursery.start_soon(lock.run)
+            for special in special_loads:
+                nursery.start_soon(special.run)
             await steps.run()
             await steps.end()
             if catches_up(plan.kinds):

@@ -13,7 +13,7 @@ ONLY_ORDERED: Final = "only_ordered"
 WITH_ORDERED: Final = frozenset((ORDERED, FULL_MEMORY, ONLY_ORDERED))
 """Kinds whose plans have clients of ordered databases."""
 ALONE: Final = frozenset((FULL_MEMORY, ONLY_ORDERED, DELETES))
-"""Kinds whose plans have no other clients. With a memory limit, no checker of ordinary keys could
+"""Kinds whose plans lack the usual loads. With a memory limit, no checker of ordinary keys could
 tell a loss from an eviction that a node has made just before it ended."""
 
 ONLY_LIKELY: Final = {

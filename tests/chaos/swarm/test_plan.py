@@ -6,6 +6,7 @@ import pytest
 from chaos.clients.workload import KINDS as KINDS_OF_OPERATIONS
 from chaos.swarm.draw import SITES, draw
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
+from chaos.swarm.loads.counts import COUNTING
 from chaos.swarm.loads.expiry import EXPIRY, LATE_RENEWALS
 from chaos.swarm.loads.large import large_size
 from chaos.swarm.loads.ordered import WITH_ORDERED
@@ -116,7 +117,8 @@ def is_mixed(load):
 
 
 def is_for_redis(load):
-    return "redis" in load.options or load.options.get("key_prefix") == "r"
+    options = load.options
+    return "redis" in options or options.get("key_prefix") == "r" or options == COUNTING
 
 
 def is_cold(load):
@@ -140,6 +142,11 @@ def test_two_plans_in_five_saturate_nodes_by_all_kinds_of_calls():
     assert all(any(step.method == "limit_cpu" for step in plan.steps) for plan in plans)
     kinds = {step.options["kind"] for plan in plans for step in plan.steps if step.method == FLOOD}
     assert kinds == {"values", "counters", "locks", "redis", "ordered"}
+
+
+def test_exactly_the_plans_with_a_redis_port_count():
+    for plan in map(draw, range(20)):
+        assert (plan.loads[-1].options == COUNTING) == ("resp" in plan.options)
 
 
 def test_in_most_plans_clients_duel_for_registers_and_counters():

@@ -1,0 +1,74 @@
+"""The scripts for wrong answers of PFCOUNT and DBSIZE."""
+
+from unittest.mock import patch
+
+import pytest
+
+from chaos.history.violation import COUNTS
+from chaos.swarm.loads.counts import ELEMENTS_MAX, CountLoad
+from cluster.core.redis.hyperloglog import commands, sketch
+from cluster.core.storage.counting import KeyCounter
+from cluster.gateway.redis.records import key_counts
+from tests.chaos.scripted.kit import NO_REPAIR, REDIS, during, shows
+
+pytestmark = pytest.mark.swarm
+
+
+def pfadd_forgets_earlier_elements():
+    """PFADD begins with an empty sketch."""
+    add = sketch.with_elements
+    return patch.object(commands, "with_elements", lambda _, new: add(sketch.EMPTY, new))
+
+
+def counts_outlast_writes():
+    """An owner remembers a count though its partition has changed."""
+    return patch.object(KeyCounter, "_state_of", lambda *_: 0)
+
+
+def counts_outlast_expiry():
+    """An owner remembers a count as long as the digest of its partition stays the same."""
+    return patch.object(KeyCounter, "_state_of", lambda self, at, _: self._table.digests.root(at))
+
+
+def the_highest_count_wins():
+    """An owner that has missed a delete needs no majority for its count."""
+    return patch.object(key_counts, "agreed_count", lambda counts, _: max(counts).keys)
+
+
+@shows({pfadd_forgets_earlier_elements: COUNTS}, value_max_bytes=256, **REDIS)
+async def test_a_hyperloglog_counts_each_element_of_the_load(world):
+    load = CountLoad(world)
+    async with world.redis_link(world.new_client()) as link:
+        await link.open("n1")
+        for _ in range(ELEMENTS_MAX + 1):
+            await load.add_element(link)
+            await load.count_elements(link)
+    await load.judge()
+
+
+@shows({counts_outlast_writes: COUNTS, the_highest_count_wins: COUNTS}, **REDIS, **NO_REPAIR)
+async def test_an_owner_misses_the_delete_of_a_counted_key(world):
+    load = CountLoad(world)
+    async with world.redis_link(world.new_client()) as link:
+        await link.open("n2")
+        await load.add_key(link)
+        await world.sleep(1)
+        await load.count_keys(link)
+        with during(world.isolate("n1")):
+            await world.sleep(6)
+            await load.delete_key(link)
+            await world.sleep(6)
+    await world.sleep(6)
+    await load.judge()
+
+
+@shows({counts_outlast_expiry: COUNTS}, **REDIS)
+async def test_a_counted_key_expires(world):
+    load = CountLoad(world)
+    async with world.redis_link(world.new_client()) as link:
+        await link.open("n1")
+        await link.ask([["SET", "session", 1, "PX", 2000]], 5.0)
+        await world.sleep(1)
+        await load.count_shared_keys(link)
+    await world.sleep(1.5)
+    await load.judge()
