@@ -35,7 +35,7 @@ def redis_deletes_that_leave_claims():
 
 
 def clears_that_leave_claims():
-    return patch.object(scanning, "_deletable", scanning._visible)
+    return patch.object(scanning, "_deletable", scanning.visible_keys)
 
 
 @contextmanager
