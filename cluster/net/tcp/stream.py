@@ -52,7 +52,7 @@ class TcpStream:
         self._rest: memoryview | None = None
         self._closed = False
         self.remote: Final = remote or _remote_of(sock)
-        """The other end as `host:port`; "unknown" if it had closed already."""
+        """The other end as `host:port`; `unknown:0` if it had closed already."""
         self.certificate_names: Final[tuple[str, ...]] = ()
         """Empty: without TLS there is no certificate."""
         self.trouble: Final = ""
@@ -300,5 +300,5 @@ def _remote_of(sock: socket.socket) -> str:
     try:
         host, port, *_ = sock.getpeername()
     except OSError:
-        return "unknown"
+        return "unknown:0"
     return format_address(host.removeprefix("::ffff:"), port)  # IPv4 at an IPv6 port

@@ -27,7 +27,7 @@ class TlsStream:
         self._plain = plain
         """Decrypted data that was not received yet."""
         self.remote: Final = tcp.remote
-        """The other end as `host:port`; "unknown" if it had closed already."""
+        """The other end as `host:port`; `unknown:0` if it had closed already."""
         self.certificate_names: Final = names_in(session.certificate)
         """Names in the certificate that the other side has shown; empty if it has shown none."""
         self.trouble = ""

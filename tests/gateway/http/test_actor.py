@@ -3,6 +3,7 @@
 import contextlib
 import json
 import socket
+import struct
 from contextlib import asynccontextmanager
 
 import attrs
@@ -19,8 +20,10 @@ from cluster.gateway.http.data_endpoints import DataEndpoints
 from cluster.gateway.http.endpoints import ENDPOINTS
 from cluster.gateway.http.openapi import openapi
 from cluster.gateway.http.server import http_exchange, server
+from cluster.gateway.http.server.http_connection import HttpConnection
 from cluster.gateway.own_client import HttpDataClient
 from cluster.net.tcp.bind import bound_address
+from cluster.net.tcp.stream import TcpStream
 from cluster.services.messages.ring_keeper import RingStatus
 from tests.gateway.kit.fake_node import WALL_MS, fake_node, member
 from tests.gateway.kit.identities import known
@@ -183,6 +186,16 @@ async def test_a_balancer_can_ask_whether_the_node_is_cut_off(beyond_half, statu
         assert (await get("/readyz?quorum=1")).status == status
         assert (await get("/readyz?quorum=perhaps")).status == 400
         assert (await get("/readyz?other=1")).status == 200
+
+
+async def test_a_check_that_was_reset_while_the_node_stood_still_has_a_client():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        with socket.create_connection(listener.getsockname()) as balancer:
+            balancer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            accepted, _ = listener.accept()
+        with accepted:
+            await trio.lowlevel.wait_readable(accepted)
+            assert HttpConnection(TcpStream(accepted), None).scope["client"] == ("unknown", 0)
 
 
 async def test_not_ready_says_why_but_is_healthy():
