@@ -2,6 +2,7 @@
 
 from fastapi import FastAPI
 from prefect import flow, runtime, task
+from prefect.events.worker import EventsWorker
 
 app = FastAPI()
 
@@ -20,4 +21,7 @@ def squares(count):
 
 @app.post("/squares/{count}")
 def run(count: int):
-    return squares(count)
+    run_id = squares(count)
+    # As when a flow's own process ends. Otherwise the server keeps the last events for up to 10 s
+    EventsWorker.drain_all()
+    return run_id
