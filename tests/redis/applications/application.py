@@ -25,7 +25,7 @@ PREPARE_S = 3600
 
 
 class JobFailed(Exception):
-    """The application has reported an error, or was late. A wrong result is an AssertionError."""
+    """A failure that a broken connection explains. Any other one is an AssertionError."""
 
 
 def wait_for(look, patience_s=JOB_S, pause_s=0.05):

@@ -4,8 +4,8 @@
 
 Each application runs twice at the same time, and the two do their jobs in turn. All of these have
 to succeed. Then each node in turn is killed under the application, and each is frozen, which hits
-every connection and every leader. Jobs may fail at that moment, but none may have a wrong result,
-no process may end, and the application has to work again while the node is still away.
+every connection and every leader. Jobs may raise `JobFailed` then, which is counted. But no process
+may end, and the application has to work again while the node is still away.
 
 It needs `haproxy`, `redis-server`, for Vendure `npm`, and for Gitea `micromamba`. Packages,
 migrated databases and the logs of the last run stay in `build/redis-applications`.
