@@ -171,7 +171,7 @@ class Pulls:
         self._page_bytes: Final = page_bytes
         self._sources_max: Final = sources_max
         self._pace: Final = pace or MovePace()
-        self._moves: AbstractSet[int] = frozenset()
+        self._moves = frozenset[int]()
         """Wanted partitions for the target owners only, which no request waits for."""
         self._sources: dict[NodeId, _Source] = {}
         self._others: dict[int, tuple[NodeId, ...]] = {}
@@ -367,7 +367,17 @@ class Pulls:
         if source.is_within_partition:  # another one may be within it, too, and wait for this one
             return True
         sent = self._sent_by_others(source)
-        return any(each not in self._own.held and each not in sent for each in source.line)
+        pressing = self._most_pressing(source)
+        return any(each not in self._own.held and each not in sent for each in pressing)
+
+    def _most_pressing(self, source: _Source) -> Iterable[int]:
+        """Return the partitions to ask a source for: those that this node recovers, else its moves.
+
+        Moves are paced, so a recovery behind them would last as long as the ring change.
+        """
+        if not self._moves or self._moves.issuperset(source.line):
+            return source.line
+        return [each for each in source.line if each not in self._moves]
 
     def _sent_by_others(self, source: _Source) -> AbstractSet[int]:
         """Return the partitions that other sources are about to send and that are new here.
@@ -404,10 +414,11 @@ class Pulls:
         begun = source.begun
         first = [] if begun is None else [begun.partition]
         later = {*first, *self._own.held, *self._sent_by_others(source)}
-        rest = (each for each in source.line if each not in later)
+        pressing = self._most_pressing(source)
+        rest = (each for each in pressing if each not in later)
         after, removals = (b"", 0) if begun is None else (begun.after, begun.removals)
         bytes_max, asked_max = source.bytes_max, source.asked_max
-        if self._pace.is_gentle and not self._moves.isdisjoint(source.line):
+        if self._pace.is_gentle and not self._moves.isdisjoint([*first, *pressing]):
             bytes_max, asked_max = min(bytes_max, self._gentle_bytes), min(asked_max, GENTLE_ASKED)
         wanted = [*first, *islice(rest, asked_max - len(first))]
         roots, sums = self._own.named(wanted)

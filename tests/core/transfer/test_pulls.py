@@ -713,3 +713,12 @@ def test_retired_registers_come_with_the_last_page_of_their_partition():
     assert (whole.done, whole.given_up) == (2, [(gone, ballot(5, 2))])
     root = root_of(table, first)
     assert source.answer(TransferRead(1, [first], [root], b"", 1)).given_up == whole.given_up
+
+
+def test_a_recovery_does_not_wait_behind_the_paced_moves_of_a_ring_change():
+    pulls = Pulls(OWN, itertools.count(1).__next__)
+    pulls.set_wanted(view_of(3, 3), range(10), moves=range(10, 100))
+    for node in ("n2", "n3"):
+        pulls.peer_up(node, 1, 0.0)
+    asked = {node: sorted(request.partitions) for node, request in pulls.requests(1.0)}
+    assert asked == {"n2": [*range(10)], "n3": [*range(10)]}
