@@ -40,6 +40,10 @@ FLOOD_KEYS: Final = 30
 FLOOD_PAUSE_S: Final = 0.2
 """So many absent keys are deleted at a time, so often."""
 
+MOVES_FACTOR: Final = 10
+"""How much faster copies move. At the slowest rate of other plans, the tombstones of this flood
+alone would take 40 s, which is more than a ring change is given."""
+
 LAST_KEYS: Final = 10
 """Keys that are deleted, and as many that are kept, while a node is away in the last phase."""
 AWAY_S: Final = (3.0, 3.0, 130.0)
@@ -60,6 +64,8 @@ def deleting_loads(rng: random.Random, options: dict[str, Any]) -> list[dict[str
     options["memory_max_bytes"] = LIMITS[options["eviction"]]
     options["tombstone_max_bytes"] = rng.choice((0, 10_000))
     options["value_max_bytes"] = 1024
+    if rate := options.get("rebalance_rate"):
+        options["rebalance_rate"] = rate * MOVES_FACTOR
     writes = {"set": 3} if options["eviction"] == "none" else {}
     load = {
         "clients": 3,
