@@ -29,7 +29,7 @@ from cluster.bench.accounting import cpu_seconds, machine
 DELAY_S = 0.0003
 """What the network adds to each round trip."""
 PINGS = 300
-ADJUSTMENTS = 4
+HOLDS_TRIED = 16
 SLICE_S = 1.0
 NEAR_SLICE_S = 15.0
 """Near caches are measured one after the other, each after as long a time to fill."""
@@ -77,9 +77,16 @@ def added_delay_s(near, far):
 
 
 def adjust(hold, near, far):
-    """Let the relay add `DELAY_S`, its own work included; return what it then adds."""
-    for _ in range(ADJUSTMENTS):
-        hold[0] = max(0.0, hold[0] + (DELAY_S - added_delay_s(near, far)) / 2)
+    """Let the relay add `DELAY_S`, its own work included; return what it then adds.
+
+    The shortest sleep of a machine takes much longer than none, so corrections would only swing.
+    """
+
+    def error_s(hold_s):
+        hold[0] = hold_s
+        return abs(added_delay_s(near, far) - DELAY_S)
+
+    hold[0] = min((DELAY_S / 2 * step / HOLDS_TRIED for step in range(HOLDS_TRIED)), key=error_s)
     return added_delay_s(near, far)
 
 
