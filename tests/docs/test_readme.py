@@ -124,26 +124,11 @@ def test_a_run_of_the_tutorial_exits_as_it_says(command, code, tmp_path, monkeyp
     assert any("VIOLATED" in line for line in rest) == (SAID[code] == "VIOLATED")
 
 
-def test_the_ratios_of_the_readme_are_those_of_the_benchmarks():
-    benchmarks = (ROOT / "docs" / "benchmarks.md").read_text()
-
-    def cells(page, title):
-        row = page[page.index(f"\n| {title}") + 1 :].partition("\n")[0]
-        return [cell.strip() for cell in row.split("|")[2:-1]]
-
-    def ratios(*figures):
-        redis, *stores = [float(each.replace(",", "")) for each in figures]
-        return [f"{each / redis:.1f}\N{MULTIPLICATION SIGN}" for each in stores]
-
-    for shown, measured in {
-        "latency of a `set`": "sequential `set`, median",
-        "latency of a `get`": "sequential `get`, median",
-        "`set`s a second from Python, 32": "`set`s a second, 32",
-    }.items():
-        ours, _, redis, _, etcd, _ = cells(benchmarks, measured)
-        assert cells(README, shown)[::2] == ratios(redis, ours, etcd), shown
-    ours, redis = cells(benchmarks, "HyperCache, one node")[0], cells(benchmarks, "Redis |")[0]
-    assert cells(README, "`SET`s a second")[:1] == ratios(redis, ours)
+def test_the_figures_of_the_readme_are_those_of_the_benchmarks():
+    benchmarks = (ROOT / "docs" / "benchmarks.md").read_text().splitlines()
+    rows = re.findall(r"^\|.*\d \|$", README, re.MULTILINE)
+    assert len(rows) == 4
+    assert set(rows) <= set(benchmarks)
 
 
 def test_every_file_that_the_architecture_names_exists():
