@@ -85,6 +85,8 @@ class FairLine(Generic[T]):
         self.room = CYCLE_WORK
         self._cycle_work = CYCLE_WORK
         """The room with which the present cycle began."""
+        self._finished_in_s = 0.0
+        """How long the node took to finish the last cycle."""
         self._waiting: Final[list[tuple[int, int, int, int, float, FairAccount, T]]] = []
         self._entered = 0
         self._clock = 0
@@ -136,6 +138,7 @@ class FairLine(Generic[T]):
             finished_in_s: how long the node was busy after the last cycle had ended.
             now: a monotonic clock, in seconds.
         """
+        self._finished_in_s = finished_in_s
         if finished_in_s > FINISHING_S:
             in_time_work = int(self._cycle_work * FINISHING_S / finished_in_s)
             self._cycle_work = max(in_time_work // 2, TURN_WORK)
@@ -178,7 +181,13 @@ class FairLine(Generic[T]):
         burst that the node works off within the time of its requests is no overload, so none is
         refused until the line has been busy for that long, or the node needs small cycles. Its
         line may then be empty for a moment only because it has refused what was waiting.
+
+        After a slow cycle, a request will probably need as long as that took. So that time counts
+        as waited, up to a quarter of the request's time.
         """
         timeout_s = deadline - arrived_at
+        waited_s = now - arrived_at
+        if self._finished_in_s > FINISHING_S:
+            return waited_s + min(self._finished_in_s, timeout_s / 4) > timeout_s / 2
         is_behind = now - self._busy_since > timeout_s or self._cycle_work < SMALL_CYCLE_WORK
-        return is_behind and now - arrived_at > timeout_s / 2
+        return is_behind and waited_s > timeout_s / 2

@@ -149,9 +149,18 @@ def test_a_slow_pass_ends_the_cycle_and_leaves_the_next_one_whole():
 def test_a_node_that_needs_small_cycles_refuses_although_its_line_was_empty():
     line = FairLine()
     line.next_cycle(3 * FINISHING_S, 99.0)
+    line.next_cycle(0.0, 99.5)
     Connection(TURN_WORK).enter(line, now=100.0, is_again=False)
     assert not line.is_overdue(arrived_at=100.0, deadline=102.0, now=100.9)
     assert line.is_overdue(arrived_at=100.0, deadline=102.0, now=101.1)
+
+
+@pytest.mark.parametrize(("finished_in_s", "wait_s_max"), [(0.3, 0.7), (5.0, 0.5)])
+def test_the_time_of_a_slow_cycle_counts_as_waited(finished_in_s, wait_s_max):
+    line = FairLine()
+    line.next_cycle(finished_in_s, 0.0)
+    assert not line.is_overdue(arrived_at=0.0, deadline=2.0, now=wait_s_max - 0.01)
+    assert line.is_overdue(arrived_at=0.0, deadline=2.0, now=wait_s_max + 0.01)
 
 
 def test_after_a_long_wait_full_turns_share_a_cycle_and_grow():

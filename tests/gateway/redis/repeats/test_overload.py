@@ -43,7 +43,7 @@ async def test_a_single_command_is_refused_after_half_of_its_time(monkeypatch, d
         answer = await say(link, "INCR n")
         assert answer.text.startswith(f"{code} n1 is overloaded")
         assert cluster["n1"].counter(SHED_TOTAL, port="redis") == 1
-        keep_waiting(monkeypatch, cluster, 0.9)
+        keep_waiting(monkeypatch, cluster, 0.4)  # this counts twice: as a wait, and as a slow cycle
         assert await say(link, "INCR n") == 1
 
 
