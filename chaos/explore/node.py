@@ -19,8 +19,9 @@ from cluster.core.requests.replica import TOMBSTONE_TTL_MS_DEFAULT
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT, HybridClock
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
-from cluster.core.transfer.pace import MovePace
-from cluster.core.transfer.pulls import Pulled, Pulls
+from cluster.core.transfer.pulling.pace import MovePace
+from cluster.core.transfer.pulling.pulls import Pulls
+from cluster.core.transfer.pulling.wanted import Pulled
 from cluster.core.transfer.source import (
     PAGE_BYTES_MAX,
     TransferRead,

@@ -31,7 +31,7 @@ from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.table import RecordTable
-from cluster.core.transfer.pulls import Pulls
+from cluster.core.transfer.pulling.pulls import Pulls
 from cluster.core.transfer.source import ROOTS_LOOKED_MAX, TransferSource, root_of
 from cluster.core.values import partition_shift
 from tests.core.anti_entropy.digests import ask, fold

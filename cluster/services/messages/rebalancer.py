@@ -6,7 +6,7 @@ import attrs
 
 from actors import Ref
 from cluster.core.ring.ring import RingView
-from cluster.core.transfer.pulls import Pulled
+from cluster.core.transfer.pulling.wanted import Pulled
 from cluster.core.transfer.source import TransferReply
 
 

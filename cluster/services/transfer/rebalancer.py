@@ -1,7 +1,7 @@
 """The rebalancer: pulls the copies that this node should have and lacks.
 
 These are copies that it lost in a restart, and copies for the target of a ring change. A shell
-around `core.transfer.pulls`: it requests pages from other owners and passes each page to the
+around `core.transfer.pulling`: it requests pages from other owners and passes each page to the
 replicator. It continues when the page is merged, so that client requests are processed between two
 pages. It reports completely pulled partitions to the replicator, which decides whether they vote.
 All its state is known to the replicator: after a crash it asks again which partitions to pull.
@@ -14,8 +14,9 @@ import attrs
 
 from actors import Behaviour, Context, Ref
 from cluster.core.backoff import ExponentialBackoff
-from cluster.core.transfer.pace import MovePace
-from cluster.core.transfer.pulls import SOURCES_MAX, Pulled, Pulls
+from cluster.core.transfer.pulling.pace import MovePace
+from cluster.core.transfer.pulling.pulls import SOURCES_MAX, Pulls
+from cluster.core.transfer.pulling.wanted import Pulled
 from cluster.services.decisions import DecisionSums, SumsDue, record_decision
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp

@@ -14,7 +14,8 @@ from cluster.core.owners import voting_copies
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.local_copies import Copies, carry_over
 from cluster.core.requests.replica import Replica
-from cluster.core.transfer.pulls import Pulled, Pulls
+from cluster.core.transfer.pulling.pulls import Pulls
+from cluster.core.transfer.pulling.wanted import Pulled, WantedPartitions
 from cluster.core.values import Level
 
 
@@ -75,22 +76,27 @@ def one_table_is_asked() -> Iterator[None]:
 @contextmanager
 def pulls_count_for_ever() -> Iterator[None]:
     """Copies pulled for an earlier ring count for this one, too."""
-    want, heard_of = Pulls.set_wanted, Pulls._heard_of
+    want = Pulls.set_wanted
+    note_answer = WantedPartitions.note_answer
 
-    def remember(self: Pulls, *arguments: Any) -> Pulled | None:
-        pulled = heard_of(self, *arguments)
+    def remember(self: WantedPartitions, *arguments: Any) -> Pulled | None:
+        pulled = note_answer(self, *arguments)
         if pulled is not None:
             self.__dict__.setdefault("_planted", {})[pulled.partition] = pulled
         return pulled
 
     def remind(self: Pulls, *arguments: Any, **options: Any) -> list[Pulled]:
-        pulled, known = want(self, *arguments, **options), self.__dict__.get("_planted", {})
-        pulled += [known[each] for each in self._others if each in known]
+        pulled = want(self, *arguments, **options)
+        known = self._wanted.__dict__.get("_planted", {})
+        pulled += [known[each] for each in self._wanted._sources if each in known]
         for source in self._sources.values():
-            source.line = {each: None for each in source.line if each not in known}
+            source.queue.remove(known)
         return pulled
 
-    with patch.object(Pulls, "_heard_of", remember), patch.object(Pulls, "set_wanted", remind):
+    with (
+        patch.object(WantedPartitions, "note_answer", remember),
+        patch.object(Pulls, "set_wanted", remind),
+    ):
         yield
 
 

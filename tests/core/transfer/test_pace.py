@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.transfer.pace import OWNER_REST_FACTOR, REST_FACTOR, REST_MAX_S, MovePace
+from cluster.core.transfer.pulling.pace import OWNER_REST_FACTOR, REST_FACTOR, REST_MAX_S, MovePace
 
 PAGE_BYTES = 30_000
 SOURCES = 3

@@ -17,7 +17,8 @@ from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import make, tombstone
 from cluster.core.storage.table import RecordTable
-from cluster.core.transfer.pulls import LOOK_AGAIN_S, SOURCES_MAX, Pulls
+from cluster.core.transfer.pulling.pulls import SOURCES_MAX, Pulls
+from cluster.core.transfer.pulling.source_queue import ASK_AGAIN_S
 from cluster.core.transfer.source import (
     ROOTS_LOOKED_MAX,
     TransferRead,
@@ -337,7 +338,7 @@ def test_a_source_that_was_warming_is_asked_again_later():
         world.step()
     assert world.pulls.unpulled_count == PARTITIONS, "with n5 away, and n2 warming, one is missing"
     world.sources["n2"].warm()
-    world.now += LOOK_AGAIN_S
+    world.now += ASK_AGAIN_S
     world.run(steps=10)
     assert {*world.how.values()} == {VotingRule.QUORUM}
 

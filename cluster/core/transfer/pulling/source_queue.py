@@ -1,0 +1,146 @@
+"""The partitions that one source still has to send, and how far it has got with them."""
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Final
+
+import attrs
+
+from cluster.core.messages.copies import CopyState
+from cluster.core.owners.voting_copies import PulledFrom
+from cluster.core.transfer.source import TransferRead, TransferReply, is_set
+
+ASK_AGAIN_S: Final = 1.0
+"""How long to wait before asking a source again whose answer was not enough: it may have recovered
+by now, or have saved a fence."""
+
+
+@attrs.frozen
+class PageCursor:
+    """The place within a partition at which a page has ended.
+
+    Attributes:
+        partition: the partition of which the source has sent a part.
+        after: the last key that it has sent.
+        removals: its mark for that place; see `TransferReply`.
+        answer: what it has said about its copy in the pages so far.
+    """
+
+    partition: int
+    after: bytes
+    removals: int
+    answer: PulledFrom
+
+
+class SourceQueue:
+    """The partitions to ask one source for, in order. Times are seconds on the node's clock.
+
+    Attributes:
+        cursor: where the last page has ended; None if that was at the end of a partition.
+        withheld: the partitions that left the queue because the source may not give them yet.
+        ask_again_at: when partitions return to the queue; None if none is waiting for that.
+    """
+
+    def __init__(self) -> None:
+        self._partitions: dict[int, None] = {}
+        self.cursor: PageCursor | None = None
+        self.withheld: Final[set[int]] = set()
+        self.ask_again_at: float | None = None
+
+    def __len__(self) -> int:
+        """Return how many partitions are queued."""
+        return len(self._partitions)
+
+    def __iter__(self) -> Iterator[int]:
+        """Iterate over the queued partitions in their order."""
+        return iter(self._partitions)
+
+    def replace(self, partitions: Iterable[int]) -> None:
+        """Queue exactly these partitions."""
+        self._partitions = dict.fromkeys(partitions)
+
+    def extend(self, partitions: Iterable[int]) -> None:
+        """Append partitions; those that are queued already keep their places."""
+        self._partitions.update(dict.fromkeys(partitions))
+
+    def remove(self, partitions: Iterable[int]) -> None:
+        """Take partitions out of the queue, if they are in it."""
+        for partition in partitions:
+            self._partitions.pop(partition, None)
+
+    def most_pressing(self, moves: frozenset[int]) -> Collection[int]:
+        """Return the urgent partitions of the queue, or its moves if it has no urgent one.
+
+        Moves are paced, so a recovery behind them would last as long as the ring change.
+        """
+        if not moves or moves.issuperset(self._partitions):
+            return self._partitions
+        return [each for each in self._partitions if each not in moves]
+
+    # ------------------------------------------------------------------ pages
+
+    @property
+    def resume_at(self) -> PageCursor | None:
+        """The cursor if the rest of its partition is still to be sent, else None."""
+        if self.cursor is not None and self.cursor.partition in self._partitions:
+            return self.cursor
+        return None
+
+    def drop_cursor(self) -> None:
+        """Let the next page begin at the start of a partition."""
+        self.cursor = None
+
+    def advance(self, request: TransferRead, page: TransferReply) -> dict[int, PulledFrom]:
+        """Move past a merged page.
+
+        Returns:
+            The partitions that the page completes, each with the source's answer about it.
+        """
+        done = request.partitions[: page.done]
+        self.remove(done)
+        if page.withheld:
+            self.withheld.update(done)
+            return {}
+        answers = {each: self._answer(request, page, index) for index, each in enumerate(done)}
+        ends_within_partition = page.after or (page.done == 0 and page.keys)
+        if ends_within_partition:
+            so_far = self._answer(request, page, page.done)
+            self.cursor = PageCursor(
+                request.partitions[page.done], page.after, page.removals, so_far
+            )
+        else:
+            self.cursor = None
+        return answers
+
+    def _answer(self, request: TransferRead, page: TransferReply, index: int) -> PulledFrom:
+        """Return what the source says about its copy of the request's partition at this index."""
+        is_recovering = is_set(page.warming, index)
+        disk = next(iter(page.disk), None)
+        copy = CopyState.from_row(page.copies[index]) if index < len(page.copies) else None
+        cursor = self.cursor
+        if index == 0 and cursor is not None and cursor.partition == request.partitions[0]:
+            # The earlier pages lack the records that the source has recovered since, so a state
+            # that has improved meanwhile does not count.
+            is_recovering = is_recovering or cursor.answer.warming
+            disk = cursor.answer.disk
+            if copy is not None and copy.is_whole:
+                copy = cursor.answer.copy
+        if copy is None or disk is None:
+            return PulledFrom(page.boot, is_recovering, page.remembers)
+        remembers = copy.is_whole and not disk.doubt_ms
+        return PulledFrom(page.boot, is_recovering, remembers, copy, disk)
+
+    # ------------------------------------------------------------------ asking again
+
+    def ask_again_later(self, partitions: Sequence[int], now: float) -> None:
+        """Queue partitions again, once every call for `ASK_AGAIN_S` has named some.
+
+        A call without partitions cancels the wait.
+        """
+        if not partitions:
+            self.ask_again_at = None
+        elif self.ask_again_at is None:
+            self.ask_again_at = now + ASK_AGAIN_S
+        elif now >= self.ask_again_at:
+            self.ask_again_at = None
+            self.extend(partitions)
+            self.withheld.clear()

@@ -1,0 +1,182 @@
+"""The partitions that a node has to pull, and what their other owners have answered so far.
+
+A wanted partition is either *urgent* or a *move*. An urgent one is a copy that this node is
+recovering: quorums lack its vote. A move is for the target owners of a ring change only, so no
+request waits for it.
+"""
+
+from collections.abc import Container, Iterable, Sequence
+from collections.abc import Set as AbstractSet
+from typing import Final
+
+import attrs
+
+from cluster.core.owners.voting_copies import PulledFrom, is_enough
+from cluster.core.ring.ring import RingView
+from cluster.core.values import BootId, NodeId
+
+REPORT_AGAIN_S: Final = 1.0
+"""How long a partition that was put off waits until it is reported again."""
+
+
+@attrs.frozen
+class Pulled:
+    """A partition that may be complete now, and the answers of its sources about it."""
+
+    partition: int
+    heard: dict[NodeId, PulledFrom]
+
+
+class WantedPartitions:
+    """The wanted partitions of one node. Times are seconds on its clock.
+
+    Attributes:
+        epoch: the epoch of the ring in which all answers were given.
+        moves: the partitions that are not urgent. They stay in this set when they are complete.
+    """
+
+    def __init__(self, node_id: NodeId) -> None:
+        self._node_id: Final = node_id
+        self.epoch = 0
+        self.moves = frozenset[int]()
+        self._removed = frozenset[NodeId]()
+        """The members that are being removed, whose answers no partition waits for."""
+        self._sources: dict[int, tuple[NodeId, ...]] = {}
+        """By wanted partition: its current owners other than this node."""
+        self._heard: dict[int, dict[NodeId, PulledFrom]] = {}
+        """By wanted partition: the answers of the sources that have sent all of it."""
+        self._put_off: Final[set[int]] = set()
+        self._put_off_until = 0.0
+
+    def __len__(self) -> int:
+        """Return how many partitions are wanted."""
+        return len(self._sources)
+
+    def __contains__(self, partition: object) -> bool:
+        """Whether a partition is wanted."""
+        return partition in self._sources
+
+    # ------------------------------------------------------------------ partitions
+
+    def start_over(self, view: RingView) -> None:
+        """Forget all partitions and answers, and count answers of this ring from now on."""
+        self.epoch = view.epoch
+        self._removed = frozenset(view.removed)
+        self._sources.clear()
+        self._heard.clear()
+        self._put_off.clear()
+
+    def replace(self, view: RingView, urgent: Sequence[int], moves: Sequence[int]) -> None:
+        """Want exactly these partitions. Those that were wanted before keep their answers."""
+        assert view.epoch == self.epoch, "answers of one ring do not count in another"
+        rows = view.table.rows
+        # Many partitions have the same owners, so each distinct row is filtered only once.
+        others = {row: tuple(node for node in row if node != self._node_id) for row in set(rows)}
+        self.moves = frozenset(moves)
+        self._sources = {each: others[rows[each]] for each in (*urgent, *moves)}
+        self._heard = {each: self._heard.get(each, {}) for each in self._sources}
+
+    def remove(self, partition: int) -> None:
+        """Stop wanting a partition, if it is wanted."""
+        self._sources.pop(partition, None)
+        self._heard.pop(partition, None)
+        self._put_off.discard(partition)
+
+    def by_source(self) -> dict[NodeId, list[int]]:
+        """Return for each source the wanted partitions that it owns, the urgent ones first."""
+        owned: dict[NodeId, list[int]] = {}
+        for partition, sources in self._sources.items():
+            for node in sources:
+                owned.setdefault(node, []).append(partition)
+        return owned
+
+    def without_sources(self) -> list[Pulled]:
+        """Return the partitions that have no other owner to wait for."""
+        return [
+            Pulled(partition, {})
+            for partition, sources in self._sources.items()
+            if self._removed.issuperset(sources)
+        ]
+
+    # ------------------------------------------------------------------ answers
+
+    def unanswered(self, node: NodeId, partitions: Iterable[int]) -> list[int]:
+        """Return those of some wanted partitions that a source has not sent completely."""
+        return [each for each in partitions if node not in self._heard[each]]
+
+    def note_answer(
+        self, partition: int, node: NodeId, answer: PulledFrom, absent: AbstractSet[NodeId]
+    ) -> Pulled | None:
+        """Note that a source has sent all of a partition.
+
+        Args:
+            partition: the partition, which may no longer be wanted.
+            node: the source.
+            answer: what the source has said about its copy.
+            absent: the sources without which a majority of the owners may go on.
+
+        Returns:
+            The partition with all its answers if these may be enough, else None.
+        """
+        sources = self._sources.get(partition, ())
+        if node not in sources:
+            return None
+        heard = self._heard[partition]
+        heard[node] = answer
+        not_awaited = self._removed.intersection(sources).difference(heard)
+        has_enough = is_enough(len(sources), heard.values(), len(not_awaited))
+        if has_enough or self._depends_on_majority(partition, absent):
+            return Pulled(partition, dict(heard))
+        return None
+
+    def void_answers(self, node: NodeId, boot: BootId) -> list[int]:
+        """Forget the answers that a source gave before this boot, and return their partitions."""
+        voided: list[int] = []
+        for partition, heard in self._heard.items():
+            if node in heard and heard[node].boot < boot:
+                del heard[node]
+                voided.append(partition)
+        return voided
+
+    def worth_asking_again(
+        self, node: NodeId, withheld: Container[int], absent: AbstractSet[NodeId]
+    ) -> list[int]:
+        """Return the partitions that a source has withheld, or about which its answer may change.
+
+        An answer changes when the source has recovered its own copy, or has saved the fence of an
+        `absent` owner.
+        """
+        return [
+            partition
+            for partition, heard in self._heard.items()
+            if partition in withheld
+            or (node in heard and self._may_change(partition, heard[node], absent))
+        ]
+
+    def _may_change(self, partition: int, answer: PulledFrom, absent: AbstractSet[NodeId]) -> bool:
+        return answer.warming or (bool(absent) and self._depends_on_majority(partition, absent))
+
+    def _depends_on_majority(self, partition: int, absent: AbstractSet[NodeId]) -> bool:
+        """Whether a partition is urgent and has an absent owner, so that `majority` decides."""
+        return partition not in self.moves and not absent.isdisjoint(self._sources[partition])
+
+    # ------------------------------------------------------------------ verdicts that were put off
+
+    def put_off(self, partitions: Iterable[int], now: float) -> None:
+        """Plan to report partitions again, together with those that wait for that already."""
+        if not self._put_off:
+            self._put_off_until = now + REPORT_AGAIN_S
+        self._put_off.update(partitions)
+
+    @property
+    def report_at(self) -> float | None:
+        """When to call `to_report_again`; None if no partition is put off."""
+        return self._put_off_until if self._put_off else None
+
+    def to_report_again(self, now: float) -> list[Pulled]:
+        """Return the wanted partitions that were put off, once, when their wait is over."""
+        if not self._put_off or now < self._put_off_until:
+            return []
+        partitions = sorted(self._put_off.intersection(self._heard))
+        self._put_off.clear()
+        return [Pulled(each, dict(self._heard[each])) for each in partitions]

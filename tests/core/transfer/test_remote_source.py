@@ -1,0 +1,63 @@
+"""One source and its queue: the states of a request, and the place that its pages have reached."""
+
+import attrs
+
+from cluster.core.owners.voting_copies import PulledFrom
+from cluster.core.transfer.pulling.remote_source import MergingPage, NoRequest, RemoteSource
+from cluster.core.transfer.pulling.source_queue import ASK_AGAIN_S, SourceQueue
+from cluster.core.transfer.source import TransferRead, TransferReply
+
+PAGE_BYTES = 65536
+REQUEST = TransferRead(1, [7, 8], [], b"", PAGE_BYTES)
+PAGE = TransferReply(1, 1, 1, b"", [], [], b"", [])
+
+
+def asked_source():
+    source = RemoteSource(PAGE_BYTES)
+    source.on_up(0.0)
+    source.ask(REQUEST, 0.0)
+    return source
+
+
+def test_a_lost_connection_ends_a_request():
+    source = asked_source()
+    source.on_down()
+    assert source.state == NoRequest()
+    assert source.match_reply(PAGE) is None
+
+
+def test_a_page_that_has_arrived_outlasts_its_connection():
+    source = asked_source()
+    source.accept(PAGE)
+    source.on_down()
+    assert source.state == MergingPage(REQUEST, 0.0, PAGE)
+
+
+def test_resends_shorten_the_page_only_if_the_source_has_answered_before():
+    source = asked_source()
+    assert source.resend(1.0).bytes_max == PAGE_BYTES
+    assert source.match_reply(PAGE) == REQUEST
+    source.accept(PAGE)
+    source.finish(1.0)
+    source.ask(REQUEST, 1.0)
+    assert source.resend(2.0).bytes_max == PAGE_BYTES // 2
+
+
+def test_a_source_that_recovers_between_two_pages_of_a_partition_counts_as_recovering():
+    queue = SourceQueue()
+    queue.replace([7, 8])
+    assert queue.advance(REQUEST, attrs.evolve(PAGE, done=0, warming=b"\x01", after=b"key")) == {}
+    assert queue.resume_at.after == b"key"
+    answers = queue.advance(REQUEST, attrs.evolve(PAGE, done=2))
+    assert answers == {7: PulledFrom(1, warming=True), 8: PulledFrom(1, warming=False)}
+
+
+def test_a_withheld_partition_returns_to_the_queue_after_a_pause():
+    queue = SourceQueue()
+    queue.replace([7, 8])
+    assert queue.advance(REQUEST, attrs.evolve(PAGE, withheld=True)) == {}
+    queue.ask_again_later([*queue.withheld], 0.0)
+    assert list(queue) == [8]
+    queue.ask_again_later([*queue.withheld], ASK_AGAIN_S)
+    assert list(queue) == [8, 7]
+    assert not queue.withheld
