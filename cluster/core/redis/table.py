@@ -88,6 +88,14 @@ class Trait(enum.Enum):
     """Workers take tasks by it. A full ordered database lets them go on, and push afterwards."""
     SUBCOMMANDS = enum.auto()
     """Its first argument chooses what it does."""
+    NO_AUTH = enum.auto()
+    """A client may send it without a valid identity."""
+    UNQUEUED = enum.auto()
+    """After MULTI it is executed at once, not queued."""
+    SUBSCRIBES = enum.auto()
+    """It begins or ends subscriptions, and its answers travel among their messages."""
+    WHILE_SUBSCRIBED = enum.auto()
+    """A client that listens to channels by RESP2 may send it, beside those that subscribe."""
 
 
 @attrs.define
@@ -549,11 +557,12 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _other("time", 1, "the wall clock of the node"),
     ),
     "transactions": (
-        _other("multi", 1, "begins a transaction"),
-        _other("exec", 1, "executes it"),
-        _other("discard", 1, "ends it without executing it"),
+        _other("multi", 1, "begins a transaction", "fast", Trait.UNQUEUED),
+        _other("exec", 1, "executes it", "fast", Trait.UNQUEUED),
+        _other("discard", 1, "ends it without executing it", "fast", Trait.UNQUEUED),
         _other("watch key [key ...]",
-               -2, "lets the next one run only if these keys stay unchanged"),
+               -2, "lets the next one run only if these keys stay unchanged", "fast",
+               Trait.UNQUEUED),
         _other("unwatch", 1, "forgets the watched keys"),
     ),
     "scripting": (
@@ -572,28 +581,31 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
     "pubsub": (
         _other("publish channel message",
                3, "sends a message to all clients that listen to a channel"),
-        _other("subscribe channel [channel ...]", -2, "listens to channels"),
-        _other("unsubscribe [channel ...]", -1, "ends that"),
+        _other("subscribe channel [channel ...]",
+               -2, "listens to channels", "fast", Trait.SUBSCRIBES),
+        _other("unsubscribe [channel ...]", -1, "ends that", "fast", Trait.SUBSCRIBES),
         _other("psubscribe pattern [pattern ...]",
-               -2, "listens to all channels that match a pattern"),
-        _other("punsubscribe [pattern ...]", -1, "ends that"),
+               -2, "listens to all channels that match a pattern", "fast", Trait.SUBSCRIBES),
+        _other("punsubscribe [pattern ...]", -1, "ends that", "fast", Trait.SUBSCRIBES),
         _other("pubsub (CHANNELS [pattern] | NUMSUB [channel ...] | NUMPAT)",
                -2, "the channels that clients of all nodes listen to", "fast", Trait.SUBCOMMANDS),
     ),
     "connection": (
-        _other("ping [message]", -1, "answers"),
+        _other("ping [message]", -1, "answers", "fast", Trait.WHILE_SUBSCRIBED),
         _other("echo message", 2, "answers with its argument"),
         _other("hello [version [AUTH username password] [SETNAME name]]",
-               -1, "chooses the version of the protocol; may authenticate"),
-        _other("auth [username] password", -2, "authenticates"),
+               -1, "chooses the version of the protocol; may authenticate", "fast", Trait.NO_AUTH),
+        _other("auth [username] password", -2, "authenticates", "fast", Trait.NO_AUTH),
         _other("select index", 2, "chooses one of 16 databases"),
         _other("client (ID | INFO | LIST [...] | KILL ... | GETNAME | SETNAME name | SETINFO key "
                "val | NO-EVICT ON)",
                -2, "names this connection, and tells about it", "fast", Trait.SUBCOMMANDS),
         _other("readonly", 1, "lets the node answer reads from its own copy"),
         _other("readwrite", 1, "ends that"),
-        _other("reset", 1, "makes the connection as new"),
-        _other("quit", -1, "closes the connection"),
+        _other("reset", 1, "makes the connection as new", "fast",
+               Trait.NO_AUTH, Trait.UNQUEUED, Trait.WHILE_SUBSCRIBED),
+        _other("quit", -1, "closes the connection", "fast",
+               Trait.NO_AUTH, Trait.UNQUEUED, Trait.WHILE_SUBSCRIBED),
     ),
 }  # fmt: skip
 """The commands of each group."""

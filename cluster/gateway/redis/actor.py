@@ -28,7 +28,8 @@ from cluster.gateway.control.api import AnswerTopic
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import RUNNING
-from cluster.gateway.redis.connection import LEFT, RespConnection
+from cluster.gateway.redis.connection.executor import RespConnection
+from cluster.gateway.redis.connection.subscriptions import LEFT
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.lone_commands import LONG_COMMANDS, LoneCommands
 from cluster.gateway.redis.parsing import Parsed, RequestParser
@@ -408,7 +409,7 @@ class RedisActor(Behaviour[Any]):
         self, client: RespClient, connection: RespConnection, stream: RespStream
     ) -> None:
         """Send messages of channels; a client that cannot get all of them is cut off."""
-        why = await connection.pass_on()
+        why = await connection.subscriptions.pass_on()
         if why != LEFT:
             self._note_end(client, "cut_off", why)
             stream.close()
@@ -472,7 +473,7 @@ class RedisActor(Behaviour[Any]):
             await connection.finish(rest.parsed.commands, rest.write)
             rest.parsed = Parsed([])
         if rest.unsent or pipeline.has_unsent:
-            await connection.send(rest.unsent)
+            await connection.writer.send(rest.unsent)
         if rest.read is not None or connection.ordered.begun is not None:
             connection.reader.begun, rest.read = rest.read, None
             await connection.answer(rest.parsed.commands)
@@ -545,7 +546,8 @@ class RedisActor(Behaviour[Any]):
             trio.BrokenResourceError: it has lost its room while commands were executed.
         """
         kept = self._services.access_control.kept
-        party, parser = connection.party, connection.parser
+        party = connection.call.client.party()
+        parser = connection.parser
         problem = ""
         is_executing = is_closed = False
 

@@ -55,7 +55,7 @@ from cluster.gateway.redis.batches import (
 )
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import RunningCall
-from cluster.gateway.redis.connection import RespConnection
+from cluster.gateway.redis.connection.executor import RespConnection
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.ordered import OrderedCall, OrderedCommands

@@ -9,7 +9,8 @@ from cluster.config import Config
 from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare
 from cluster.gateway.access.buffer_limit import Held
 from cluster.gateway.control import channels
-from cluster.gateway.redis import connection, parsing
+from cluster.gateway.redis import parsing
+from cluster.gateway.redis.connection.subscriptions import NO_ROOM_TO_LISTEN
 from cluster.gateway.redis.transactions import commands
 from tests.gateway.redis.ports import ports
 from tests.gateway.redis.talk import redis_cluster, services_of, talker
@@ -75,7 +76,7 @@ async def test_subscriptions_count_until_their_client_leaves():
         say = await talker(cluster)
         for count in (1, 2, 3):
             assert (await say("PSUBSCRIBE", b"%d*" % count))[-1] == count
-        assert await say("PSUBSCRIBE 4*") == f"-{connection.NO_ROOM_TO_LISTEN}"
+        assert await say("PSUBSCRIBE 4*") == f"-{NO_ROOM_TO_LISTEN}"
         assert (await say("PUNSUBSCRIBE 1*"))[-1] == 2
         assert (await say("PSUBSCRIBE 4*"))[-1] == 3
         await say("RESET")

@@ -12,7 +12,7 @@ from cluster.core.redis.answers import Problem, decoded, encoded
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.identity_file import Identities
 from cluster.gateway.redis import actor
-from cluster.gateway.redis.connection import RespConnection
+from cluster.gateway.redis.connection.executor import RespConnection
 from cluster.gateway.redis.records.local_requests import LocalRequests
 from cluster.gateway.redis.records.own_copy import LocalReads
 from cluster.services.replicator.copy_reader import CopyReader

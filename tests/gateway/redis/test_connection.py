@@ -14,7 +14,8 @@ from cluster.client.control.owner_poll import HEDGE_S
 from cluster.core.redis import calls
 from cluster.core.redis.answers import Problem, encoded
 from cluster.core.redis.calls import body_of_calls
-from cluster.gateway.redis import batches, connection, keyspace
+from cluster.gateway.redis import batches, keyspace
+from cluster.gateway.redis.connection.writer import SLOW
 from cluster.gateway.redis.records.store import RecordStore
 from tests.gateway.kit.identities import rules
 from tests.gateway.redis.talk import VALUE_MAX, redis_cluster, services_of, talker
@@ -209,7 +210,7 @@ async def test_a_large_value_is_read_as_often_as_a_pipeline_asks():
 
 def send_by(say, send_all):
     """Let a function take what the node sends to a talker, at its own pace."""
-    stream = say.connection._stream
+    stream = say.connection.writer._stream
     stream.send_now, stream.send_all = lambda _: False, send_all
 
 
@@ -279,7 +280,7 @@ async def test_a_client_that_takes_no_answers_makes_room_for_others():
             nursery.start_soon(say.ask, [b"GET", b"k"])
             await trio.sleep(1)
             assert await other.many(*[[b"GET", b"k"]] * 9) == [b"x" * VALUE_MAX] * 9
-        assert say.error == connection.SLOW
+        assert say.error == SLOW
         assert services.access_control.kept.size == 0
 
 
@@ -405,7 +406,7 @@ async def test_answers_have_no_more_bytes_than_a_command_may(monkeypatch):
     monkeypatch.setattr(batches, "READS_AT_ONCE", 5)
     async with redis_cluster(3) as cluster:
         say = await talker(cluster)
-        say.connection._queued_bytes_max = 1000
+        say.connection.writer.answer_bytes_max = 1000
         names = [b"%d" % number for number in range(20)]
         await say("MSET", *[word for name in names for word in (name, b"x" * 100)])
         assert await say("MGET", *names[:9]) == [b"x" * 100] * 9

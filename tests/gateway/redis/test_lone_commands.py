@@ -11,7 +11,7 @@ from chaos.clients.redis import stream as streams
 from cluster.errors import ConnectionLost, Timeout, Unavailable
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis import lone_commands
-from cluster.gateway.redis.connection import RespConnection
+from cluster.gateway.redis.connection.executor import RespConnection
 from cluster.gateway.redis.port import SocketPoller
 from cluster.gateway.redis.records import local_requests
 from cluster.gateway.redis.records.local_requests import (

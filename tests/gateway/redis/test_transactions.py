@@ -336,7 +336,7 @@ async def test_memory_usage_answers_as_of_its_place():
 @virtual()
 async def test_answers_are_not_collected_beyond_their_room():
     async with two_clients() as (say, _):
-        say.connection._queued_bytes_max = 2_500
+        say.connection.writer.answer_bytes_max = 2_500
         await say("SET", b"k" * 1_000, b"1")
         assert await run(say, *["KEYS *"] * 3, "SET a 1") == [
             *[[b"k" * 1_000]] * 2,

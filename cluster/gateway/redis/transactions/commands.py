@@ -15,7 +15,7 @@ from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.calls import discarded
 from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.syntax import measured_key
-from cluster.core.redis.table import SCRIPT, RedisCommand, kind_of
+from cluster.core.redis.table import SCRIPT, RedisCommand, Trait, kind_of
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.access.buffer_limit import REMEDY, Held
 from cluster.gateway.redis.batches import AnswerRoom, answer_of
@@ -54,9 +54,6 @@ HANDLED_AT_ONCE: Final = 500
 NO_ROOM: Final = f"OOM this node has no room for this transaction beside other clients: {REMEDY}"
 NO_ROOM_TO_WATCH: Final = Problem(f"OOM this node has no room for more watched keys: {REMEDY}")
 
-UNQUEUED: Final = frozenset(("discard", "exec", "multi", "quit", "reset", "watch"))
-"""Commands that are executed within a transaction, not noted."""
-SUBSCRIBING: Final = frozenset(("psubscribe", "punsubscribe", "subscribe", "unsubscribe"))
 _AT_ONCE: Final = frozenset(("script", "select"))
 """Commands that are executed while the plan is made, since those behind them depend on them."""
 
@@ -189,7 +186,7 @@ class TransactionCommands:
         queued = self._queued
         size_bytes = sum(map(len, words)) + WORD_BYTES * (len(words) + _ENTRY_WORDS)
         queued.size_bytes += size_bytes
-        if command.name in SUBSCRIBING:
+        if Trait.SUBSCRIBES in command.traits:
             problem = Problem(f"ERR {command.name.upper()} is not allowed in transactions here")
         elif command.name == "select" and self._crosses_ordered(words[1]):
             problem = Problem(OTHER_DATABASE)

@@ -12,7 +12,7 @@ from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.errors import ConnectionLost, Timeout, Unavailable
 from cluster.gateway.redis import ordered as port
-from cluster.gateway.redis.connection import RespConnection
+from cluster.gateway.redis.connection.executor import RespConnection
 from cluster.services.ordered.actor import OrderedActor
 from tests.gateway.kit.identities import rules
 from tests.gateway.redis.ordered.kit import counted, ordered

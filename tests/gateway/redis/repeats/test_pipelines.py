@@ -6,6 +6,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.redis.answers import Problem
+from cluster.gateway.redis.connection import checks
 from tests.gateway.kit.identities import rules
 from tests.gateway.redis.ordered.test_clients import words
 from tests.gateway.redis.ports import key_with
@@ -55,7 +56,7 @@ async def test_a_token_that_ends_within_a_pipeline_invites_no_repeat():
         assert codes_in(await client.many(*words("INCR n; " * 100 + "PING"))) == {"NOAUTH"}
         await client("AUTH all")
         ended = Problem("NOAUTH the token has ended")
-        with patch.object(client.connection, "_lack_of_rights", return_value=ended):
+        with patch.object(checks, "_lack_of_rights", return_value=ended):
             assert (await client("PING")).startswith("-NOAUTH")
             count, error = await client.many(*words("INCR n; PING"))
         assert (count, error.code) == (1, "ERR")

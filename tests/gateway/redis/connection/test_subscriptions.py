@@ -1,0 +1,52 @@
+"""The subscriptions of one client: their task, their room, and the order of what is sent."""
+
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from cluster.core.redis.answers import encoded
+from cluster.gateway.control.channels import Channels
+from cluster.gateway.redis.connection.subscriptions import CHANNEL_BYTES, LEFT, ClientSubscriptions
+from tests.gateway.redis.connection.kit import Wire
+
+
+def subscriptions_on(wire, start=list, bytes_max=1 << 20):
+    publisher = SimpleNamespace(
+        channels=Channels(trio.current_time, 0), prepare_to_listen=trio.lowlevel.checkpoint
+    )
+    return ClientSubscriptions(
+        wire.client, wire.writer, start, publisher=publisher, kept=wire.kept, bytes_max=bytes_max
+    )
+
+
+async def test_one_task_is_started_and_stays_until_the_connection_ends():
+    starts = []
+    subscriptions = subscriptions_on(Wire(), lambda: starts.append("task"))
+    assert not subscriptions.is_started
+    await subscriptions.execute([b"SUBSCRIBE", b"a", b"b"])
+    assert subscriptions.excludes_commands
+    await subscriptions.execute([b"UNSUBSCRIBE"])
+    assert not subscriptions.excludes_commands
+    assert subscriptions.is_started
+    assert starts == ["task"]
+    subscriptions.close()
+    assert await subscriptions.pass_on() == LEFT
+
+
+async def test_names_before_a_refused_one_are_confirmed_before_the_error():
+    wire = Wire()
+    subscriptions = subscriptions_on(wire, bytes_max=CHANNEL_BYTES + 1)
+    assert "subscriptions" in await subscriptions.execute([b"SUBSCRIBE", b"a", b"b"])
+    assert wire.sent == [encoded([b"subscribe", b"a", 1])]
+    assert subscriptions.counts() == (1, 0)
+
+
+async def test_no_answer_takes_the_place_of_a_confirmation():
+    wire = Wire()
+    subscriptions = subscriptions_on(wire)
+    await subscriptions.execute([b"SUBSCRIBE", b"a"])
+    wire.client.principal = None
+    with pytest.raises(trio.BrokenResourceError):
+        await subscriptions.catch_up()
+    assert wire.sent == []
