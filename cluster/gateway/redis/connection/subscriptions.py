@@ -146,7 +146,11 @@ class ClientSubscriptions:
             raise CommandError(exceeds("the subscriptions of a client", self._bytes_max))
         if not self._holding.grow(size_bytes):
             raise CommandError(NO_ROOM_TO_LISTEN)
-        self._publisher.channels.listen(self._listener, name, is_pattern=is_pattern)
+        try:
+            self._publisher.channels.listen(self._listener, name, is_pattern=is_pattern)
+        except CommandError:
+            self._holding.shrink(size_bytes)
+            raise
 
     def _leave(self, name: bytes, *, is_pattern: bool) -> None:
         """End a subscription if the client has it."""

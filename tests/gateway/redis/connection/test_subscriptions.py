@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from cluster.core.redis.answers import encoded
+from cluster.core.redis.patterns import PATTERN_BYTES_MAX
 from cluster.gateway.control.channels import Channels
 from cluster.gateway.redis.connection.subscriptions import CHANNEL_BYTES, LEFT, ClientSubscriptions
 from tests.gateway.redis.connection.kit import Wire
@@ -50,3 +51,11 @@ async def test_no_answer_takes_the_place_of_a_confirmation():
     with pytest.raises(trio.BrokenResourceError):
         await subscriptions.catch_up()
     assert wire.sent == []
+
+
+async def test_a_pattern_that_is_too_long_takes_no_room():
+    wire = Wire()
+    free_bytes = wire.kept.free_bytes
+    words = [b"PSUBSCRIBE", bytes(PATTERN_BYTES_MAX + 1)]
+    assert "a pattern has at most" in await subscriptions_on(wire).execute(words)
+    assert wire.kept.free_bytes == free_bytes
