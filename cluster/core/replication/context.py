@@ -238,7 +238,7 @@ class Effects:
 
 
 class Registers(Protocol):
-    """Continues requests of other levels for keys of level LINEARIZABLE; see `paxos.proposer`."""
+    """Continues requests of other levels for keys of level LINEARIZABLE; see `paxos.intake`."""
 
     def continue_as_register(
         self, request: PendingRequest, index: int, record: bytes = b"", tried: Sequence[Stamp] = ()

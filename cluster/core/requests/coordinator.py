@@ -11,6 +11,7 @@ count, `reply_cache` for retries of a client, and `admission` for what is refuse
 
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -32,8 +33,12 @@ from cluster.core.messages.operations import (
 from cluster.core.owners.routes import Routes
 from cluster.core.paxos.abandoned_promises import PromiseCleaner
 from cluster.core.paxos.acceptor import Acceptor
+from cluster.core.paxos.intake import StepIntake
+from cluster.core.paxos.key_queues import KeyQueues
+from cluster.core.paxos.open_steps import OpenSteps
+from cluster.core.paxos.outcomes import StepOutcomes
 from cluster.core.paxos.proposer import Proposer
-from cluster.core.paxos.rounds import PaxosRound
+from cluster.core.paxos.rounds import PaxosRound, PaxosRounds
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replication.admission import RETRY_AFTER_MS, refusal
 from cluster.core.replication.context import (
@@ -119,14 +124,19 @@ class Coordinator:
         self._undecided: Final = UndecidedGuesses(self._context, self._reads, self._writes)
         self._writes.on_undecided = self._undecided.read
         self.acceptor: Final = Acceptor(table, self._context.promises)
-        self._registers: Final = Proposer(
+        open_steps = OpenSteps(settled)
+        self._key_queues: Final = KeyQueues()
+        self._intake: Final = StepIntake(self._context, self._key_queues, open_steps, seek_room)
+        self._context.registers = self._intake
+        self.acceptor.on_replaced = self._intake.keep_replaced
+        self._proposer: Final = Proposer(
             self._context,
-            self._rounds,
-            self.acceptor,
-            self._reads,
-            self._writes,
-            seek_room,
-            settled,
+            self._key_queues,
+            open_steps,
+            StepOutcomes(self._context, open_steps, self._reads, self._writes),
+            partial(
+                PaxosRounds, self._context, self._rounds, self.acceptor, self._reads, self._writes
+            ),
         )
         self._promise_cleaner: Final = PromiseCleaner(self._context)
         self._reply_cache: Final = ReplyCache()
@@ -141,7 +151,7 @@ class Coordinator:
     ) -> Evictor:
         """Create the evictor of this node's table."""
         return Evictor(
-            self._context, self._writes, self._registers.evict, memory_limit, popularity, rng
+            self._context, self._writes, self._intake.evict, memory_limit, popularity, rng
         )
 
     # ------------------------------------------------------------------ requests
@@ -201,11 +211,12 @@ class Coordinator:
             self._backlog.flush()
         if self._writes.unapplied:
             self._writes.apply_large()
-        registers, rounds = self._registers, self._rounds
+        queues = self._key_queues
+        rounds = self._rounds
         # Start the gathered rounds, and those that they lead to at once.
-        while (registers.ready and registers.has_room) or rounds.gathered:
-            if registers.ready:
-                registers.propose()
+        while (queues.ready and queues.has_room) or rounds.gathered:
+            if queues.ready:
+                self._proposer.propose()
             rounds.flush()
         if context.memory_limit is not None:
             self._backlog.started()
@@ -221,7 +232,7 @@ class Coordinator:
 
     def send_background_work(self) -> None:
         """Send at once what gathers in the background, since this node is about to stop."""
-        self._registers.late_accepts.flush()
+        self._proposer.late_accepts.flush()
         self._context.send_held()
 
     def client_gone(self, session_id: int) -> None:
@@ -262,7 +273,7 @@ class Coordinator:
         if request.level == Level.LINEARIZABLE:
             if isinstance(request, Atomic):
                 pending.kind = AtomicKind(request.kind)
-            self._registers.submit(pending, groups, request)
+            self._intake.submit(pending, groups, request)
         elif isinstance(request, (Write, Delete)):
             (self._take_over if request.tried else self._write)(pending, groups, request)
         elif isinstance(request, Read):
@@ -403,13 +414,13 @@ class Coordinator:
             self._backlog.tick()
         if self._context.promises.open:
             self._promise_cleaner.tick()
-        if self._registers.queues:
-            self._registers.tick()
+        if self._key_queues.by_key:
+            self._proposer.tick()
         self._rounds.tick()
         if (self._context.held_until or inf) <= self._context.now:
             self._context.send_held()
-        if self._registers.late_accepts.wake_at is not None:
-            self._registers.late_accepts.tick()
+        if self._proposer.late_accepts.wake_at is not None:
+            self._proposer.late_accepts.tick()
         if self._write_back.repairs.wake_at is not None:
             self._write_back.repairs.tick()
 
@@ -419,9 +430,9 @@ class Coordinator:
         times = (
             self._rounds.wake_at,
             self._context.held_until,
-            self._registers.wake_at if self._registers.queues else None,
+            self._proposer.wake_at if self._key_queues.by_key else None,
             self._promise_cleaner.look_at if self._context.promises.open else None,
-            self._registers.late_accepts.wake_at,
+            self._proposer.late_accepts.wake_at,
             self._write_back.repairs.wake_at,
             self._backlog.wake_at if self._context.memory_limit is not None else None,
         )
@@ -444,7 +455,7 @@ class Coordinator:
             context.send_held()
             context.effects.sends.clear()  # they would be sent as if made for the new ring
             self._rounds.restart()
-            self._registers.restart()
+            self._proposer.restart()
             self._write_back.repairs.ring_changed()
 
     def peer_up(self, node: NodeId, boot: BootId) -> None:
@@ -542,7 +553,7 @@ class Coordinator:
             "rounds_write": len(self._rounds.of(WriteRound)),
             "rounds_read": len(self._rounds.of(ReadRound)) + len(self._rounds.of(MixedReadRound)),
             "rounds_register": len(self._rounds.of(PaxosRound)),
-            "registers_busy": self._registers.busy,
+            "registers_busy": len(self._key_queues.by_key),
             "register_promises": self.acceptor.promises,
             "read_repairs_waiting": len(self._write_back.repairs),
             "peers_slow": self._rounds.peer_latency.slow,

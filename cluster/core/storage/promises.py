@@ -9,7 +9,7 @@ other are merged all the same, since proposals are made from the newest record t
 `OPEN_MAX` open promises at most, and makes no more until some of these have ended. Many operations
 at one moment must not lead to that: owners full of promises for different keys would have to wait
 for each other. So coordinators have no more proposals under way than all owners have room for
-(`proposer.PROPOSALS_MAX`). Promises of proposers that have failed are cleared by
+(`key_queues.PROPOSALS_MAX`). Promises of proposers that have failed are cleared by
 `paxos.abandoned_promises`.
 
 A retired register (`retired_registers`) blocks ordinary writes in the same way.

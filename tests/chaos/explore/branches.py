@@ -24,7 +24,9 @@ GROUPS = {
         core/replication/writes core/replication/reads core/replication/mixed_reads
         core/replication/rounds core/requests/coordinator core/requests/replica
         core/requests/direct core/owners/voting_copies core/storage/promises core/paxos/acceptor
-        core/paxos/ancestry core/paxos/rounds core/paxos/proposer
+        core/paxos/ancestry core/paxos/rounds core/paxos/proposer core/paxos/intake
+        core/paxos/key_queues core/paxos/sealing_places core/paxos/open_steps core/paxos/ballots
+        core/paxos/outcomes
         client/machine/direct/path client/machine/direct/rounds""",
 }
 

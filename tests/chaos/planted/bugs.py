@@ -17,10 +17,10 @@ from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import Origin
 from cluster.core.owners import routes
 from cluster.core.owners.voting_copies import VotingCopies
-from cluster.core.paxos import acceptor, proposer
+from cluster.core.paxos import acceptor, intake
 from cluster.core.paxos.acceptor import Acceptor
+from cluster.core.paxos.intake import StepIntake
 from cluster.core.paxos.proposal import Next, Proposal
-from cluster.core.paxos.proposer import Proposer
 from cluster.core.replication import quorum
 from cluster.core.replication.request import TOUCH
 from cluster.core.replication.write_back import WriteBack
@@ -256,17 +256,17 @@ def ordinary_writes_pass_promises() -> Iterator[None]:
 @contextmanager
 def what_was_tried_is_forgotten() -> Iterator[None]:
     """A write that meets a register is executed again, although its first attempt took effect."""
-    original = proposer.step_of
+    original = intake.step_of
 
     def step_of(request: Any, index: int, record: bytes, _tried: Any) -> Any:
         return original(request, index, record, ())
 
-    with patch.object(proposer, "step_of", step_of):
+    with patch.object(intake, "step_of", step_of):
         yield
 
 
 @contextmanager
 def late_writes_are_left_behind() -> Iterator[None]:
     """A write at ONE that meets a register after it was answered is dropped."""
-    with patch.object(Proposer, "propose_late_write", lambda *_: None):
+    with patch.object(StepIntake, "propose_late_write", lambda *_: None):
         yield

@@ -5,7 +5,7 @@ import pytest
 from cluster.core.messages.operations import FailureCode, Refused, WriteReply
 from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
 from cluster.core.paxos.acceptor import STRIDE
-from cluster.core.paxos.proposer import PROPOSALS_MAX
+from cluster.core.paxos.key_queues import PROPOSALS_MAX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.limit import make_memory_limit
@@ -173,7 +173,7 @@ def test_an_unanswered_round_times_out_and_frees_its_keys():
 
 def test_keys_beyond_the_limit_of_proposals_wait():
     cluster = written()
-    registers = cluster.nodes["n1"].coordinator._registers
-    registers._under_way = PROPOSALS_MAX - len(KEYS) + 1
+    queues = cluster.nodes["n1"].coordinator._key_queues
+    queues._under_way = PROPOSALS_MAX - len(KEYS) + 1
     write(cluster, b"1")
-    assert len(registers.ready) == 1
+    assert len(queues.ready) == 1

@@ -7,14 +7,13 @@ import pytest
 
 from cluster.core.messages.operations import AtomicKind, AtomicReply, FailureCode, Refused
 from cluster.core.messages.paxos import RegisterPrepare
-from cluster.core.paxos import proposer
+from cluster.core.paxos import open_steps
 from cluster.core.paxos.acceptor import STRIDE
-from cluster.core.paxos.proposer import SUCCESSOR_MAX_MS
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, hlc_of, is_ballot, stamp
 from cluster.core.storage.integers import body_of_integer, integer_of_body
 from cluster.core.storage.memory.limit import make_memory_limit
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Level
 from tests.core.paxos.world import RegisterCluster
 from tests.core.replication.coordination import START_MS
 
@@ -392,7 +391,7 @@ def test_many_new_keys_at_one_moment_take_turns(monkeypatch):
     """Otherwise owners would be full of promises for different keys, and no key would get a
     quorum.
     """
-    monkeypatch.setattr("cluster.core.paxos.proposer.PROPOSALS_MAX", 10)
+    monkeypatch.setattr("cluster.core.paxos.key_queues.PROPOSALS_MAX", 10)
     monkeypatch.setattr("cluster.core.storage.promises.OPEN_MAX", 30)
     cluster = RegisterCluster()
     requests = [
@@ -414,7 +413,7 @@ def stuck_and_others(cluster):
 
 
 def test_completed_steps_hold_few_values(monkeypatch):
-    monkeypatch.setattr(proposer, "KEPT_BYTES_MAX", 5_000)
+    monkeypatch.setattr(open_steps, "KEPT_BYTES_MAX", 5_000)
     cluster = RegisterCluster(5)
     stuck, others = stuck_and_others(cluster)
     increment(cluster, "n1", [stuck], timeout_s=50.0)
@@ -422,7 +421,7 @@ def test_completed_steps_hold_few_values(monkeypatch):
         body = [b"\x01" + bytes(900)]
         cluster.atomic("n1", AtomicKind.ADD, [others[number % 2]], body, timeout_s=60.0)
         cluster.run(0.01)
-    deadlines = cluster.nodes["n1"].coordinator._registers._deadlines
+    deadlines = cluster.nodes["n1"].coordinator._proposer._open_steps._deadlines
     assert sum(len(step.body) for _, _, steps in deadlines for step in steps) < 10_000
 
 
@@ -436,13 +435,14 @@ def test_nothing_is_left_behind():
         increment(cluster, "n1", [others[number % len(others)]], timeout_s=60.0)
         cluster.run(0.003)
     coordinator = cluster.nodes["n1"].coordinator
-    registers = coordinator._registers
-    assert len(registers.queues) == registers._open == 1
-    assert len(registers._deadlines) <= 1_003
+    queues = coordinator._key_queues
+    steps = coordinator._proposer._open_steps
+    assert len(queues.by_key) == len(steps) == 1
+    assert len(steps._deadlines) <= 1_003
     cluster.run(50.0)
-    assert len(registers.queues) == registers._open == registers._under_way == 0
+    assert len(queues.by_key) == len(steps) == queues._under_way == 0
     assert coordinator.gauges()["rounds_register"] == 0
-    assert registers.wake_at is None
+    assert coordinator._proposer.wake_at is None
 
 
 # --------------------------------------------------------------------------- clients that meet

@@ -137,7 +137,7 @@ def test_a_reader_stops_giving_way_when_a_write_waits_behind_it():
 
 
 def test_a_read_that_misses_its_deadline_leaves_seals_for_the_next_one(monkeypatch):
-    monkeypatch.setattr("cluster.core.paxos.proposer.SEALING_MAX", 10)
+    monkeypatch.setattr("cluster.core.paxos.sealing_places.SEALING_MAX", 10)
     cluster = RegisterCluster()
     cluster.write("n1", dict.fromkeys(MANY, b"value"), Level.LINEARIZABLE, ttl_ms=1000)
     cluster.run(2.0)
@@ -151,7 +151,7 @@ def test_a_read_that_misses_its_deadline_leaves_seals_for_the_next_one(monkeypat
 
 
 def test_a_write_does_not_wait_for_the_seals_of_other_keys(monkeypatch):
-    monkeypatch.setattr("cluster.core.paxos.proposer.SEALING_MAX", 1)
+    monkeypatch.setattr("cluster.core.paxos.sealing_places.SEALING_MAX", 1)
     cluster = RegisterCluster()
     cluster.write("n1", dict.fromkeys(MANY, b"value"), Level.LINEARIZABLE, ttl_ms=1000)
     cluster.run(2.0)

@@ -60,7 +60,7 @@ def test_a_second_prepare_does_not_accept_a_lock_above_the_ceiling(monkeypatch):
         promise = cluster.nodes[target].registers.serve(message, same_ring=True)
         node.coordinator.on_reply(target, promise)
     cluster.pump(node)
-    assert node.coordinator._registers.queues[b"k"].proposal.record.endswith(b"lock")
+    assert node.coordinator._key_queues.by_key[b"k"].proposal.record.endswith(b"lock")
     assert node.table.get(b"k") is None
 
 
