@@ -1,10 +1,13 @@
 """Help on the arguments of commands, and the errors for wrong subcommands and options."""
 
 from collections.abc import Collection, Sequence
+from typing import Final
 
 from cluster.core.redis import cell
 from cluster.core.redis.answers import Answer, Problem
-from cluster.core.redis.table import COMMANDS, Trait
+from cluster.core.redis.table import COMMANDS, Trait, names_with
+
+_CHECKED_EARLY: Final = names_with(Trait.CHECKED_EARLY)
 
 
 def _subcommands(name: str) -> list[str]:
@@ -30,8 +33,8 @@ def wrong_subcommand(name: str, word: bytes, known: Collection[str]) -> Problem:
 
 
 def misuse_of(name: str, words: Sequence[bytes], at: int = 0) -> Problem | None:
-    """The error if the subcommand of XGROUP or XINFO, at a position, is unknown or does not fit."""
-    if name not in ("xgroup", "xinfo") or help_of(name, arguments := words[at:]):
+    """The error if a command is `CHECKED_EARLY`, and its subcommand at a position does not fit."""
+    if name not in _CHECKED_EARLY or help_of(name, arguments := words[at:]):
         return None
     choices = {each.split()[0].lower(): each for each in _subcommands(name)}
     chosen = arguments[0].lower().decode("latin-1")

@@ -1,12 +1,12 @@
 """The table of commands that clients may use by Redis's protocol.
 
 `plan_of` tells from it the keys of a command, the scopes that it needs, and its kind. The answers
-to COMMAND and the table in docs/redis.md come from it, too.
+to COMMAND and the reference of commands come from it, too.
 
 A command on one key has a `function`, which is executed where the key is coordinated. One on
-several keys runs that function for each, and joins the answers. Those that only ordered databases
-have are executed by `core.ordered.commands`. All others are answered by the node that the client is
-connected to.
+several keys runs that function for each, and joins the answers. The functions of other commands lie
+in higher layers, and name their row (`CommandFunctions`): those of ordered databases in
+`core.ordered.commands`, and those that the client's own node answers in `gateway.redis.handlers`.
 """
 
 import enum
@@ -14,7 +14,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, TypeVar
 
 import attrs
 
@@ -30,6 +30,11 @@ KeyFunction: TypeAlias = Callable[[Value, Sequence[bytes]], Answer]
 """Executes a command on one key, given its arguments without the key."""
 KeyFinder: TypeAlias = Callable[[Sequence[bytes]], Sequence[bytes]]
 """Returns the keys among the words of a call."""
+_Function = TypeVar("_Function")
+
+READS: Final = frozenset((Scope.READ,))
+WRITES: Final = frozenset((Scope.WRITE,))
+_BOTH: Final = READS | WRITES
 
 
 class Join(enum.Enum):
@@ -88,6 +93,22 @@ class Trait(enum.Enum):
     """Workers take tasks by it. A full ordered database lets them go on, and push afterwards."""
     SUBCOMMANDS = enum.auto()
     """Its first argument chooses what it does."""
+    CHECKED_EARLY = enum.auto()
+    """Its subcommand is checked against its syntax before it is queued or executed."""
+    IDEMPOTENT = enum.auto()
+    """A second execution stores the same, so it may wait beyond the timeout of its client."""
+    DELETES = enum.auto()
+    """It deletes its keys whatever they hold."""
+    LISTS_KEYS = enum.auto()
+    """Its answer depends on which keys its database has."""
+    FLUSHES = enum.auto()
+    """It deletes all keys of its database."""
+    HAS_SOURCE = enum.auto()
+    """Its first argument is the text of a script."""
+    PREPARES = enum.auto()
+    """Later commands depend on it, so a transaction executes it while its plan is made."""
+    GREETS = enum.auto()
+    """Libraries send it when they connect, before the commands of their program."""
     NO_AUTH = enum.auto()
     """A client may send it without a valid identity."""
     UNQUEUED = enum.auto()
@@ -106,6 +127,10 @@ class CommandPlan:
     scopes: frozenset[Scope]
     keys: Sequence[bytes]
     channels: Sequence[bytes] = ()
+
+
+Planner: TypeAlias = Callable[[Sequence[bytes]], CommandPlan]
+"""Returns the plan for the words of a call."""
 
 
 @attrs.frozen
@@ -128,6 +153,8 @@ class RedisCommand:
         join: how the answers for several keys become one.
         needs_order: whether only ordered databases have it.
         find_keys: for a command whose keys have no fixed positions.
+        plan: for a command that needs rights although it is neither `readonly` nor `write`.
+        undone_by: for a pop whose element may be redelivered, the command that puts it back.
         word: the name as clients send it.
         is_write: whether it may change keys.
     """
@@ -146,6 +173,8 @@ class RedisCommand:
     join: Join = Join.ONE
     needs_order: bool = False
     find_keys: KeyFinder | None = None
+    plan: Planner | None = None
+    undone_by: bytes = b""
     word: bytes = attrs.field(init=False)
     is_write: bool = attrs.field(init=False)
 
@@ -181,20 +210,47 @@ class RedisCommand:
             yield words[at], [word, *words[at + 1 : at + size]]
 
 
+class CommandFunctions(dict[str, _Function]):
+    """Functions that the table cannot import, by the names of their commands."""
+
+    def executes(self, name: str) -> Callable[[_Function], _Function]:
+        """Return a decorator that makes a function the one of a command."""
+
+        def add(function: _Function) -> _Function:
+            assert name not in self, f"{name} has two functions"
+            self[name] = function
+            return function
+
+        return add
+
+
 def _other(
-    usage: str, arity: int, summary: str, flags: str = "fast", *traits: Trait
+    usage: str,
+    arity: int,
+    summary: str,
+    flags: str = "fast",
+    *traits: Trait,
+    plan: Planner | None = None,
 ) -> RedisCommand:
     """A command without a function; `usage` is its name and its `syntax`."""
     name, *syntax = _ARGUMENT.findall(usage)
-    return RedisCommand(name, tuple(syntax), arity, summary, frozenset(flags.split()), traits)
+    return RedisCommand(
+        name, tuple(syntax), arity, summary, frozenset(flags.split()), traits, plan=plan
+    )
 
 
 def _key(
-    usage: str, arity: int, function: KeyFunction, summary: str, flags: str, *traits: Trait
+    usage: str,
+    arity: int,
+    function: KeyFunction,
+    summary: str,
+    flags: str,
+    *traits: Trait,
+    undone_by: bytes = b"",
 ) -> RedisCommand:
     """A command on one key."""
     command = _other(usage, arity, summary, flags, *traits)
-    return attrs.evolve(command, function=function, first=1, last=1, step=1)
+    return attrs.evolve(command, function=function, first=1, last=1, step=1, undone_by=undone_by)
 
 
 def _keys(
@@ -220,9 +276,11 @@ def _ordered(
     flags: str,
     *traits: Trait,
     step: int = 1,
+    undone_by: bytes = b"",
 ) -> RedisCommand:
     """A command of ordered databases; `keys` finds its keys, or is the position of the last one."""
-    command = attrs.evolve(_other(usage, arity, summary, flags, *traits), needs_order=True)
+    command = _other(usage, arity, summary, flags, *traits)
+    command = attrs.evolve(command, needs_order=True, undone_by=undone_by)
     if isinstance(keys, int):
         return attrs.evolve(command, first=1, last=keys, step=step)
     return attrs.evolve(command, find_keys=keys)
@@ -248,6 +306,33 @@ def _streams(words: Sequence[bytes]) -> Sequence[bytes]:
         at += {b"NOACK": 1, b"GROUP": 3}.get(option, 2)
     rest = words[at + 1 :]
     return rest[: len(rest) // 2]
+
+
+def _watching(words: Sequence[bytes]) -> CommandPlan:
+    """Plan WATCH as a read, since the answer to EXEC reveals whether the keys have changed."""
+    return CommandPlan(OTHER, READS, words[1:])
+
+
+def _publishing(words: Sequence[bytes]) -> CommandPlan:
+    return CommandPlan(OTHER, WRITES, (), channels=words[1:2])
+
+
+def _listening(words: Sequence[bytes]) -> CommandPlan:
+    return CommandPlan(OTHER, READS, (), channels=words[1:])
+
+
+def _counting_listeners(words: Sequence[bytes]) -> CommandPlan:
+    channels = words[2:] if words[1].upper() == b"NUMSUB" else ()
+    return CommandPlan(OTHER, READS, (), channels)
+
+
+def _writing_by(subcommand: bytes, otherwise: frozenset[Scope] = frozenset()) -> Planner:
+    """Return the planner of a command of which one subcommand needs the right to write."""
+
+    def plan(words: Sequence[bytes]) -> CommandPlan:
+        return CommandPlan(OTHER, WRITES if words[1].lower() == subcommand else otherwise, ())
+
+    return plan
 
 
 _ARGUMENT: Final = re.compile(r"\[(?:[^][]|\[[^][]*\])*\]|\([^()]*\)|\S+")
@@ -301,14 +386,16 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
     ),
     "generic": (
         _keys("del key [key ...]",
-              -2, expiry.delete, Join.SUM, "deletes keys, returns how many existed", _ENDS),
-        _keys("unlink key [key ...]", -2, expiry.delete, Join.SUM, "the same as `DEL`", _ENDS),
+              -2, expiry.delete, Join.SUM, "deletes keys, returns how many existed", _ENDS,
+              Trait.IDEMPOTENT, Trait.DELETES),
+        _keys("unlink key [key ...]", -2, expiry.delete, Join.SUM, "the same as `DEL`", _ENDS,
+              Trait.DELETES),
         _keys("exists key [key ...]",
               -2, expiry.exists, Join.SUM, "how many of the keys exist", _READ),
         _keys("touch key [key ...]", -2, expiry.exists, Join.SUM, "the same as `EXISTS`", _READ),
         _key("type key", 2, expiry.type_, "the type of a value", _READ),
         _key("expire key seconds [NX | XX | GT | LT]",
-             -3, expiry.expire, "sets the time to live", _ENDS),
+             -3, expiry.expire, "sets the time to live", _ENDS, Trait.IDEMPOTENT),
         _key("pexpire key milliseconds [NX | XX | GT | LT]",
              -3, expiry.pexpire, "the same, in milliseconds", _ENDS),
         _key("expireat key time [NX | XX | GT | LT]",
@@ -325,9 +412,9 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _ordered("copy source destination [REPLACE]",
                  -3, 2, "copies a key within its database", _GROWS),
         _other("scan cursor [MATCH pattern] [COUNT count] [TYPE type]",
-               -2, "some keys, page by page", "readonly"),
-        _other("keys pattern", 2, "all keys that match a pattern", "readonly"),
-        _other("randomkey", 1, "one of the keys", "readonly"),
+               -2, "some keys, page by page", "readonly", Trait.LISTS_KEYS),
+        _other("keys pattern", 2, "all keys that match a pattern", "readonly", Trait.LISTS_KEYS),
+        _other("randomkey", 1, "one of the keys", "readonly", Trait.LISTS_KEYS),
     ),
     "list": (
         _key("lpush key element [element ...]",
@@ -342,7 +429,8 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              -2, lists.lpop, "takes the first elements", _ENDS, Trait.ANSWERS_VALUE,
              Trait.CONSUMES),
         _key("rpop key [count]",
-             -2, lists.rpop, "takes the last elements", _ENDS, Trait.ANSWERS_VALUE, Trait.CONSUMES),
+             -2, lists.rpop, "takes the last elements", _ENDS, Trait.ANSWERS_VALUE, Trait.CONSUMES,
+             undone_by=b"rpush"),
         _key("llen key", 2, lists.llen, "how many elements there are", _READ, Trait.SHOWS_MISS),
         _key("lrange key start stop", 4, lists.lrange, "a part of the elements", "readonly"),
         _key("lindex key index", 3, lists.lindex, "one element", "readonly"),
@@ -361,9 +449,9 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _ordered("lmpop numkeys key [key ...] (LEFT | RIGHT) [COUNT count]",
                  -4, _AFTER_1, "takes from the first list that exists", "write"),
         _ordered("blpop key [key ...] timeout",
-                 -3, -2, "takes a first element, or waits for one", _WAITS),
+                 -3, -2, "takes a first element, or waits for one", _WAITS, undone_by=b"lpush"),
         _ordered("brpop key [key ...] timeout",
-                 -3, -2, "takes a last element, or waits for one", _WAITS),
+                 -3, -2, "takes a last element, or waits for one", _WAITS, undone_by=b"rpush"),
         _ordered("blmove source destination (LEFT | RIGHT) (LEFT | RIGHT) timeout",
                  6, 2, "`LMOVE` that waits", _MOVES, Trait.CONSUMES),
         _ordered("brpoplpush source destination timeout",
@@ -372,7 +460,8 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
                  -5, _AFTER_2, "`LMPOP` that waits", _WAITS),
     ),
     "hash": (
-        _key("hset key field value [field value ...]", -4, hashes.hset, "sets fields", _WRITE),
+        _key("hset key field value [field value ...]", -4, hashes.hset, "sets fields", _WRITE,
+             Trait.IDEMPOTENT),
         _key("hmset key field value [field value ...]",
              -4, hashes.hmset, "the old name of `HSET`", _WRITE),
         _key("hsetnx key field value", 4, hashes.hsetnx, "sets a field if it is absent", _WRITE),
@@ -381,7 +470,8 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              -3, hashes.hmget, "the values of several fields", _READ),
         _key("hgetall key",
              2, hashes.hgetall, "all fields with their values", "readonly", Trait.SHOWS_MISS),
-        _key("hdel key field [field ...]", -3, hashes.hdel, "removes fields", _ENDS),
+        _key("hdel key field [field ...]", -3, hashes.hdel, "removes fields", _ENDS,
+             Trait.IDEMPOTENT),
         _key("hexists key field", 3, hashes.hexists, "whether a field exists", _READ),
         _key("hkeys key", 2, hashes.hkeys, "the names of all fields", "readonly", Trait.SHOWS_MISS),
         _key("hvals key",
@@ -398,9 +488,10 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              -3, scans.hscan, "fields that match a pattern", "readonly"),
     ),
     "set": (
-        _key("sadd key member [member ...]", -3, hashes.sadd, "adds members", _WRITE),
+        _key("sadd key member [member ...]", -3, hashes.sadd, "adds members", _WRITE,
+             Trait.IDEMPOTENT),
         _key("srem key member [member ...]",
-             -3, hashes.srem, "removes members", _ENDS, Trait.CONSUMES),
+             -3, hashes.srem, "removes members", _ENDS, Trait.CONSUMES, Trait.IDEMPOTENT),
         _key("smembers key", 2, hashes.smembers, "all members", "readonly", Trait.SHOWS_MISS),
         _key("sismember key member", 3, hashes.sismember, "whether it has a member", _READ),
         _key("smismember key member [member ...]",
@@ -430,10 +521,10 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
     ),
     "sorted-set": (
         _key("zadd key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
-             -4, zsets.zadd, "adds members, or changes their scores", _WRITE),
+             -4, zsets.zadd, "adds members, or changes their scores", _WRITE, Trait.IDEMPOTENT),
         _key("zincrby key increment member", 4, zsets.zincrby, "adds to a score", _WRITE),
         _key("zrem key member [member ...]",
-             -3, zsets.zrem, "removes members", _ENDS, Trait.CONSUMES),
+             -3, zsets.zrem, "removes members", _ENDS, Trait.CONSUMES, Trait.IDEMPOTENT),
         _key("zscore key member", 3, zsets.zscore, "the score of a member", _READ),
         _key("zmscore key member [member ...]",
              -3, zsets.zmscore, "the scores of several members", _READ),
@@ -490,8 +581,10 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
                  -5, 2, "stores the result of `ZRANGE`", _GROWS),
         _ordered("zmpop numkeys key [key ...] (MIN | MAX) [COUNT count]",
                  -4, _AFTER_1, "takes from the first sorted set that exists", "write"),
-        _ordered("bzpopmin key [key ...] timeout", -3, -2, "`ZPOPMIN` that waits", _WAITS),
-        _ordered("bzpopmax key [key ...] timeout", -3, -2, "`ZPOPMAX` that waits", _WAITS),
+        _ordered("bzpopmin key [key ...] timeout", -3, -2, "`ZPOPMIN` that waits", _WAITS,
+                 undone_by=b"zadd"),
+        _ordered("bzpopmax key [key ...] timeout", -3, -2, "`ZPOPMAX` that waits", _WAITS,
+                 undone_by=b"zadd"),
         _ordered("bzmpop timeout numkeys key [key ...] (MIN | MAX) [COUNT count]",
                  -5, _AFTER_2, "`ZMPOP` that waits", _WAITS),
     ),
@@ -519,11 +612,13 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _ordered("xgroup (CREATE key group id [MKSTREAM] [ENTRIESREAD count] | DESTROY key group "
                  "| SETID key group id [ENTRIESREAD count] | CREATECONSUMER key group consumer | "
                  "DELCONSUMER key group consumer | RESTORE key [note ...])",
-                 -2, _SECOND, "manages consumer groups", "write", Trait.SUBCOMMANDS),
+                 -2, _SECOND, "manages consumer groups", "write", Trait.SUBCOMMANDS,
+                 Trait.CHECKED_EARLY),
         _ordered("xreadgroup GROUP group consumer [COUNT count] [BLOCK ms] [NOACK] STREAMS key "
                  "[key ...] id [id ...]",
                  -7, _streams, "entries for a consumer; may wait", _WAITS),
-        _ordered("xack key group id [id ...]", -4, 1, "acknowledges delivered entries", _ENDS),
+        _ordered("xack key group id [id ...]", -4, 1, "acknowledges delivered entries", _ENDS,
+                 Trait.IDEMPOTENT),
         _ordered("xpending key group [[IDLE idle-ms] start end count [consumer]]",
                  -3, 1, "those that are not acknowledged", "readonly"),
         _ordered("xclaim key group consumer idle-ms id [id ...] [IDLE idle-ms] [TIME time-ms] "
@@ -532,24 +627,28 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _ordered("xautoclaim key group consumer idle-ms start [COUNT count] [JUSTID]",
                  -6, 1, "the same for all that have waited long", _ENDS),
         _ordered("xinfo (STREAM key [FULL [COUNT count]] | GROUPS key | CONSUMERS key group)",
-                 -2, _SECOND, "describes a stream and its groups", "readonly", Trait.SUBCOMMANDS),
+                 -2, _SECOND, "describes a stream and its groups", "readonly", Trait.SUBCOMMANDS,
+                 Trait.CHECKED_EARLY),
     ),
     "server": (
-        _other("dbsize", 1, "how many keys the database has", "readonly"),
-        _other("flushdb [ASYNC | SYNC]", -1, "deletes all keys of the database", "write"),
-        _other("flushall [ASYNC | SYNC]", -1, "deletes all keys of all databases", "write"),
+        _other("dbsize", 1, "how many keys the database has", "readonly", Trait.LISTS_KEYS),
+        _other("flushdb [ASYNC | SYNC]", -1, "deletes all keys of the database", "write",
+               Trait.FLUSHES),
+        _other("flushall [ASYNC | SYNC]", -1, "deletes all keys of all databases", "write",
+               Trait.FLUSHES),
         _other("command [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command [arg "
                "...]]",
                -1, "the commands of this table", "fast", Trait.SUBCOMMANDS),
         _other("config (GET name [name ...] | RESETSTAT)",
                -2, "`GET` answers what benchmarks and libraries ask for", "fast",
-               Trait.SUBCOMMANDS),
+               Trait.SUBCOMMANDS, plan=_writing_by(b"resetstat")),
         _other("info [section ...]", -1, "version, role, number of keys, memory and load"),
         attrs.evolve(_other("memory (USAGE key [SAMPLES count])",
                             -2, "`USAGE`: the bytes of a key", "readonly", Trait.SUBCOMMANDS),
                      first=2, last=2, step=1),
         _other("slowlog (GET [count] | LEN | RESET)",
-               -2, "the latest slow commands at this node", "fast", Trait.SUBCOMMANDS),
+               -2, "the latest slow commands at this node", "fast", Trait.SUBCOMMANDS,
+               plan=_writing_by(b"reset", otherwise=READS)),
         _other("sentinel (MASTERS | MASTER name | GET-MASTER-ADDR-BY-NAME name | REPLICAS name | "
                "SENTINELS name)",
                -2, "names this node as the master", "fast", Trait.SUBCOMMANDS),
@@ -562,45 +661,51 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _other("discard", 1, "ends it without executing it", "fast", Trait.UNQUEUED),
         _other("watch key [key ...]",
                -2, "lets the next one run only if these keys stay unchanged", "fast",
-               Trait.UNQUEUED),
+               Trait.UNQUEUED, plan=_watching),
         _other("unwatch", 1, "forgets the watched keys"),
     ),
     "scripting": (
         _other("eval script numkeys [key] [arg ...]",
-               -3, "runs a script that uses one key", "write movablekeys"),
+               -3, "runs a script that uses one key", "write movablekeys", Trait.HAS_SOURCE),
         _other("evalsha sha1 numkeys [key] [arg ...]",
                -3, "the same, by the name of the script", "write movablekeys"),
         _other("eval_ro script numkeys [key] [arg ...]",
-               -3, "runs a script that only reads", "readonly movablekeys"),
+               -3, "runs a script that only reads", "readonly movablekeys", Trait.HAS_SOURCE),
         _other("evalsha_ro sha1 numkeys [key] [arg ...]",
                -3, "the same, by its name", "readonly movablekeys"),
         _other("script (LOAD script | EXISTS sha1 [sha1 ...] | FLUSH)",
                -2, "`LOAD`, `EXISTS` and `FLUSH`: the scripts of the cluster", "fast",
-               Trait.SUBCOMMANDS),
+               Trait.SUBCOMMANDS, Trait.PREPARES, plan=_writing_by(b"flush")),
     ),
     "pubsub": (
         _other("publish channel message",
-               3, "sends a message to all clients that listen to a channel"),
+               3, "sends a message to all clients that listen to a channel", plan=_publishing),
         _other("subscribe channel [channel ...]",
-               -2, "listens to channels", "fast", Trait.SUBSCRIBES),
+               -2, "listens to channels", "fast", Trait.SUBSCRIBES, plan=_listening),
         _other("unsubscribe [channel ...]", -1, "ends that", "fast", Trait.SUBSCRIBES),
         _other("psubscribe pattern [pattern ...]",
-               -2, "listens to all channels that match a pattern", "fast", Trait.SUBSCRIBES),
+               -2, "listens to all channels that match a pattern", "fast", Trait.SUBSCRIBES,
+               plan=_listening),
         _other("punsubscribe [pattern ...]", -1, "ends that", "fast", Trait.SUBSCRIBES),
         _other("pubsub (CHANNELS [pattern] | NUMSUB [channel ...] | NUMPAT)",
-               -2, "the channels that clients of all nodes listen to", "fast", Trait.SUBCOMMANDS),
+               -2, "the channels that clients of all nodes listen to", "fast", Trait.SUBCOMMANDS,
+               plan=_counting_listeners),
     ),
     "connection": (
         _other("ping [message]", -1, "answers", "fast", Trait.WHILE_SUBSCRIBED),
         _other("echo message", 2, "answers with its argument"),
         _other("hello [version [AUTH username password] [SETNAME name]]",
-               -1, "chooses the version of the protocol; may authenticate", "fast", Trait.NO_AUTH),
-        _other("auth [username] password", -2, "authenticates", "fast", Trait.NO_AUTH),
-        _other("select index", 2, "chooses one of 16 databases"),
+               -1, "chooses the version of the protocol; may authenticate", "fast", Trait.NO_AUTH,
+               Trait.GREETS),
+        _other("auth [username] password", -2, "authenticates", "fast", Trait.NO_AUTH,
+               Trait.GREETS),
+        _other("select index", 2, "chooses one of 16 databases", "fast", Trait.PREPARES,
+               Trait.GREETS),
         _other("client (ID | INFO | LIST [...] | KILL ... | GETNAME | SETNAME name | SETINFO key "
                "val | NO-EVICT ON)",
-               -2, "names this connection, and tells about it", "fast", Trait.SUBCOMMANDS),
-        _other("readonly", 1, "lets the node answer reads from its own copy"),
+               -2, "names this connection, and tells about it", "fast", Trait.SUBCOMMANDS,
+               Trait.GREETS),
+        _other("readonly", 1, "lets the node answer reads from its own copy", "fast", Trait.GREETS),
         _other("readwrite", 1, "ends that"),
         _other("reset", 1, "makes the connection as new", "fast",
                Trait.NO_AUTH, Trait.UNQUEUED, Trait.WHILE_SUBSCRIBED),
@@ -625,10 +730,6 @@ SEVERAL_KEYS: Final = f"one step over several keys needs {_ORDERED}"
 NEEDS_ORDER: Final = f"ERR '{{}}' needs {_ORDERED}"
 """The answer to a command with `needs_order` in another database, given its name."""
 
-READS: Final = frozenset((Scope.READ,))
-WRITES: Final = frozenset((Scope.WRITE,))
-_BOTH: Final = READS | WRITES
-_RESETS: Final = {"config": b"resetstat", "script": b"flush", "slowlog": b"reset"}
 _KINDS: Final[Mapping[bytes, CommandKind]] = {
     **{each.word: STEP for each in _ALL if each.is_write},
     **{each.word: READ for each in _ALL if "readonly" in each.flags},
@@ -643,26 +744,21 @@ def words_with(trait: Trait) -> frozenset[bytes]:
     return frozenset(each.word for each in _ALL if trait in each.traits)
 
 
+def names_with(trait: Trait) -> frozenset[str]:
+    """The `name` of each command that has a trait."""
+    return frozenset(each.name for each in _ALL if trait in each.traits)
+
+
 def plan_of(command: RedisCommand, words: Sequence[bytes]) -> CommandPlan:
     """The plan of a command that has enough words. Its keys lack the prefix of their database."""
-    kind, name = kind_of(command.word, words, 3), command.name
+    kind = kind_of(command.word, words, 3)
     if kind is SCRIPT:
         return CommandPlan(kind, _BOTH if command.is_write else READS, _counted(2, words))
     if kind is not OTHER:
         keys = command.keys_of(words)
         is_blind = kind is REPLACE or not keys
         return CommandPlan(kind, READS if kind is READ else WRITES if is_blind else _BOTH, keys)
-    if name == "watch":  # the answer to EXEC reveals whether the keys have changed
-        return CommandPlan(kind, READS, words[1:])
-    if name == "publish":
-        return CommandPlan(kind, WRITES, (), words[1:2])
-    if name in ("psubscribe", "subscribe"):
-        return CommandPlan(kind, READS, (), words[1:])
-    if name == "pubsub":
-        return CommandPlan(kind, READS, (), words[2:] if words[1].upper() == b"NUMSUB" else ())
-    if name in _RESETS and words[1].lower() == _RESETS[name]:
-        return CommandPlan(kind, WRITES, ())
-    return CommandPlan(kind, READS if name == "slowlog" else frozenset(), ())
+    return CommandPlan(kind, frozenset(), ()) if command.plan is None else command.plan(words)
 
 
 def kind_of(word: bytes, words: Sequence[bytes] = (), options_at: int = 2) -> CommandKind:

@@ -20,6 +20,7 @@ from cluster.config.redis_ports import PortKind
 from cluster.core.identity.attempts import place_of
 from cluster.core.identity.shared_capacity import SharedCapacity
 from cluster.core.redis.answers import Problem, encoded
+from cluster.core.redis.table import Trait, words_with
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.arrivals import Arrivals, FirstBytes
@@ -77,7 +78,7 @@ MAX_CLIENTS: Final = b"-ERR max number of clients reached\r\n"
 SPEAKS_TLS: Final = b"-ERR this port speaks TLS: connect by rediss://, or with --tls\r\n"
 WAITED_TOO_LONG: Final = b"-TRYAGAIN this node is overloaded: no command was executed\r\n"
 
-_GREETINGS: Final = frozenset((b"auth", b"client", b"hello", b"readonly", b"select"))
+_GREETINGS: Final = words_with(Trait.GREETS)
 _TLS_BEGINS: Final = b"\x16\x03"
 
 

@@ -1,7 +1,6 @@
 """The commands that concern no single key: the connection, all keys, the node."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from functools import partial
 from typing import Final, TypeAlias
 
 import attrs
@@ -14,6 +13,7 @@ from cluster.core.redis.answers import OK, RESP2, RESP3, Answer, Problem, Writte
 from cluster.core.redis.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
 from cluster.core.redis.scans import cursor_in, scan_options
 from cluster.core.redis.syntax import check_flush, measured_key, wrong_subcommand
+from cluster.core.redis.table import CommandFunctions
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import EXPIRY_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
@@ -66,6 +66,8 @@ class Services:
 
 Handler: TypeAlias = Callable[[Services, RespClient, Sequence[bytes]], Awaitable[Answer]]
 """Executes a command, given its arguments. Raises `CommandError` or `ClusterError`."""
+HANDLERS: Final = CommandFunctions[Handler]()
+"""The commands that the client's own node answers."""
 
 
 def wrong_number(name: str) -> Problem:
@@ -76,37 +78,44 @@ def wrong_number(name: str) -> Problem:
 # ---------------------------------------------------------------------- the connection
 
 
+@HANDLERS.executes("ping")
 async def _ping(_: Services, __: RespClient, arguments: Sequence[bytes]) -> Answer:
     if len(arguments) > 1:
         return wrong_number("ping")
     return arguments[0] if arguments else "PONG"
 
 
+@HANDLERS.executes("echo")
 async def _echo(_: Services, __: RespClient, arguments: Sequence[bytes]) -> Answer:
     return arguments[0]
 
 
+@HANDLERS.executes("quit")
 async def _quit(_: Services, client: RespClient, __: Sequence[bytes]) -> Answer:
     client.is_leaving = True
     return OK
 
 
+@HANDLERS.executes("reset")
 async def _reset(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
     await client.enter(reads_own=services.reads_own)
     return "RESET"
 
 
+@HANDLERS.executes("readonly")
 async def _readonly(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
     services.store.local.own.expect()
     client.reads_own = True
     return OK
 
 
+@HANDLERS.executes("readwrite")
 async def _readwrite(_: Services, client: RespClient, __: Sequence[bytes]) -> Answer:
     client.reads_own = False
     return OK
 
 
+@HANDLERS.executes("select")
 async def _select(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     number = integer(arguments[0])
     if not 0 <= number < len(client.port.databases):
@@ -115,6 +124,7 @@ async def _select(_: Services, client: RespClient, arguments: Sequence[bytes]) -
     return OK
 
 
+@HANDLERS.executes("auth")
 async def _auth(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     if len(arguments) > 2:  # noqa: PLR2004 - a user and a password
         raise CommandError(SYNTAX)
@@ -128,6 +138,7 @@ async def _auth(services: Services, client: RespClient, arguments: Sequence[byte
     return OK
 
 
+@HANDLERS.executes("hello")
 async def _hello(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     protocol = client.protocol
     if arguments:
@@ -165,6 +176,7 @@ async def _hello(_: Services, client: RespClient, arguments: Sequence[bytes]) ->
     }
 
 
+@HANDLERS.executes("client")
 async def _client(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     word, *rest = arguments
     what = word.lower().decode("latin-1")
@@ -284,6 +296,7 @@ def _shown(word: bytes) -> str:
 # ---------------------------------------------------------------------- all keys
 
 
+@HANDLERS.executes("scan")
 async def _scan(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     cursor, options = cursor_in(arguments[0]), scan_options(arguments[1:])
     wanted = cursor, min(options.count, LISTED_KEYS_MAX), options.pattern
@@ -294,6 +307,7 @@ async def _scan(services: Services, client: RespClient, arguments: Sequence[byte
     return [b"%d" % page.after, list[Answer](keys)]
 
 
+@HANDLERS.executes("keys")
 async def _keys(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     found = Written()
     async for keys in services.keyspace.pages(client.database, client.identity, 0, arguments[0]):
@@ -301,12 +315,31 @@ async def _keys(services: Services, client: RespClient, arguments: Sequence[byte
     return found
 
 
+@HANDLERS.executes("randomkey")
 async def _randomkey(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
     return await services.keyspace.any_key(client.database, client.identity)
 
 
+@HANDLERS.executes("dbsize")
 async def _dbsize(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
     return await services.keyspace.count(client.database, client.identity)
+
+
+@HANDLERS.executes("flushdb")
+async def _flushdb(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await _flush("flushdb", services, client, arguments)
+
+
+@HANDLERS.executes("flushall")
+async def _flushall(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await _flush("flushall", services, client, arguments)
+
+
+@HANDLERS.executes(FLUSH_OTHERS)
+async def _flush_others(
+    services: Services, client: RespClient, arguments: Sequence[bytes]
+) -> Answer:
+    return await _flush(FLUSH_OTHERS, services, client, arguments)
 
 
 async def _flush(
@@ -333,6 +366,7 @@ def _deleted_in_part(things: str, error: ClusterError) -> Problem:
 # ---------------------------------------------------------------------- scripts
 
 
+@HANDLERS.executes("script")
 async def _script(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     """Scripts are stored as keys, so only clients that may write change those of the cluster."""
     word, *rest = arguments
@@ -369,10 +403,12 @@ async def _flush_scripts(services: Services, client: RespClient, words: Sequence
 # ---------------------------------------------------------------------- channels
 
 
+@HANDLERS.executes("publish")
 async def _publish(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
     return await services.publisher.publish(*arguments)
 
 
+@HANDLERS.executes("pubsub")
 async def _pubsub(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     what, *names = arguments
     survey = services.publisher.survey
@@ -390,32 +426,39 @@ async def _pubsub(services: Services, client: RespClient, arguments: Sequence[by
 # ---------------------------------------------------------------------- the node
 
 
+@HANDLERS.executes("command")
 async def _command(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
     return services.reports.command(arguments)
 
 
+@HANDLERS.executes("config")
 async def _config(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     return services.reports.config(arguments, client)
 
 
+@HANDLERS.executes("info")
 async def _info(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     channels = services.publisher.channels
     command = InfoCommand(services.reports, services.store, services.keyspace, channels, client)
     return await command.answer(arguments)
 
 
+@HANDLERS.executes("slowlog")
 async def _slowlog(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     return services.reports.log.slowlog(client.identity, arguments)
 
 
+@HANDLERS.executes("sentinel")
 async def _sentinel(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     return await services.reports.sentinel(arguments, client.remote, client.port)
 
 
+@HANDLERS.executes("role")
 async def _role(_: Services, __: RespClient, ___: Sequence[bytes]) -> Answer:
     return [b"master", 0, []]
 
 
+@HANDLERS.executes("memory")
 async def _memory(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     key = prefix_of(client.database) + measured_key(arguments)
     (record,) = await services.store.read([key])
@@ -432,37 +475,7 @@ def usage_of(key: bytes, cell: KeyCell) -> int | None:
     return len(key) + record_bytes + RECORD_OVERHEAD_BYTES
 
 
+@HANDLERS.executes("time")
 async def _time(services: Services, _: RespClient, __: Sequence[bytes]) -> Answer:
     wall_ms = services.wall_ms()
     return [b"%d" % (wall_ms // 1000), b"%d" % (wall_ms % 1000 * 1000)]
-
-
-HANDLERS: Final[Mapping[str, Handler]] = {
-    "auth": _auth,
-    "client": _client,
-    "command": _command,
-    "config": _config,
-    "dbsize": _dbsize,
-    "echo": _echo,
-    **{name: partial(_flush, name) for name in ("flushall", "flushdb", FLUSH_OTHERS)},
-    "hello": _hello,
-    "info": _info,
-    "keys": _keys,
-    "memory": _memory,
-    "ping": _ping,
-    "publish": _publish,
-    "pubsub": _pubsub,
-    "quit": _quit,
-    "randomkey": _randomkey,
-    "readonly": _readonly,
-    "readwrite": _readwrite,
-    "reset": _reset,
-    "role": _role,
-    "scan": _scan,
-    "script": _script,
-    "select": _select,
-    "sentinel": _sentinel,
-    "slowlog": _slowlog,
-    "time": _time,
-}
-"""The handlers by command name, for the commands that have no function in the table."""

@@ -20,7 +20,7 @@ from cluster.core.redis.answers import Answer, Problem
 from cluster.core.redis.calls import Call, command_in_script, execute, keyless_in_script
 from cluster.core.redis.cell import CommandError, KeyCell
 from cluster.core.redis.shebang import flags_of
-from cluster.core.redis.table import NEEDS_ORDER, SEVERAL_KEYS, Join, RedisCommand
+from cluster.core.redis.table import NEEDS_ORDER, SEVERAL_KEYS, Join, RedisCommand, Trait
 from cluster.core.storage.record import BYTES, value_of
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.redis.batches import joined
@@ -115,7 +115,7 @@ class Scripts:
 
     async def source_of(self, command: RedisCommand, word: bytes) -> bytes:
         """The script that a command has or names; raises `CommandError` if there is none."""
-        if command.name in ("eval", "eval_ro"):
+        if Trait.HAS_SOURCE in command.traits:
             self.load(word)
             return word
         source = await self.find(word)

@@ -1,11 +1,11 @@
 """Commands about all keys of the database, and MEMORY USAGE."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
 from cluster.core.ordered.commands import layout
-from cluster.core.ordered.commands.keys import KeyRows, KeysFunction, RowCell, key_in
+from cluster.core.ordered.commands.keys import ON_ROWS, KeyRows, RowCell, key_in
 from cluster.core.ordered.commands.members import SPARE_CANDIDATES
 from cluster.core.redis.answers import OK, Answer
 from cluster.core.redis.cell import integer
@@ -34,10 +34,12 @@ def _all(keys: KeyRows, pattern: bytes = b"*") -> list[RowCell]:
     return _living(keys, _seen(keys, keys.candidates(fixed_prefix(pattern)), pattern))
 
 
+@ON_ROWS.executes("keys")
 def _keys(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return [cell.key for cell in _all(keys, arguments[0])]
 
 
+@ON_ROWS.executes("scan")
 def _scan(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     cursor, options = cursor_in(arguments[0]), scan_options(arguments[1:])
     cursor, found = layout.page_of(keys.rows, layout.KEY, cursor, options.count)
@@ -46,6 +48,7 @@ def _scan(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return [b"%d" % cursor, names]
 
 
+@ON_ROWS.executes("randomkey")
 def _randomkey(keys: KeyRows, _: Sequence[bytes]) -> Answer:
     while True:
         found = layout.around(keys.rows, layout.KEY, keys.rng.randbytes(layout.DIGEST_BYTES))
@@ -56,6 +59,7 @@ def _randomkey(keys: KeyRows, _: Sequence[bytes]) -> Answer:
             return keys.rng.choice(cells).key
 
 
+@ON_ROWS.executes("dbsize")
 def _dbsize(keys: KeyRows, _: Sequence[bytes]) -> Answer:
     if keys.prefixes:
         return len(_all(keys))
@@ -63,6 +67,7 @@ def _dbsize(keys: KeyRows, _: Sequence[bytes]) -> Answer:
     return layout.counter(keys.rows, layout.KEY_COUNT)
 
 
+@ON_ROWS.executes("flushdb")
 def _flushdb(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     check_flush(arguments)
     if keys.prefixes:
@@ -73,19 +78,10 @@ def _flushdb(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return OK
 
 
+@ON_ROWS.executes("memory")
 def _memory(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     if (text := help_of("memory", arguments)) is not None:
         return text
     cell = keys.cell(measured_key(arguments))
     samples = integer(arguments[-1]) if arguments[2:] else SAMPLES
     return None if cell.is_absent else cell.size_bytes(samples)
-
-
-FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
-    "keys": _keys,
-    "scan": _scan,
-    "randomkey": _randomkey,
-    "dbsize": _dbsize,
-    "flushdb": _flushdb,
-    "memory": _memory,
-}

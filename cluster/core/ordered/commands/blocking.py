@@ -3,13 +3,12 @@
 Here none of them waits: they answer as within MULTI. `wait_of` says what the caller may wait for.
 """
 
-from collections.abc import Callable, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Sequence
 from typing import Final, TypeAlias
 
 from cluster.core.ordered.commands import streams
 from cluster.core.ordered.commands.elements import RowList
-from cluster.core.ordered.commands.keys import KeyRows, KeysFunction, RowCell
+from cluster.core.ordered.commands.keys import ON_ROWS, KeyRows, RowCell
 from cluster.core.ordered.commands.moves import SIDES, is_first_of, lmove, rpoplpush
 from cluster.core.redis import sorted_sets
 from cluster.core.redis.answers import NO_LIST, Answer
@@ -18,7 +17,6 @@ from cluster.core.redis.table import RedisCommand
 from cluster.core.storage.integers import INTEGER_MAX
 
 _SCORES: Final = (b"MIN", b"MAX")
-_ENDS: Final = {"blmpop": SIDES, "bzmpop": _SCORES}
 _Taker: TypeAlias = Callable[[RowCell, int, bool], Sequence[Answer]]
 """Takes up to a number of members, from the first end or else from the last."""
 
@@ -37,14 +35,14 @@ def wait_of(command: RedisCommand, words: Sequence[bytes]) -> tuple[list[bytes],
         if wanted.block_ms is None:
             return [], 0.0
         return [*wanted.keys], wanted.block_ms / 1000
-    if command.name in _ENDS:
-        names, _, _ = _pop_in(words[2:], _ENDS[command.name])
+    if command.find_keys is not None:  # it counts its keys, and has its timeout before them
+        names, _, _ = _pop_in(words[2:], SIDES if command.group == "list" else _SCORES)
         return [*names], _seconds(words[1])
-    if command.name == "blmove":
-        for word in words[3:5]:
+    if command.last > 0:  # it moves from its first key to its last, and may name their sides
+        for word in words[command.last + 1 : -1]:
             is_first_of(SIDES, word)
-    is_move = command.name in ("blmove", "brpoplpush")
-    return [*words[1 : 2 if is_move else -1]], _seconds(words[-1])
+        return [words[1]], _seconds(words[-1])
+    return [*words[1:-1]], _seconds(words[-1])
 
 
 def group_of(command: RedisCommand, words: Sequence[bytes]) -> bytes | None:
@@ -100,22 +98,58 @@ def _pop_many(
     return NO_LIST
 
 
-def _pop_one(take: _Taker, is_first: bool, keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+def _pop_one(take: _Taker, keys: KeyRows, arguments: Sequence[bytes], *, is_first: bool) -> Answer:
     for key in arguments[:-1]:
         for taken in take(keys.cell(key), 1, is_first):
             return [key, *taken] if isinstance(taken, list) else [key, taken]
     return NO_LIST
 
 
-FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
-    "lmpop": partial(_pop_many, _elements, SIDES),
-    "zmpop": partial(_pop_many, _members, _SCORES),
-    "blmpop": lambda keys, arguments: _pop_many(_elements, SIDES, keys, arguments[1:]),
-    "bzmpop": lambda keys, arguments: _pop_many(_members, _SCORES, keys, arguments[1:]),
-    "blpop": partial(_pop_one, _elements, True),
-    "brpop": partial(_pop_one, _elements, False),
-    "bzpopmin": partial(_pop_one, _members, True),
-    "bzpopmax": partial(_pop_one, _members, False),
-    "blmove": lambda keys, arguments: lmove(keys, arguments[:-1]),
-    "brpoplpush": lambda keys, arguments: rpoplpush(keys, arguments[:-1]),
-}
+@ON_ROWS.executes("lmpop")
+def _lmpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _pop_many(_elements, SIDES, keys, arguments)
+
+
+@ON_ROWS.executes("zmpop")
+def _zmpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _pop_many(_members, _SCORES, keys, arguments)
+
+
+@ON_ROWS.executes("blmpop")
+def _blmpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _lmpop(keys, arguments[1:])
+
+
+@ON_ROWS.executes("bzmpop")
+def _bzmpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _zmpop(keys, arguments[1:])
+
+
+@ON_ROWS.executes("blpop")
+def _blpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _pop_one(_elements, keys, arguments, is_first=True)
+
+
+@ON_ROWS.executes("brpop")
+def _brpop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _pop_one(_elements, keys, arguments, is_first=False)
+
+
+@ON_ROWS.executes("bzpopmin")
+def _bzpopmin(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _pop_one(_members, keys, arguments, is_first=True)
+
+
+@ON_ROWS.executes("bzpopmax")
+def _bzpopmax(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _pop_one(_members, keys, arguments, is_first=False)
+
+
+@ON_ROWS.executes("blmove")
+def _blmove(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return lmove(keys, arguments[:-1])
+
+
+@ON_ROWS.executes("brpoplpush")
+def _brpoplpush(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return rpoplpush(keys, arguments[:-1])

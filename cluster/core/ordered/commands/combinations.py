@@ -5,7 +5,6 @@ that long ones run in slices.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from itertools import islice
 from math import isnan
 from operator import add
@@ -13,7 +12,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
+from cluster.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.core.ordered.commands.members import RowSet, RowSortedSet
 from cluster.core.redis.answers import OK, Answer
 from cluster.core.redis.cell import SYNTAX, CommandError, integer, integer_from
@@ -116,6 +115,37 @@ def _store_sets(operation: _Operation, keys: KeyRows, arguments: Sequence[bytes]
     return _store(keys, arguments[0], RowSet, [(name, None) for name, _ in found])
 
 
+@ON_ROWS.executes("sunion")
+def _sunion(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _sets(_union, keys, arguments)
+
+
+@ON_ROWS.executes("sinter")
+def _sinter(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _sets(_intersection, keys, arguments)
+
+
+@ON_ROWS.executes("sdiff")
+def _sdiff(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _sets(_difference, keys, arguments)
+
+
+@ON_ROWS.executes("sunionstore")
+def _sunionstore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _store_sets(_union, keys, arguments)
+
+
+@ON_ROWS.executes("sinterstore")
+def _sinterstore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _store_sets(_intersection, keys, arguments)
+
+
+@ON_ROWS.executes("sdiffstore")
+def _sdiffstore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _store_sets(_difference, keys, arguments)
+
+
+@ON_ROWS.executes("sintercard")
 def _sintercard(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     stop = 1 + integer_from(1, arguments[0], "ERR numkeys should be greater than 0")
     if stop > len(arguments):
@@ -130,21 +160,26 @@ def _sintercard(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 # ---------------------------------------------------------------------- sorted sets
 
-_OPERATIONS: Final[Mapping[str, _Operation]] = {
-    "union": _union,
-    "inter": _intersection,
-    "diff": _difference,
-}
 _WEIGHED: Final = (b"WEIGHTS", b"AGGREGATE")
-_OPTIONS: Final[Mapping[str, tuple[bytes, ...]]] = {
-    "zunion": (*_WEIGHED, b"WITHSCORES"),
-    "zinter": (*_WEIGHED, b"WITHSCORES"),
-    "zdiff": (b"WITHSCORES",),
-    "zunionstore": _WEIGHED,
-    "zinterstore": _WEIGHED,
-    "zdiffstore": (),
-    "zintercard": (b"LIMIT",),
-}
+
+
+@attrs.define
+class _Combination:
+    """The sources and options of a command that combines sorted sets."""
+
+    sources: list[_Source]
+    join: _Join = add
+    has_scores: bool = False
+    limit: int = 0
+
+    def answer(self, operation: _Operation) -> Answer:
+        """Return the members of the result in the order of their scores."""
+        ranked = sorted((score, name) for name, score in operation(self.sources, self.join))
+        return told(ranked, has_scores=self.has_scores)
+
+    def store(self, operation: _Operation, keys: KeyRows, key: bytes) -> int:
+        """Replace a key by the result; returns how many members that has."""
+        return _store(keys, key, RowSortedSet, list(operation(self.sources, self.join)))
 
 
 def _sources(keys: KeyRows, arguments: Sequence[bytes], command: str) -> Iterator[_Source]:
@@ -158,36 +193,75 @@ def _sources(keys: KeyRows, arguments: Sequence[bytes], command: str) -> Iterato
         yield _Source(cell.collection(RowSet) if is_set else cell.collection(RowSortedSet))
 
 
-def _sorted_sets(command: str, keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    """ZUNION, ZINTER and ZDIFF, also with STORE, and ZINTERCARD."""
-    stores = command.endswith("store")
-    sources = list(_sources(keys, arguments[stores:], command))
-    words = iter(arguments[stores + 1 + len(sources) :])
-    join, has_scores, limit = _JOINS[b"SUM"], False, 0
+def _combination_in(
+    keys: KeyRows, arguments: Sequence[bytes], command: str, *allowed: bytes
+) -> _Combination:
+    """Read the arguments from `numkeys` on, given the options that the command allows."""
+    sources = list(_sources(keys, arguments, command))
+    combination = _Combination(sources)
+    words = iter(arguments[1 + len(sources) :])
     for option in map(bytes.upper, words):
         wanted = {b"WEIGHTS": len(sources), b"WITHSCORES": 0}.get(option, 1)
         values = list(islice(words, wanted))
-        if option not in _OPTIONS[command] or len(values) < wanted:
+        if option not in allowed or len(values) < wanted:
             raise CommandError(SYNTAX)
         if option == b"WEIGHTS":
             for source, value in zip(sources, values, strict=True):
                 source.weight = score_in(value, "ERR weight value is not a float")
         elif option == b"WITHSCORES":
-            has_scores = True
+            combination.has_scores = True
         elif option == b"LIMIT":
-            limit = integer_from(0, values[0], _NEGATIVE_LIMIT)
+            combination.limit = integer_from(0, values[0], _NEGATIVE_LIMIT)
         elif values[0].upper() in _JOINS:
-            join = _JOINS[values[0].upper()]
+            combination.join = _JOINS[values[0].upper()]
         else:
             raise CommandError(SYNTAX)
-    found = _OPERATIONS[command[1:].removesuffix("store").removesuffix("card")](sources, join)
-    if stores:
-        return _store(keys, arguments[0], RowSortedSet, list(found))
-    if command == "zintercard":
-        return _count(found, limit)
-    return told(sorted((score, name) for name, score in found), has_scores=has_scores)
+    return combination
 
 
+@ON_ROWS.executes("zunion")
+def _zunion(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    combination = _combination_in(keys, arguments, "zunion", *_WEIGHED, b"WITHSCORES")
+    return combination.answer(_union)
+
+
+@ON_ROWS.executes("zinter")
+def _zinter(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    combination = _combination_in(keys, arguments, "zinter", *_WEIGHED, b"WITHSCORES")
+    return combination.answer(_intersection)
+
+
+@ON_ROWS.executes("zdiff")
+def _zdiff(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    combination = _combination_in(keys, arguments, "zdiff", b"WITHSCORES")
+    return combination.answer(_difference)
+
+
+@ON_ROWS.executes("zunionstore")
+def _zunionstore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    combination = _combination_in(keys, arguments[1:], "zunionstore", *_WEIGHED)
+    return combination.store(_union, keys, arguments[0])
+
+
+@ON_ROWS.executes("zinterstore")
+def _zinterstore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    combination = _combination_in(keys, arguments[1:], "zinterstore", *_WEIGHED)
+    return combination.store(_intersection, keys, arguments[0])
+
+
+@ON_ROWS.executes("zdiffstore")
+def _zdiffstore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    combination = _combination_in(keys, arguments[1:], "zdiffstore")
+    return combination.store(_difference, keys, arguments[0])
+
+
+@ON_ROWS.executes("zintercard")
+def _zintercard(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    combination = _combination_in(keys, arguments, "zintercard", b"LIMIT")
+    return _count(_intersection(combination.sources, add), combination.limit)
+
+
+@ON_ROWS.executes("zrangestore")
 def _zrangestore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     found = range_to_store(keys.cell(arguments[1]), arguments[2:])
     return _store(keys, arguments[0], RowSortedSet, [(name, score) for score, name in found])
@@ -205,28 +279,19 @@ def _texts(keys: KeyRows, names: Sequence[bytes]) -> Iterator[bytes | None]:
         yield keys.cell(name).text()
 
 
+@ON_ROWS.executes("pfadd")
 def _pfadd(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     keys.rows.spend(SKETCH_STEPS)
     return pfadd(keys.cell(arguments[0]), _elements(keys, arguments[1:]))
 
 
+@ON_ROWS.executes("pfcount")
 def _pfcount(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return count_of(_texts(keys, arguments))
 
 
+@ON_ROWS.executes("pfmerge")
 def _pfmerge(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     text = merged(_texts(keys, arguments))
     keys.cell(arguments[0]).put(text)
     return OK
-
-
-FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
-    **{f"s{name}": partial(_sets, each) for name, each in _OPERATIONS.items()},
-    **{f"s{name}store": partial(_store_sets, each) for name, each in _OPERATIONS.items()},
-    **{name: partial(_sorted_sets, name) for name in _OPTIONS},
-    "sintercard": _sintercard,
-    "zrangestore": _zrangestore,
-    "pfadd": _pfadd,
-    "pfcount": _pfcount,
-    "pfmerge": _pfmerge,
-}

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import Final
 
-from cluster.core.ordered.commands import (
+from cluster.core.ordered.commands import (  # noqa: F401 - they add their commands to `ON_ROWS`
     all_keys,
     blocking,
     combinations,
@@ -16,7 +16,7 @@ from cluster.core.ordered.commands import (
 )
 from cluster.core.ordered.commands.elements import RowList
 from cluster.core.ordered.commands.entries import RowStream
-from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
+from cluster.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.core.ordered.commands.members import RowSortedSet
 from cluster.core.ordered.rows import Rows
 from cluster.core.redis.answers import OK, Answer
@@ -30,29 +30,19 @@ DUE_MAX: Final = 10_000
 """So many expired keys are deleted in the order of their rows, so that neighbours share pages."""
 
 
+@ON_ROWS.executes("mget")
 def _mget(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     cells = map(keys.cell, arguments)
     return [cell.text() if cell.type_name() == "string" else None for cell in cells]
 
 
+@ON_ROWS.executes("mset")
 def _mset(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     for key, value in pairs_of(arguments, "mset"):
         keys.cell(key).replace(value)
     return OK
 
 
-_FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
-    "mget": _mget,
-    "mset": _mset,
-    **all_keys.FUNCTIONS,
-    **blocking.FUNCTIONS,
-    **combinations.FUNCTIONS,
-    **moves.FUNCTIONS,
-    **streams.FUNCTIONS,
-    **groups.FUNCTIONS,
-    **stream_reports.FUNCTIONS,
-}
-"""The commands that are more than the function of the table on each key."""
 _POPPED: Final[Mapping[tuple[str, str], type]] = {
     ("list", "list"): RowList,
     ("sorted-set", "zset"): RowSortedSet,
@@ -63,7 +53,7 @@ _POPPED: Final[Mapping[tuple[str, str], type]] = {
 
 def runs(command: RedisCommand) -> bool:
     """Whether `Database.call` executes a command: all that concern the keys of one database."""
-    return command.function is not None or command.name in _FUNCTIONS
+    return command.function is not None or command.name in ON_ROWS
 
 
 class Database:
@@ -120,7 +110,7 @@ class Database:
         keys = self._keys
         if "blocking" in command.flags and command.is_write:
             blocking.wait_of(command, words)  # checks the timeout
-        if own := _FUNCTIONS.get(command.name):
+        if own := ON_ROWS.get(command.name):
             return own(keys, words[1:])
         assert command.function is not None, "see `runs`"
         if command.join is Join.SUM:

@@ -1,11 +1,11 @@
 """Commands that change consumer groups."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import islice, takewhile
 from typing import Final
 
 from cluster.core.ordered.commands.entries import RowStream
-from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
+from cluster.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.core.ordered.commands.stream_notes import (
     ID,
     ID_MAX,
@@ -51,6 +51,7 @@ def group_at(
     raise CommandError(error.format(*(x.decode(errors="surrogateescape") for x in (key, name))))
 
 
+@ON_ROWS.executes("xgroup")
 def _xgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     if text := help_of("xgroup", arguments) or misuse_of("xgroup", arguments):
         return text
@@ -118,6 +119,7 @@ def _visit(stream: RowStream, group: bytes, name: bytes, wall_ms: int, *, got: o
         notes.note_visit(group, name, wall_ms)
 
 
+@ON_ROWS.executes("xreadgroup")
 def _xreadgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     wanted, found = read_in(arguments, "xreadgroup"), MapOfPairs()
     error = f"{_NO_KEY_OR_GROUP} in XREADGROUP with GROUP option"
@@ -163,12 +165,14 @@ def _hand_over(stream: RowStream, old: PendingEntry, to: bytes, at_ms: int, coun
     stream.notes.put(PendingEntry(old.group, to, old.entry_id, at_ms, min(count, INTEGER_MAX)))
 
 
+@ON_ROWS.executes("xack")
 def _xack(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     key, name, *ids = arguments
     notes = keys.cell(key).collection(RowStream).notes
     return sum(notes.acknowledge(name, id_in(each)) for each in ids) if notes.group(name) else 0
 
 
+@ON_ROWS.executes("xclaim")
 def _xclaim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     key, name, consumer, least, *rest = arguments
     (stream, group), now, claimed = group_at(keys, key, name), keys.wall_ms, list[Answer]()
@@ -210,6 +214,7 @@ def _claim_options(words: Sequence[bytes], wall_ms: int) -> dict[str, int]:
     return options
 
 
+@ON_ROWS.executes("xautoclaim")
 def _xautoclaim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     (key, name, consumer, least, start), options = arguments[:5], iter(arguments[5:])
     idle_ms = integer_from(INTEGER_MIN, least, "ERR Invalid min-idle-time argument for XAUTOCLAIM")
@@ -235,12 +240,3 @@ def _xautoclaim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
             break
     _visit(stream, name, consumer, keys.wall_ms, got=claimed)
     return [id_text(next((each.entry_id for each in pending), 0)), claimed, deleted]
-
-
-FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
-    "xgroup": _xgroup,
-    "xreadgroup": _xreadgroup,
-    "xack": _xack,
-    "xclaim": _xclaim,
-    "xautoclaim": _xautoclaim,
-}

@@ -19,6 +19,7 @@ from cluster.core.ordered.rows import Rows
 from cluster.core.redis.answers import Answer, Problem
 from cluster.core.redis.cell import TOO_LONG, WRONG_TYPE, CommandError
 from cluster.core.redis.packed import Hash, List, Set, SortedSet
+from cluster.core.redis.table import CommandFunctions
 from cluster.core.values import KEY_BYTES_MAX
 
 NAMES_MIN: Final = 100
@@ -270,3 +271,5 @@ class RowCell:
 
 KeysFunction: TypeAlias = Callable[[KeyRows, Sequence[bytes]], Answer]
 """Executes a command, given its arguments."""
+ON_ROWS: Final = CommandFunctions[KeysFunction]()
+"""The commands that are more here than the `function` of their row on each key."""

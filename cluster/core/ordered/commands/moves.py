@@ -1,11 +1,10 @@
 """Commands that move or copy a value or a member to another key, and MSETNX."""
 
-from collections.abc import Mapping, Sequence
-from functools import partial
+from collections.abc import Sequence
 from typing import Final
 
 from cluster.core.ordered.commands.elements import RowList
-from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
+from cluster.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.core.redis import hashes
 from cluster.core.redis.answers import OK, Answer
 from cluster.core.redis.cell import SYNTAX, CommandError
@@ -22,7 +21,7 @@ def is_first_of(choices: tuple[bytes, bytes], word: bytes) -> bool:
     return word.upper() == choices[0]
 
 
-def _rename(keys: KeyRows, arguments: Sequence[bytes], *, replaces: bool) -> Answer:
+def _move_key(keys: KeyRows, arguments: Sequence[bytes], *, replaces: bool) -> Answer:
     source = keys.cell(arguments[0])
     if source.is_absent:
         raise CommandError(NO_KEY)
@@ -33,6 +32,17 @@ def _rename(keys: KeyRows, arguments: Sequence[bytes], *, replaces: bool) -> Ans
     return OK if replaces else int(is_moved)
 
 
+@ON_ROWS.executes("rename")
+def _rename(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _move_key(keys, arguments, replaces=True)
+
+
+@ON_ROWS.executes("renamenx")
+def _renamenx(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _move_key(keys, arguments, replaces=False)
+
+
+@ON_ROWS.executes("copy")
 def _copy(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     options = [word.upper() for word in arguments[2:]]
     if b"DB" in options[:-1]:
@@ -48,6 +58,7 @@ def _copy(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return 1
 
 
+@ON_ROWS.executes("msetnx")
 def _msetnx(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     pairs = hashes.pairs_of(arguments, "msetnx")
     if not all(keys.cell(key).is_absent for key, _ in pairs):
@@ -57,6 +68,7 @@ def _msetnx(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return 1
 
 
+@ON_ROWS.executes("lmove")
 def lmove(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     """LMOVE source destination LEFT | RIGHT LEFT | RIGHT."""
     from_left, to_left = (is_first_of(SIDES, word) for word in arguments[2:])
@@ -73,11 +85,13 @@ def lmove(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return moved[0]
 
 
+@ON_ROWS.executes("rpoplpush")
 def rpoplpush(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     """RPOPLPUSH source destination."""
     return lmove(keys, [*arguments, b"RIGHT", b"LEFT"])
 
 
+@ON_ROWS.executes("smove")
 def _smove(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     source, member = keys.cell(arguments[0]), arguments[2:]
     if source.is_absent:
@@ -90,14 +104,3 @@ def _smove(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
         return 0
     hashes.sadd(target, member)
     return 1
-
-
-FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
-    "rename": partial(_rename, replaces=True),
-    "renamenx": partial(_rename, replaces=False),
-    "copy": _copy,
-    "msetnx": _msetnx,
-    "lmove": lmove,
-    "rpoplpush": rpoplpush,
-    "smove": _smove,
-}

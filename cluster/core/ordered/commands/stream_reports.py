@@ -1,12 +1,12 @@
 """XPENDING and XINFO: reports on a stream and its consumer groups."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from itertools import islice
 from typing import Final
 
 from cluster.core.ordered.commands.entries import RowStream
 from cluster.core.ordered.commands.groups import NO_GROUP, group_at
-from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
+from cluster.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.core.ordered.commands.stream_notes import ID_MAX, UNKNOWN, StreamGroup, id_text
 from cluster.core.ordered.commands.streams import bound_in, told
 from cluster.core.redis.answers import NO_LIST, Answer
@@ -18,6 +18,7 @@ LISTED: Final = 10
 """The default COUNT of XINFO STREAM FULL."""
 
 
+@ON_ROWS.executes("xpending")
 def _xpending(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     (key, name, *rest), idle_ms = arguments, 0
     if not rest:
@@ -46,6 +47,7 @@ def _summary(stream: RowStream, group: bytes) -> Answer:
     return [sum(counts.values()), *ends, [[name, b"%d" % counts[name]] for name in sorted(counts)]]
 
 
+@ON_ROWS.executes("xinfo")
 def _xinfo(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     if text := help_of("xinfo", arguments) or misuse_of("xinfo", arguments):
         return text
@@ -132,6 +134,3 @@ def _whole_group(stream: RowStream, group: StreamGroup, count: int | None) -> An
         for x in stream.notes.consumers(group.name)
     ]
     return {b"name": group.name, **_progress(stream, group), **pending(), b"consumers": consumers}
-
-
-FUNCTIONS: Final[Mapping[str, KeysFunction]] = {"xpending": _xpending, "xinfo": _xinfo}

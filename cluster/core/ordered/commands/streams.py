@@ -1,15 +1,14 @@
 """Commands on the entries of streams. Trimming is exact, also with `~`."""
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final
 
 import attrs
 
 from cluster.core.ordered.commands.entries import RowStream
-from cluster.core.ordered.commands.keys import KeyRows, KeysFunction
+from cluster.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.core.ordered.commands.stream_notes import ID_MAX, SEQUENCES, id_in, id_text
 from cluster.core.redis.answers import NO_LIST, Answer, MapOfPairs
 from cluster.core.redis.cell import SYNTAX, CommandError, integer, integer_from
@@ -98,6 +97,7 @@ def _not_negative(text: bytes, option: str) -> int:
     return number
 
 
+@ON_ROWS.executes("xadd")
 def _xadd(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     options = _Options()
     given, *words = options.read(arguments[1:], is_add=True) or [b"*"]
@@ -127,6 +127,7 @@ def _xadd(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return id_text(entry_id)
 
 
+@ON_ROWS.executes("xtrim")
 def _xtrim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     options = _Options()
     if options.read(arguments[1:], is_add=False):
@@ -139,6 +140,7 @@ def _xtrim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return removed
 
 
+@ON_ROWS.executes("xdel")
 def _xdel(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     cell = keys.cell(arguments[0])
     stream = cell.collection(RowStream)
@@ -151,6 +153,7 @@ def _xdel(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 # ---------------------------------------------------------------------- reading
 
 
+@ON_ROWS.executes("xlen")
 def _xlen(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     return len(keys.cell(arguments[0]).collection(RowStream))
 
@@ -167,7 +170,17 @@ def bound_in(text: bytes, *, is_start: bool) -> int:
     return entry_id
 
 
-def _xrange(keys: KeyRows, arguments: Sequence[bytes], *, is_reversed: bool) -> Answer:
+@ON_ROWS.executes("xrange")
+def _xrange(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _entries_between(keys, arguments, is_reversed=False)
+
+
+@ON_ROWS.executes("xrevrange")
+def _xrevrange(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    return _entries_between(keys, arguments, is_reversed=True)
+
+
+def _entries_between(keys: KeyRows, arguments: Sequence[bytes], *, is_reversed: bool) -> Answer:
     start, end = arguments[1:3][:: -1 if is_reversed else 1]
     first, last, count = bound_in(start, is_start=True), bound_in(end, is_start=False), None
     for at in range(3, len(arguments), 2):
@@ -239,6 +252,7 @@ def _halves(words: Sequence[bytes], name: str) -> tuple[Sequence[bytes], Sequenc
     return words[:half], words[half:]
 
 
+@ON_ROWS.executes("xread")
 def _xread(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     wanted, found = read_in(arguments), MapOfPairs()
     for key, text in zip(wanted.keys, wanted.ids, strict=True):
@@ -247,14 +261,3 @@ def _xread(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
         if entries := told(stream.between(seen + 1, ID_MAX), wanted.count):
             found.append([key, entries])
     return found or NO_LIST
-
-
-FUNCTIONS: Final[Mapping[str, KeysFunction]] = {
-    "xadd": _xadd,
-    "xtrim": _xtrim,
-    "xdel": _xdel,
-    "xlen": _xlen,
-    "xrange": partial(_xrange, is_reversed=False),
-    "xrevrange": partial(_xrange, is_reversed=True),
-    "xread": _xread,
-}

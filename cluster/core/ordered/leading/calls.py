@@ -13,13 +13,13 @@ from cluster.core.redis.answers import Answer, Problem, pieces
 from cluster.core.redis.calls import command_in_script, keyless_in_script
 from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.shebang import flags_of
-from cluster.core.redis.table import RedisCommand, Trait
+from cluster.core.redis.table import RedisCommand, Trait, names_with
 
 FULL: Final = Problem(
     "OOM command not allowed when used memory > 'maxmemory': a node is at --memory-max or at "
     "its container's limit, and ordered databases are never evicted"
 )
-SCRIPTS: Final = frozenset(("eval", "eval_ro"))
+SCRIPTS: Final = names_with(Trait.HAS_SOURCE)
 
 PIECE_STEPS: Final = 200
 """The work of writing a full piece of an answer."""

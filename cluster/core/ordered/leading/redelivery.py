@@ -26,10 +26,7 @@ PUT_BACK_MS: Final = 10_000
 LATE_RECORD_MS: Final = 600_000
 LATE_RECORD_PLACES: Final = 100
 """For so long, a record removes a task that was put back, if it is so near the front."""
-PUSHES: Final = {
-    b"blpop": b"lpush", b"brpop": b"rpush", b"rpop": b"rpush",
-    b"bzpopmin": b"zadd", b"bzpopmax": b"zadd",
-}  # fmt: skip
+PUSHES: Final = {each.word: each.undone_by for each in COMMANDS.values() if each.undone_by}
 """The pops that can be undone, and how."""
 PUT_BACK_MAX: Final = 8
 """Elements that are put back in one commit; each may be as large as a value."""

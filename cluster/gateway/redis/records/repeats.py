@@ -13,7 +13,7 @@ from typing import Final
 
 from cluster.core.ordered.transactions import Transaction, TransactionKind, Words, command_of
 from cluster.core.redis.answers import NO_LIST, Answer, Problem
-from cluster.core.redis.table import REPLACE, kind_of
+from cluster.core.redis.table import REPLACE, Trait, kind_of, words_with
 
 REPEATED_CODES: Final = ("CLUSTERDOWN", "LOADING", "NOAUTH", "TRYAGAIN", "WRONGPASS")
 REPEATED_STARTS: Final = tuple(f"-{code} ".encode() for code in REPEATED_CODES)
@@ -25,7 +25,7 @@ PACKET_BYTES: Final = 1200
 _NOT_TO_REPEAT: Final = b"-ERR this command has failed, but others of its pipeline may be done: "
 _FRAMING_BYTES: Final = 8
 """About what the protocol adds to each word."""
-_IDEMPOTENT: Final = frozenset(b"del expire hdel hset sadd srem xack zadd zrem".split())
+_IDEMPOTENT: Final = words_with(Trait.IDEMPOTENT)
 
 
 class PipelineState(enum.Enum):

@@ -15,7 +15,7 @@ from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.calls import discarded
 from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.syntax import measured_key
-from cluster.core.redis.table import SCRIPT, RedisCommand, Trait, kind_of
+from cluster.core.redis.table import SCRIPT, RedisCommand, Trait, kind_of, names_with
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.access.buffer_limit import REMEDY, Held
 from cluster.gateway.redis.batches import AnswerRoom, answer_of
@@ -54,8 +54,7 @@ HANDLED_AT_ONCE: Final = 500
 NO_ROOM: Final = f"OOM this node has no room for this transaction beside other clients: {REMEDY}"
 NO_ROOM_TO_WATCH: Final = Problem(f"OOM this node has no room for more watched keys: {REMEDY}")
 
-_AT_ONCE: Final = frozenset(("script", "select"))
-"""Commands that are executed while the plan is made, since those behind them depend on them."""
+_AT_ONCE: Final = names_with(Trait.PREPARES)
 
 _Queue: TypeAlias = list[tuple[RedisCommand, Sequence[bytes]]]
 

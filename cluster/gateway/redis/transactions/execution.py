@@ -37,7 +37,7 @@ from cluster.core.redis.calls import (
     why_discarded,
 )
 from cluster.core.redis.cell import KeyCell, cell_of
-from cluster.core.redis.table import SEVERAL_KEYS
+from cluster.core.redis.table import SEVERAL_KEYS, Trait, words_with
 from cluster.core.storage.record import HEADER_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.telemetry.metrics import Registry
@@ -77,7 +77,7 @@ TOGETHER_MAX: Final = 32
 
 _OUTCOMES: Final = {Effect.NONE: "refused", Effect.UNKNOWN: "unknown", Effect.PARTIAL: "partial"}
 _INTERRUPTED: Final = Problem("ERR the script may or may not have taken effect", Effect.UNKNOWN)
-_DELETES: Final = frozenset((b"del", b"unlink"))
+_DELETES: Final = words_with(Trait.DELETES)
 _WARNINGS: Final = {
     "several_keys": "uses several keys: others can see one of them changed before the next",
     "watch_across_keys": "uses WATCH with several keys: a change just before a write can be missed",

@@ -14,14 +14,14 @@ import attrs
 
 from cluster.core.redis.answers import Answer
 from cluster.core.redis.calls import CALLS_MAX, OVERHEAD_BYTES_MAX, WORDS_MAX, Call, body_of_calls
-from cluster.core.redis.table import Join, RedisCommand
+from cluster.core.redis.table import Join, RedisCommand, Trait, names_with
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.gateway.redis.batches import Job, KeyStep, Place, Several
 from cluster.gateway.redis.keyspace import prefix_of
 from cluster.gateway.redis.scripts import Script, ScriptRun
 
-FLUSHES: Final = frozenset(("flushall", "flushdb"))
-LISTINGS: Final = frozenset(("dbsize", "keys", "randomkey", "scan"))
+FLUSHES: Final = names_with(Trait.FLUSHES)
+LISTINGS: Final = names_with(Trait.LISTS_KEYS)
 
 USAGE: Final = (b"memory",)
 """Stands for MEMORY USAGE among the calls of a step."""
