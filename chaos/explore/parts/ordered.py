@@ -22,7 +22,7 @@ from chaos.explore.world import World, WorldPart
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ordered.databases import OrderedDatabases
 from cluster.core.ordered.flows import Flows, KeysListed, ListKeys, OrderedCounts, OrderedLimits
-from cluster.core.ordered.sender import PendingTransaction
+from cluster.core.ordered.sending.pending import PendingTransaction
 from cluster.core.ordered.transactions import Ending, Transaction, TransactionOutcome
 from cluster.core.redis.answers import decoded
 from cluster.core.replication.context import Effects
@@ -83,7 +83,7 @@ class Ordered(WorldPart):
     def do_lead(self, name: str, leader: str) -> None:
         """Let a node take over if the register names this leader, as when that has asked it to."""
         if node := self.world.awake(name):
-            self._databases[name].timed().sender(DATABASE).lead_instead(leader)
+            self._databases[name].timed().sender(DATABASE).route.lead_instead(leader)
             node.settle()
 
     def do_sweep_pages(self, name: str, ms: str = "0") -> None:
@@ -285,7 +285,7 @@ class _Databases(Extension):
     def sweep(self, listing_s: float) -> None:
         """Begin a sweep, if this node leads. From now on, lists take this time."""
         self._listing_s = listing_s
-        if space := self.timed().sender(DATABASE)._space:  # noqa: SLF001 - in place of its timer
+        if space := self.timed().sender(DATABASE).route._space:  # noqa: SLF001 - in place of its timer
             space.sweep_soon(0.0)
 
     def _on_part(self, frame: QueuedFrame, part: OrderedPart) -> None:

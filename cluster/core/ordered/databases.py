@@ -9,7 +9,9 @@ from cluster.core.ordered.leading.checkpoints import LoadedTree
 from cluster.core.ordered.leading.queues import SEARCH_S, DatabaseQueues, QueueWatch
 from cluster.core.ordered.names import register_key
 from cluster.core.ordered.parts import PartJoiner, parts_of
-from cluster.core.ordered.sender import CHECK_S, DatabaseSender
+from cluster.core.ordered.sending.checks import CHECK_S
+from cluster.core.ordered.sending.relays import DIRECT
+from cluster.core.ordered.sending.sender import DatabaseSender
 from cluster.core.ordered.storing import (
     DatabaseStore,
     StoreFailedError,
@@ -86,7 +88,7 @@ class OrderedDatabases:
         for database in found:
             owners = flows.owners_of(register_key(database))
             if database in self.used or flows.node in owners or not owners:
-                self.sender(database).check_soon()
+                self.sender(database).checks.schedule()
 
     def on_part(self, node: NodeId, part: OrderedPart) -> None:
         """Take a message of another node; raises `UnpackError` if it is none."""
@@ -98,9 +100,9 @@ class OrderedDatabases:
     def _route(self, node: NodeId, database: int, message: OrderedMessage) -> None:
         flows = self.flows
         if not isinstance(message, Relayed):
-            self._take(node, database, message, "")
+            self._take(node, database, message, DIRECT)
         elif message.target == flows.node:
-            relay = "" if node == message.origin else node
+            relay = DIRECT if node == message.origin else node
             self._take(message.origin, database, message.message, relay)
         elif message.target in flows.reachable:
             flows.counts.relayed += 1
@@ -113,7 +115,7 @@ class OrderedDatabases:
         flows, sender = self.flows, self.used.get(database)
         leader = sender.leader if sender and sender.leader and not sender.leader.has_ended else None
         if isinstance(message, TransactionBatch):
-            self.sender(database).relays[node] = relay
+            self.sender(database).relays.use(node, relay)
             if leader:
                 leader.take(node, message)
             else:
@@ -126,7 +128,7 @@ class OrderedDatabases:
         elif isinstance(message, LeadInstead):
             has_room = flows.limits.value_max >= message.value_max
             if flows.may_lead and has_room and flows.has_lua >= message.has_lua:
-                self.sender(database).lead_instead(node)
+                self.sender(database).route.lead_instead(node)
         elif sender or isinstance(message, CheckRecords):
             self.sender(database).on_message(node, message, relay)
 
@@ -134,7 +136,7 @@ class OrderedDatabases:
         """Note that a node cannot be reached."""
         self._joiner.forget(node)
         for sender in self.used.values():
-            sender.on_down(node)
+            sender.route.on_down(node)
 
     def run(self) -> dict[NodeId, list[OrderedPart]]:
         """Do all that can be done now; returns the messages for other nodes."""
@@ -145,9 +147,13 @@ class OrderedDatabases:
             for node, database, message in messages:
                 if node == flows.node:
                     self._route(node, database, message)
-                elif type(message) is not Relayed and (by := self.used[database].relays.get(node)):
-                    flows.send(by, database, Relayed(flows.node, node, message))
+                elif relay := self._relay_for(node, database, message):
+                    flows.send(relay, database, Relayed(flows.node, node, message))
                 else:
                     parts.setdefault(node, []).extend(parts_of(database, message))
             flows.run()
         return parts
+
+    def _relay_for(self, node: NodeId, database: int, message: OrderedMessage) -> NodeId:
+        """Return the relay for a message to a node, or `DIRECT`. No message is relayed twice."""
+        return DIRECT if type(message) is Relayed else self.used[database].relays.way_to(node)

@@ -29,7 +29,8 @@ from cluster.core.ordered.flows import (
 )
 from cluster.core.ordered.head import VALUE_BYTES_MIN, head_of
 from cluster.core.ordered.packing import UnpackError
-from cluster.core.ordered.sender import DatabaseSender, PendingTransaction
+from cluster.core.ordered.sending.pending import PendingTransaction
+from cluster.core.ordered.sending.sender import DatabaseSender
 from cluster.core.ordered.storing import DatabaseStore, StoreFailedError, used_databases
 from cluster.core.ordered.transactions import (
     Ending,

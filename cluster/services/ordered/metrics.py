@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from cluster.core.ordered.flows import OrderedCounts
-from cluster.core.ordered.sender import DatabaseSender
+from cluster.core.ordered.sending.sender import DatabaseSender
 from cluster.core.telemetry.metrics import CounterRow, Registry
 
 _FAILED: Final = "ordered_failures", "Transactions of this node's clients that have failed, by how."

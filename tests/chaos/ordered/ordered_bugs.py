@@ -7,7 +7,6 @@ import attrs
 
 from chaos.world import ordered
 from cluster.core.eviction import victims
-from cluster.core.ordered import sender
 from cluster.core.ordered.commands import combinations
 from cluster.core.ordered.confirmations import PopConfirmations
 from cluster.core.ordered.head import Head
@@ -16,6 +15,7 @@ from cluster.core.ordered.leading.checkpoints import Checkpoints
 from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.waiters import Waiters
 from cluster.core.ordered.rows import Rows
+from cluster.core.ordered.sending import relays
 from cluster.core.ordered.snapshots import Snapshot
 from cluster.core.ordered.storing import DatabaseStore
 from cluster.gateway.redis.ordered import OrderedCommands
@@ -83,7 +83,7 @@ def nobody_is_woken():
 
 
 def no_relay_is_tried():
-    return patch.object(sender, "RELAYS_MAX", 0)
+    return patch.object(relays, "RELAYS_MAX", 0)
 
 
 def clients_never_leave():

@@ -17,7 +17,7 @@ from cluster.core.ordered.flows import Flows, KeysListed, ListKeys, OrderedCount
 from cluster.core.ordered.head import head_of
 from cluster.core.ordered.leading import leader, space
 from cluster.core.ordered.names import page_prefix, register_key
-from cluster.core.ordered.sender import PendingTransaction
+from cluster.core.ordered.sending.pending import PendingTransaction
 from cluster.core.ordered.storing import DatabaseStore
 from cluster.core.ordered.transactions import Ending, Transaction
 from cluster.core.ordered.tree import MissingPagesError, PageCache

@@ -6,7 +6,7 @@ import pytest
 from cluster.core.ordered import flows, transactions
 from cluster.core.ordered.leading.checkpoints import CACHES_MAX
 from cluster.core.ordered.parts import parts_of
-from cluster.core.ordered.sender import PendingTransaction
+from cluster.core.ordered.sending.pending import PendingTransaction
 from cluster.core.ordered.transactions import Ending, Transaction, TransactionBatch, TransactionKind
 from cluster.core.ordered.tree import PageCache
 from tests.core.ordered import test_hostile_store as hostile
@@ -37,7 +37,7 @@ def send_as_0_2_0(world, leader, number, *commands):
 
 
 def let_n3_lead(world):
-    world.at(world.nodes["n3"], lambda: world.nodes["n3"].sender(16).lead_instead("n1"))
+    world.at(world.nodes["n3"], lambda: world.nodes["n3"].sender(16).route.lead_instead("n1"))
     world.run_for(0.5)
     assert world.counts.takeovers == 2
 

@@ -284,7 +284,7 @@ async def test_a_replaced_leader_that_is_idle_keeps_the_pages_of_a_running_backu
         for turn in range(12):
             await trio.sleep(5)
             if turn == 3:
-                actor_of(cluster, "n2")._core.sender(16).lead_instead("n1")
+                actor_of(cluster, "n2")._core.sender(16).route.lead_instead("n1")
             await at(cluster, "n2", "ordered", ReadHead(16, keep_s=20))
             assert await at(cluster, "n2", "ordered", ReadPages(16, [root]))
 
@@ -393,7 +393,7 @@ async def test_an_owner_that_was_displaced_unawares_leads_again():
         actor_of(cluster, first)._owners_of = lambda _: [owner]
         link = await connect(first)
         await count_slowly(link, 110, 0.1)
-        actor_of(cluster, first)._core.sender(16).lead_instead(owner)
+        actor_of(cluster, first)._core.sender(16).route.lead_instead(owner)
         await count_slowly(link, 220, 0.1)
         assert (await at(cluster, first, "ordered", ReadHead(16))).leader == owner
         assert counted(cluster, "takeovers_total", nodes=[owner]) == 2
@@ -405,7 +405,7 @@ async def test_a_request_to_lead_that_comes_with_an_answer_is_followed():
     def with_request(node, *message):
         del sender.on_message
         sender.on_message(node, *message)
-        sender.lead_instead(node)
+        sender.route.lead_instead(node)
 
     async with ordered(5) as (cluster, connect):
         (owner, *_), (first, _) = roles(cluster)

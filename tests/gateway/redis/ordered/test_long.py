@@ -6,7 +6,8 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.ordered import flows, sender
+from cluster.core.ordered import flows
+from cluster.core.ordered.sending import deadlines
 from cluster.core.ordered.storing import DatabaseStore, StoreFailedError
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
@@ -51,7 +52,7 @@ async def test_a_node_waits_for_a_long_script_that_it_repeats_seldom(monkeypatch
     monkeypatch.setattr(flows, "PAUSE_S", 1.0)
     async with ordered() as (_, connect):
         await say(await connect("n1"), "SET n 0")
-        monkeypatch.setattr(sender, "RESEND_BYTES_S", 20)  # as for a batch of many megabytes
+        monkeypatch.setattr(deadlines, "RESEND_BYTES_S", 20)  # as for a batch of many megabytes
         assert await ask(await connect("n2"), "EVAL", SPIN + "return 7", 0) == 7
 
 

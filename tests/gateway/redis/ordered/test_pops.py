@@ -48,7 +48,8 @@ async def test_pops_keep_their_order_when_another_node_takes_over():
         await say(await connect("n1"), "GET k")
         nodes = ["n2", "n1", "n3", "n3", "n2", "n1"]
         waiters = [await blocked(await connect(node), "BLPOP", "q", 0) for node in nodes]
-        behaviour_of(cluster["n3"], "ordered", OrderedActor)._core.sender(16).lead_instead("n1")
+        sender = behaviour_of(cluster["n3"], "ordered", OrderedActor)._core.sender(16)
+        sender.route.lead_instead("n1")
         await trio.sleep(1.5)
         assert counted(cluster, "takeovers_total") == 2
         waiters.append(await blocked(await connect("n1"), "BLPOP", "q", 0))
@@ -238,7 +239,8 @@ async def test_a_pop_wakes_at_once_though_its_leader_was_replaced_while_it_was_i
         pusher = await connect("n2")
         waiter = await blocked(await connect("n1"), "BLPOP", "q", 0)
         await say(pusher, "GET k")
-        behaviour_of(cluster["n2"], "ordered", OrderedActor)._core.sender(16).lead_instead("n1")
+        sender = behaviour_of(cluster["n2"], "ordered", OrderedActor)._core.sender(16)
+        sender.route.lead_instead("n1")
         await say(pusher, "RPUSH q a")
         assert counted(cluster, "takeovers_total", nodes=["n2"]) == 1
         with trio.fail_after(0.3):
