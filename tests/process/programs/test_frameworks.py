@@ -16,17 +16,15 @@ pytestmark = pytest.mark.process
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "frameworks.md").read_text()
 BLOCKS = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+DJANGO_CALLS = BLOCKS.pop(1)
 EXAMPLE = (ROOT / "docs" / "examples" / "fastapi_app.py").read_text()
 ADDRESS = "127.0.0.1:7946"
 HURRIED = '"timeout": 1.0, '
 """A short timeout in an example of the docs, which a busy machine cannot keep."""
 
-DJANGO = """
+DJANGO_SETUP = """
 import os
 os.environ["DJANGO_SETTINGS_MODULE"] = "page"
-from django.core.cache import cache
-cache.set("user", {"name": "Ada"}, 60)
-print(cache.get("user"), cache.add("visits", 1), cache.incr("visits"))
 """
 
 FLASK_CACHING = """
@@ -76,7 +74,7 @@ with TestClient(app) as client:
 PLAIN = "import page"
 
 CASES = {
-    "django": (DJANGO, "{'name': 'Ada'} True 2\n"),
+    "django": (DJANGO_SETUP + DJANGO_CALLS, "{'name': 'Ada'}\nTrue\n2\n"),
     "flask-caching": (
         FLASK_CACHING,
         "{'user': 7} {'user': 7}\n{'user': 'kept'} {'user': 8}\n{'user': 7}\n",
@@ -86,7 +84,7 @@ CASES = {
     "fastapi-limit": (FASTAPI_LIMIT, "{'user': 7} {200}\n429 True\n"),
     "fastapi-session": (FASTAPI_SESSION, "1 2 1 3 1\n"),
     "cached": (PLAIN, "{'user': 7, 'full': False}\n"),
-    "limit": (PLAIN, "True 4\nTrue 3\nTrue 2\nTrue 1\nTrue 0\nFalse 0\n"),
+    "limit": (PLAIN, "[True, True, True, True, True, False]\n[4, 3, 2, 1, 0, 0]\n"),
 }
 
 
@@ -123,8 +121,8 @@ async def test_the_documented_framework_examples_print_the_expected_output(tmp_p
 
 AWAY = {
     "django": (
-        DJANGO.replace("cache.add", "cache.has_key").replace(', cache.incr("visits")', ""),
-        "None False\n",
+        DJANGO_SETUP + re.sub(r"cache\.(add|incr)", "cache.has_key", DJANGO_CALLS),
+        "None\nFalse\nFalse\n",
     ),
     "flask-caching": (
         "from page import app\nprint(app.test_client().get('/reports/7').json)",

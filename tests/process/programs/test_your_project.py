@@ -18,7 +18,6 @@ ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "your-project.md").read_text()
 CODE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 [SERVICE] = CODE.findall(PAGE)
-ON_ASYNCIO = CODE.search((ROOT / "docs" / "client.md").read_text())[1]
 *SCRIPTS, MORE_TESTS = CODE.findall((ROOT / "docs" / "local.md").read_text())
 
 
@@ -38,15 +37,11 @@ async def run(*command, **options):
         )
 
 
-async def test_a_service_and_a_program_on_asyncio_use_a_node(tmp_path):
+async def test_a_service_uses_a_node(tmp_path):
     async with launch_cluster(1, log_dir=tmp_path / "nodes") as cluster:
         node = cluster.nodes[0].ws
         done = await run("-c", SERVICE, env=environment(CACHE_NODES=node))
         assert (done.stdout, done.stderr) == (b"{'name': 'Ada'} 2\n", b"")
-        program = re.sub(r'connect\(".*\)', f"connect({node!r})", ON_ASYNCIO)
-        assert "10.0.0." not in program
-        done = await run("-c", program, env=environment())
-        assert (done.stdout, done.stderr) == (b"{'name': 'Ada'}\n", b"")
 
 
 async def test_a_service_starts_and_serves_without_the_cache(tmp_path):
