@@ -31,18 +31,14 @@ def request_of(line):
 
 @virtual()
 async def test_every_example_does_what_the_page_says():
-    lines = re.findall(r"^curl .*/v1/.*$", PAGE, re.MULTILINE)
-    answers = {}
+    examples = re.findall(r"^\$ (curl .*)\n([^$`\n]*)", PAGE, re.MULTILINE)
+    assert len(examples) == 11
     async with asked(3) as (_, _, ask):
-        for line in lines:
+        for line, shown in examples:
             path, rest = request_of(line)
             status, answer = await ask(path, **rest)
-            assert status in (200, 204), (line, answer)
-            answers[path.partition("?")[0]] = answer
-    assert len(lines) == 11
-    assert answers["/v1/cache/greeting"] == b"hello"
-    assert answers["/v1/cache/visits"] == 5
-    [results] = re.findall(r"^{\"results\": .*$", PAGE, re.MULTILINE)
-    assert answers["/v1/get_many"] == json.loads(results)
-    [page] = re.findall(r"^{\"keys\": .*$", PAGE, re.MULTILINE)
-    assert answers["/v1/cache"].keys() == json.loads(page).keys()
+            assert status == (200 if shown else 204), (line, answer)
+            if isinstance(answer, bytes):
+                assert answer.decode() == shown
+            elif shown not in ("", "..."):
+                assert answer == json.loads(shown)
