@@ -33,7 +33,7 @@ WANTED = {
 OPERATIONS_MIN = 400
 """The fewest successful operations for a run to prove anything."""
 DOCS = Path(__file__).parent.parent.parent / "docs"
-PAGES = sorted((DOCS / "chaos").glob("*.md"))
+PAGES = [*sorted((DOCS / "chaos").glob("*.md")), DOCS / "reference" / "simulation-details.md"]
 PAGE = "\n".join(page.read_text() for page in PAGES)
 CODE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 EXAMPLES = CODE.findall((DOCS / "chaos" / "writing-scenarios.md").read_text())
