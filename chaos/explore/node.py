@@ -225,7 +225,7 @@ class NodeHost:
             [p for p in each if p in partitions] for each in self.recovery.wanted()
         )
         self._complete(pulls, pulls.set_wanted(self.view, lacking, moves))
-        pulls.learn_roots(self.recovery.roots([*lacking, *moves]))
+        pulls.learn_roots(self.recovery.receiver.roots([*lacking, *moves]))
         for name, peer in self.links.items():
             if name in sources:
                 pulls.peer_up(name, peer.boot, self._pull_clock)
@@ -279,11 +279,11 @@ class NodeHost:
         self.wake_at = self.coordinator.wake_at or inf
         for each in self.extensions:
             self.wake_at = min(self.wake_at, each.wake_at)
-        if recovery.has_news:
-            recovery.update_announcements()
-            for name, news in recovery.due():
+        if recovery.announcer.has_news:
+            recovery.announcer.refresh()
+            for name, news in recovery.announcer.due():
                 self.send(self.links[name], [news])
-            self.wake_at = min(self.wake_at, recovery.wake_at or inf)
+            self.wake_at = min(self.wake_at, recovery.announcer.wake_at or inf)
 
     def _let_out(self) -> Effects | None:
         context, out, self._answers = self.context, self._answers, {}

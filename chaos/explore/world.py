@@ -131,9 +131,11 @@ class World:
         for node, peer in itertools.permutations(self.nodes.values(), 2):
             node.peer_up(peer)
         for node in self.nodes.values():
-            node.recovery.update_announcements()
-            for name, news in node.recovery.due():
-                node.recovery.on_heard(name, node.links[name].boot, WarmBitsHeard(news.version))
+            node.recovery.announcer.refresh()
+            for name, news in node.recovery.announcer.due():
+                node.recovery.announcer.on_heard(
+                    name, node.links[name].boot, WarmBitsHeard(news.version)
+                )
 
     def _boot(self, name: str, boot_ms: int, skew_ms: int, view: RingView) -> NodeHost:
         boot = boot_ms << COUNTER_BITS | int(name[1]) * 5000

@@ -38,6 +38,7 @@ class Dispatcher:
         self.coordinator: Final = coordinator
         self.voting: Final = VotingCopies(context.settings.node_id, context.table.partitions)
         self.recovery: Final = Recovery(self.voting, coordinator, journal)
+        self._announcer: Final = self.recovery.announcer
         self.replica: Final = Replica(context, self.voting, tombstone_ttl_ms=tombstone_ttl_ms)
         self.direct: Final = DirectOwner(context, self.replica)
         self._registers: Final = PaxosReplica(context, coordinator.acceptor, self.replica)
@@ -100,8 +101,8 @@ class Dispatcher:
             answer = self.replica.read(message, same_ring=same_ring)
         else:
             answer = self._registers.serve(message, same_ring=same_ring)
-        if answer is not None and sender not in self.recovery.informed:
-            answer.boots = self.recovery.unheard_boots(sender)
+        if answer is not None and sender not in self._announcer.informed:
+            answer.boots = self._announcer.unheard_boots(sender)
         return answer
 
     def serve_recovery(
@@ -115,9 +116,9 @@ class Dispatcher:
         """Handle a peer's message about the recovery of copies. Returns the answers."""
         recovery, view = self.recovery, self.coordinator.view
         if isinstance(message, TransferRead):
-            return [recovery.read(message, same_ring=same_ring)]
+            return [recovery.giver.answer(message, same_ring=same_ring)]
         if isinstance(message, WarmBitsHeard):
-            recovery.on_heard(sender, boot, message)
+            self._announcer.on_heard(sender, boot, message)
             return []
         if view is not None and message.epoch == view.epoch:
             recovery.accept_writes(sender)
@@ -125,7 +126,7 @@ class Dispatcher:
 
     def merge_page(self, sender: NodeId, page: TransferReply, epoch: int) -> str:
         """Merge a page that was pulled at this epoch. Returns why it was not; empty if it was."""
-        reason = self.recovery.merge(sender, page, epoch)
+        reason = self.recovery.receiver.merge(sender, page, epoch)
         if not reason:
             self.recovery.accept_writes(sender)
         return reason
@@ -133,10 +134,10 @@ class Dispatcher:
     def peer_up(self, node: NodeId, boot: BootId) -> None:
         """Add a peer that can be reached, in this boot."""
         self.coordinator.peer_up(node, boot)
-        self.recovery.peer_up(node, boot)
+        self._announcer.peer_up(node, boot)
 
     def peer_down(self, node: NodeId) -> None:
         """Remove a peer that can no longer be reached."""
         self._other_rings.pop(node, None)
-        self.recovery.peer_down(node)
+        self._announcer.peer_down(node)
         self.coordinator.peer_down(node)

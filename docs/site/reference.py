@@ -51,7 +51,7 @@ COUNTED = (
     "cluster.core.requests.replica:ReplicaCounters",
     "cluster.core.anti_entropy.digest_responder:ResponderCounters",
     "cluster.core.anti_entropy.tombstone_gc:TombstoneGcCounters",
-    "cluster.core.transfer.recovery:RecoveryCounters",
+    "cluster.core.transfer.counters:RecoveryCounters",
     "cluster.services.replicator.digest_answers:DigestAnswers.statistics",
     "cluster.services.replicator.record_queries:RecordQueries._on_statistics",
 )

@@ -138,11 +138,13 @@ class CopyRecovery:
         node.registry.gauge(
             "hypercache_dist_possible_data_loss_from_timestamp_seconds",
             "Writes from before this time are not lost; 0: there is no loss, or it has no bound.",
-        ).follow(lambda: self.recovery.loss.from_ms / 1000 if self.recovery.loss else 0)
+        ).follow(lambda: self.recovery.judge.loss.from_ms / 1000 if self.recovery.judge.loss else 0)
         node.registry.gauge(
             "hypercache_dist_possible_data_loss_until_timestamp_seconds",
             "Writes up to this time may be lost; 0: there is no loss, or it was acknowledged.",
-        ).follow(lambda: self.recovery.loss.until_ms / 1000 if self.recovery.loss else 0)
+        ).follow(
+            lambda: self.recovery.judge.loss.until_ms / 1000 if self.recovery.judge.loss else 0
+        )
         self._is_waiting = False
         """Whether the wait for the other owners has begun."""
         self._saved = SavedState()
@@ -227,8 +229,7 @@ class CopyRecovery:
         self.recovery.disk.copies.has_waited = True
 
     def _on_acknowledge(self, ctx: Context[Any], _: AcknowledgeLoss) -> None:
-        loss, self.recovery.loss = self.recovery.loss, None
-        ctx.reply(loss)
+        ctx.reply(self.recovery.judge.acknowledge_loss())
 
     def _log_fences(self, ctx: Context[Any]) -> None:
         disk = self.recovery.disk
@@ -267,7 +268,7 @@ class CopyRecovery:
     def _free_dropped(self, ctx: Context[Any]) -> None:
         if self._table.dropped.count and not self._is_freeing:
             self._is_freeing = True
-            pause_s = LET_GO_PAUSE_S if self.recovery.is_idle else LET_GO_REST_S
+            pause_s = LET_GO_PAUSE_S if self._coordinator.context.is_idle else LET_GO_REST_S
             ctx.set_timer("let go of copies", pause_s, _FREE_DROPPED)
 
     def _on_free_dropped(self, ctx: Context[Any], _: _FreeDropped) -> None:
@@ -279,7 +280,7 @@ class CopyRecovery:
         """Tell the ring keeper how many target partitions this node lacks, if any are planned."""
         view, settings = self._view, self._coordinator.context.settings
         if view is not None and view.is_changing and self.voting.confirmed:
-            to_go = self.recovery.unsynced.bit_count()
+            to_go = self.recovery.announcer.unsynced.bit_count()
             is_saving = bool(to_go) and not self.voting.unsynced
             self._note(
                 TargetProgress(view.epoch, settings.node_id, settings.boot, to_go, is_saving)
@@ -304,17 +305,17 @@ class CopyRecovery:
 
     def _on_merge(self, ctx: Context[Any], message: MergePage) -> None:
         reason = self._dispatcher.merge_page(message.node_id, message.page, message.epoch)
-        roots = () if reason else tuple(self.recovery.roots(message.partitions))
-        sums = tuple(self.recovery.sums(roots))
+        roots = () if reason else tuple(self.recovery.receiver.roots(message.partitions))
+        sums = tuple(self.recovery.receiver.sums(roots))
         message.reply_to.tell_control(
-            PageMerged(message.token, reason, roots, sums, self.recovery.is_idle),
+            PageMerged(message.token, reason, roots, sums, self._coordinator.context.is_idle),
             cause=ctx.message_id,
         )
 
     def _on_look_up(self, ctx: Context[Any], message: LookUpRoots) -> None:
         assert self._view is not None, "nothing is pulled without a ring"
-        found = tuple(self.recovery.roots(message.partitions))
-        answer = RootsFound(self._view.epoch, found, tuple(self.recovery.sums(found)))
+        found = tuple(self.recovery.receiver.roots(message.partitions))
+        answer = RootsFound(self._view.epoch, found, tuple(self.recovery.receiver.sums(found)))
         message.reply_to.tell_control(answer, cause=ctx.message_id)
 
     def _on_pulled(self, ctx: Context[Any], message: PartitionsPulled) -> None:
@@ -349,7 +350,7 @@ class CopyRecovery:
                 voting.owned,
                 self._peers(),
                 self._without_quorum(),
-                self.recovery.loss,
+                self.recovery.judge.loss,
             )
         )
 
@@ -384,7 +385,7 @@ class CopyRecovery:
                 ctx.tell(self._keeper, FrameObserved(sender, self._view.epoch, self._view.digest))
             if recovery.attempt != attempt:
                 self._on_discarded(ctx, sender)
-            if message.epoch and recovery.is_latest(sender, boot, message):
+            if message.epoch and recovery.peer_news.is_latest(sender, boot, message):
                 left = int.from_bytes(message.unsynced, "little").bit_count()
                 is_saving = any(each.holds_up_change for each in message.disk)
                 self._note(TargetProgress(message.epoch, sender, boot, left, is_saving))
@@ -405,9 +406,9 @@ class CopyRecovery:
     def settled(self, ctx: Context[Any]) -> None:
         """Send new reports to peers, now or when they are due; called if there are any."""
         recovery = self.recovery
-        recovery.update_announcements()
+        recovery.announcer.refresh()
         self._save_soon()
-        wake_at = recovery.wake_at
+        wake_at = recovery.announcer.wake_at
         if wake_at is None or (self._wake_at is not None and self._wake_at <= wake_at):
             return
         if self._is_late:
@@ -425,9 +426,9 @@ class CopyRecovery:
 
     def _tell(self, ctx: Context[Any]) -> None:
         header = self._mail.header()
-        for node, message in self.recovery.due():
+        for node, message in self.recovery.announcer.due():
             self._mail.send(node, Outgoing(header, [message], urgent=True))
-        wake_at = self.recovery.wake_at
+        wake_at = self.recovery.announcer.wake_at
         if wake_at is not None and (self._wake_at is None or wake_at < self._wake_at):
             self._wake(ctx, wake_at)
 

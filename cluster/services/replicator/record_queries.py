@@ -12,7 +12,7 @@ from cluster.core.requests.coordinator import Coordinator
 from cluster.core.requests.replica import Replica
 from cluster.core.storage.counting import KeyCounter
 from cluster.core.storage.scanning import largest, scan
-from cluster.core.transfer.recovery import RecoveryCounters
+from cluster.core.transfer.counters import RecoveryCounters
 from cluster.core.values import CoreError
 from cluster.services.messages.replicator import (
     CountedKeys,

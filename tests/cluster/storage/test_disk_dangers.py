@@ -20,7 +20,7 @@ from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage.clock import HybridClock, ballot
 from cluster.core.storage.record import make
-from cluster.core.transfer.recovery import Recovery
+from cluster.core.transfer.copy_judge import CopyJudge
 from cluster.errors import ClusterError
 from cluster.services.messages.replicator import PeerBatch
 from cluster.wire.client_messages import FrameHeader
@@ -249,7 +249,7 @@ async def test_acceptors_that_forgot_their_promises_refuse_earlier_ballots(holds
         await trio.sleep(SAVED_S)
         before = cluster["n1"].node.journal.ledger.clock.last
         late = make(ballot(before + 1, cluster["n1"].node.boot), b"\x02late")
-        rule = patch.object(Recovery, "_refuse_earlier_ballots", lambda *_: None)
+        rule = patch.object(CopyJudge, "_refuse_earlier_ballots", lambda *_: None)
         with nullcontext() if holds else rule:
             await restart(cluster, *cluster.names)
             await cluster.serving()

@@ -15,7 +15,7 @@ from cluster.core.messages.operations import AtomicKind, AtomicReply
 from cluster.core.messages.paxos import RegisterAccept
 from cluster.core.storage.integers import body_of_integer, integer_of_body
 from cluster.core.storage.record import body_of
-from cluster.core.transfer.recovery import Recovery
+from cluster.core.transfer.page_receiver import PageReceiver
 from tests.core.paxos.world import RegisterCluster
 
 KEY = b"key"
@@ -45,12 +45,12 @@ class Halting(RegisterCluster):
 
 def promises_are_forgotten(fields=("promises", "promised")):
     """Let nodes recover their copies without the promises."""
-    original = Recovery.merge
+    original = PageReceiver.merge
 
     def merge(self, sender, page):
         return original(self, sender, attrs.evolve(page, **{field: [] for field in fields}))
 
-    return patch.object(Recovery, "merge", merge)
+    return patch.object(PageReceiver, "merge", merge)
 
 
 def counted():

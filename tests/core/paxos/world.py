@@ -94,22 +94,22 @@ class RegisterCluster(Cluster):
         for other in self.nodes.values():
             if other is not node:
                 for one, two in ((node, other), (other, node)):
-                    one.recovery.peer_up(two.id, two.boot)
+                    one.recovery.announcer.peer_up(two.id, two.boot)
                     one.pulls.peer_up(two.id, two.boot, self.now)
 
     # ------------------------------------------------------------------ what shells carry
 
     def pump(self, node: Any) -> None:
-        if node.recovery.has_news:
-            node.recovery.update_announcements()
-        for other, news in node.recovery.due():
+        if node.recovery.announcer.has_news:
+            node.recovery.announcer.refresh()
+        for other, news in node.recovery.announcer.due():
             self.send(node, other, news)
         for other, request in node.pulls.requests(self.now):
             self.send(node, other, request)
         super().pump(node)
 
     def wake_at(self, node: Any) -> float | None:
-        waits = (super().wake_at(node), node.recovery.wake_at, node.pulls.wake_at)
+        waits = (super().wake_at(node), node.recovery.announcer.wake_at, node.pulls.wake_at)
         return min((at for at in waits if at is not None), default=None)
 
     def send(self, source: Any, target: str, message: object) -> None:
@@ -130,11 +130,11 @@ class RegisterCluster(Cluster):
     def _serve(self, node: Store, source: Store, message: Any) -> list[Any]:
         recovery = node.recovery
         if isinstance(message, TransferRead):
-            return [recovery.read(message, same_ring=True)]
+            return [recovery.giver.answer(message, same_ring=True)]
         if isinstance(message, WarmBits):
             return recovery.on_bits(source.id, source.boot, message)
         if isinstance(message, WarmBitsHeard):
-            recovery.on_heard(source.id, source.boot, message)
+            recovery.announcer.on_heard(source.id, source.boot, message)
             return []
         if isinstance(message, TransferReply):
             self._merge(node, source.id, message)
@@ -150,14 +150,14 @@ class RegisterCluster(Cluster):
             return []
         if answer is None:
             return []
-        answer.boots = recovery.unheard_boots(source.id)
+        answer.boots = recovery.announcer.unheard_boots(source.id)
         return [answer]
 
     def _merge(self, node: Store, source: str, reply: TransferReply) -> None:
         page = node.pulls.on_reply(source, reply, self.now)
         if page is None:
             return
-        why = node.recovery.merge(source, page)
+        why = node.recovery.receiver.merge(source, page)
         pulled: list[Pulled] = node.pulls.merged(source, self.now, ok=not why)
         if pulled:
             rows = [(each.partition, each.heard) for each in pulled]

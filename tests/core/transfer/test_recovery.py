@@ -21,7 +21,7 @@ from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.record import make
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Unsaved
-from cluster.core.transfer import recovery
+from cluster.core.transfer import page_receiver
 from cluster.core.transfer.recovery import Recovery
 from cluster.core.transfer.source import TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.values import COUNTER_BITS, partition_of
@@ -58,9 +58,9 @@ class World:
 
     def tell(self):
         """Return the due reports, as the replicator sends them after each batch of messages."""
-        if self.recovery.has_news:
-            self.recovery.update_announcements()
-        return self.recovery.due()
+        if self.recovery.announcer.has_news:
+            self.recovery.announcer.refresh()
+        return self.recovery.announcer.due()
 
 
 def test_news_of_a_life_that_is_over_are_not_confirmed():
@@ -157,7 +157,7 @@ def test_a_page_that_names_such_a_boot_is_not_merged_and_says_why():
 
     def merge(boot):
         page = TransferReply(1, world.boot, 1, b"", [key], [record], b"", [("n3", boot)])
-        return world.recovery.merge("n2", page)
+        return world.recovery.receiver.merge("n2", page)
 
     reason = merge(TOO_LATE)
     assert "names a boot of another node" in reason
@@ -179,7 +179,7 @@ def test_a_page_brings_the_boots_that_its_source_knows():
     """Otherwise an ack of this node might not tell that another owner has lost its memory."""
     world = World()
     page = TransferReply(1, world.boot, 1, b"", [], [], b"", [("n3", REAL)])
-    assert world.recovery.merge("n2", page) == ""
+    assert world.recovery.receiver.merge("n2", page) == ""
     assert world.routes.known_boot("n3") == REAL
 
 
@@ -187,17 +187,17 @@ def test_the_boot_of_a_node_is_news_from_when_it_is_a_member():
     """Without it, a peer might still count answers of an older boot of the new member."""
     world = World()
     world.recovery.enter_ring(view_of(3), {"n1": 1})
-    world.recovery.peer_up("n2", world.boot)
+    world.recovery.announcer.peer_up("n2", world.boot)
     world.coordinator.learn_boot("n4", REAL)
     ((_, told),) = world.tell()
-    world.recovery.on_heard("n2", world.boot, WarmBitsHeard(told.version))
+    world.recovery.announcer.on_heard("n2", world.boot, WarmBitsHeard(told.version))
     assert told.boots == []
     assert world.tell() == []
 
     world.coordinator.context.now = 1.0
     world.coordinator.set_view(view_of(4))
     world.recovery.enter_ring(view_of(4), {})
-    assert world.recovery.unheard_boots("n2") == [("n4", REAL)]
+    assert world.recovery.announcer.unheard_boots("n2") == [("n4", REAL)]
     assert [message.boots for _, message in world.tell()] == [[("n4", REAL)]]
 
 
@@ -208,12 +208,12 @@ def test_a_sync_report_for_one_ring_does_not_count_for_the_next():
     world = World()
     ring = RingSpec(1, [RingMember("n2", "n2:7946")], PARTITIONS, 3)
     world.recovery.enter_ring(RingView.of(ring), {})
-    world.recovery.peer_up("n2", world.boot)
-    world.recovery.update_announcements()
+    world.recovery.announcer.peer_up("n2", world.boot)
+    world.recovery.announcer.refresh()
     changing = RingView.of(begin(ring, [RingMember("n1", "n1:7946")]))
     world.coordinator.set_view(changing)
     world.recovery.enter_ring(changing, {})
-    ((_, early),) = world.recovery.due()
+    ((_, early),) = world.recovery.announcer.due()
     assert (early.unsynced, early.epoch) == (b"", 0)
     world.coordinator.context.now = 1.0
     ((_, told),) = world.tell()
@@ -230,12 +230,14 @@ def test_the_work_for_a_page_does_not_grow_with_what_came_of_its_partition(monke
     world = World(table=EvictingTable(Popularity(1 << 10), PARTITIONS))
     looked = []
     monkeypatch.setattr(
-        recovery, "partition_of", lambda key, shift: looked.append(key) or partition_of(key, shift)
+        page_receiver,
+        "partition_of",
+        lambda key, shift: looked.append(key) or partition_of(key, shift),
     )
     for at in range(0, len(keys), 10):
         page = keys[at : at + 10]
         reply = TransferReply(1, world.boot, 0, b"", page, [record] * len(page), page[-1], [])
-        assert world.recovery.merge("n2", reply) == ""
+        assert world.recovery.receiver.merge("n2", reply) == ""
     assert len(looked) == len(keys) > 300
 
 
@@ -249,7 +251,7 @@ def test_pulled_promises_and_retired_registers_block_older_writes():
     page = TransferReply(
         1, world.boot, 1, b"", [], [], b"", [], promised=[(b"k", AT)], given_up=[(b"old", AT)]
     )
-    assert world.recovery.merge("n2", page) == ""
+    assert world.recovery.receiver.merge("n2", page) == ""
     written = [b"\x00" * 7 + b"\x01" + b"\x00" * 8 + b"\x01v"] * 3
     lost = world.coordinator.context.promises.apply([b"k", b"old", b"free"], written, Origin.CLIENT)
     assert lost == [(0, AT), (1, AT)]
@@ -262,7 +264,7 @@ def test_pulled_promises_and_retired_registers_block_older_writes():
 def test_a_page_whose_promises_make_no_sense_is_not_merged(field, key, at):
     world = World()
     page = TransferReply(1, world.boot, 1, b"", [], [], b"", [], **{field: [(b"a", AT), (key, at)]})
-    assert world.recovery.merge("n2", page)
+    assert world.recovery.receiver.merge("n2", page)
     assert world.recovery.counters.transfer_records_invalid == 1
     assert world.coordinator.acceptor.promises == 0
 

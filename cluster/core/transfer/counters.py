@@ -1,0 +1,36 @@
+"""The counters that the parts of `recovery` share."""
+
+import attrs
+
+
+@attrs.define
+class RecoveryCounters:
+    """Counts of events since the start; the names are those of the statistics.
+
+    Attributes:
+        transfer_pages_given: pages sent to other owners.
+        transfer_keys_given: records in these pages.
+        transfer_partitions_same: partitions not sent because the other owner already has the same.
+        transfer_refused: requests for pages that were refused.
+        transfer_records_invalid: pulled pages that were not merged because of malformed records.
+        transfer_records_skewed: pulled pages that were not merged because of stamps too far ahead.
+        warm_bits_told: messages to peers about partitions being recovered and known boots.
+        warm_bits_refused: such messages received that name partitions which do not exist.
+        copies_dropped: partitions whose copy was dropped because the ring gives them to other
+            nodes.
+        copies_superseded: copies that were discarded, since the other owners had gone on without
+            them.
+        copies_without_all_owners: copies that got their votes while other owners were absent.
+    """
+
+    transfer_pages_given: int = 0
+    transfer_keys_given: int = 0
+    transfer_partitions_same: int = 0
+    transfer_refused: int = 0
+    transfer_records_invalid: int = 0
+    transfer_records_skewed: int = 0
+    warm_bits_told: int = 0
+    warm_bits_refused: int = 0
+    copies_dropped: int = 0
+    copies_superseded: int = 0
+    copies_without_all_owners: int = 0
