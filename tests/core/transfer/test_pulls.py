@@ -723,3 +723,20 @@ def test_a_recovery_does_not_wait_behind_the_paced_moves_of_a_ring_change():
         pulls.peer_up(node, 1, 0.0)
     asked = {node: sorted(request.partitions) for node, request in pulls.requests(1.0)}
     assert asked == {"n2": [*range(10)], "n3": [*range(10)]}
+
+
+@pytest.mark.parametrize("reason", ["withheld", "source recovers", "owner is absent"])
+def test_a_recovering_partition_is_asked_for_again_while_moves_go_on(reason):
+    pulls = Pulls(OWN, itertools.count(1).__next__, has_journal=reason == "owner is absent")
+    pulls.set_wanted(view_of(3, 3), [0], moves=range(1, 100))
+    pulls.peer_up("n2", 1, 0.0)
+    warming = bytes([reason == "source recovers"])
+    asked = []
+    for step in range(7):
+        now = step * ASK_AGAIN_S / 2
+        ((_, request),) = pulls.requests(now)
+        asked.append(request.partitions[0])
+        page = TransferReply(request.request_id, 1, 1, warming, [], [], b"", [])
+        assert pulls.on_reply("n2", attrs.evolve(page, withheld=reason == "withheld"), now)
+        pulls.merged("n2", now, ok=True)
+    assert asked == [0, 1, 2, 0, 3, 4, 0]

@@ -61,3 +61,11 @@ def test_a_withheld_partition_returns_to_the_queue_after_a_pause():
     queue.ask_again_later([*queue.withheld], ASK_AGAIN_S)
     assert list(queue) == [8, 7]
     assert not queue.withheld
+
+
+def test_a_withheld_partition_is_remembered_while_another_one_is_asked_for_again():
+    queue = SourceQueue()
+    queue.advance(REQUEST, attrs.evolve(PAGE, done=2, withheld=True))
+    queue.ask_again_later([7], 0.0)
+    queue.ask_again_later([7], ASK_AGAIN_S)
+    assert queue.withheld == {8}

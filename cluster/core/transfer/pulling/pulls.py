@@ -319,13 +319,26 @@ class Pulls:
         return min(source.bytes_max, gentle_bytes), min(source.partitions_max, GENTLE_ASKED)
 
     def _ask_again(self, now: float) -> None:
-        """Let each source without other work return to the partitions that it has not settled."""
+        """Let each source return to the partitions that it has not settled."""
         absent = self._absent()
         for node, source in self._sources.items():
-            unsettled: list[int] = []
-            if source.is_up and not source.queue and isinstance(source.state, NoRequest):
-                unsettled = self._wanted.worth_asking_again(node, source.queue.withheld, absent)
+            among = self._may_return_to(source)
+            unsettled = self._wanted.worth_asking_again(node, among, source.queue.withheld, absent)
             source.queue.ask_again_later(unsettled, now)
+
+    def _may_return_to(self, source: RemoteSource) -> Iterable[int]:
+        """Return the partitions for which a source has time to be asked a second time.
+
+        A move waits until the source has no other work. An urgent partition waits only for other
+        urgent ones, since the paced moves last as long as the ring change.
+        """
+        if not source.is_up:
+            return ()
+        if not source.queue:
+            return self._wanted if isinstance(source.state, NoRequest) else ()
+        if self._wanted.urgent and self._wanted.moves.issuperset(source.queue):
+            return self._wanted.urgent
+        return ()
 
     # ------------------------------------------------------------------ answers
 

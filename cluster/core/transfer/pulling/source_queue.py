@@ -143,4 +143,4 @@ class SourceQueue:
         elif now >= self.ask_again_at:
             self.ask_again_at = None
             self.extend(partitions)
-            self.withheld.clear()
+            self.withheld.difference_update(partitions)

@@ -5,7 +5,7 @@ recovering: quorums lack its vote. A move is for the target owners of a ring cha
 request waits for it.
 """
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Final
 
@@ -32,12 +32,14 @@ class WantedPartitions:
 
     Attributes:
         epoch: the epoch of the ring in which all answers were given.
+        urgent: the wanted partitions that this node is recovering, as an ordered set.
         moves: the partitions that are not urgent. They stay in this set when they are complete.
     """
 
     def __init__(self, node_id: NodeId) -> None:
         self._node_id: Final = node_id
         self.epoch = 0
+        self.urgent: dict[int, None] = {}
         self.moves = frozenset[int]()
         self._removed = frozenset[NodeId]()
         """The members that are being removed, whose answers no partition waits for."""
@@ -52,6 +54,10 @@ class WantedPartitions:
         """Return how many partitions are wanted."""
         return len(self._sources)
 
+    def __iter__(self) -> Iterator[int]:
+        """Iterate over the wanted partitions, the urgent ones first."""
+        return iter(self._sources)
+
     def __contains__(self, partition: object) -> bool:
         """Whether a partition is wanted."""
         return partition in self._sources
@@ -62,6 +68,7 @@ class WantedPartitions:
         """Forget all partitions and answers, and count answers of this ring from now on."""
         self.epoch = view.epoch
         self._removed = frozenset(view.removed)
+        self.urgent.clear()
         self._sources.clear()
         self._heard.clear()
         self._put_off.clear()
@@ -72,12 +79,14 @@ class WantedPartitions:
         rows = view.table.rows
         # Many partitions have the same owners, so each distinct row is filtered only once.
         others = {row: tuple(node for node in row if node != self._node_id) for row in set(rows)}
+        self.urgent = dict.fromkeys(urgent)
         self.moves = frozenset(moves)
         self._sources = {each: others[rows[each]] for each in (*urgent, *moves)}
         self._heard = {each: self._heard.get(each, {}) for each in self._sources}
 
     def remove(self, partition: int) -> None:
         """Stop wanting a partition, if it is wanted."""
+        self.urgent.pop(partition, None)
         self._sources.pop(partition, None)
         self._heard.pop(partition, None)
         self._put_off.discard(partition)
@@ -139,21 +148,26 @@ class WantedPartitions:
         return voided
 
     def worth_asking_again(
-        self, node: NodeId, withheld: Container[int], absent: AbstractSet[NodeId]
+        self,
+        node: NodeId,
+        among: Iterable[int],
+        withheld: Container[int],
+        absent: AbstractSet[NodeId],
     ) -> list[int]:
         """Return the partitions that a source has withheld, or about which its answer may change.
 
         An answer changes when the source has recovered its own copy, or has saved the fence of an
-        `absent` owner.
+        `absent` owner. Only the wanted partitions in `among` are considered.
         """
         return [
             partition
-            for partition, heard in self._heard.items()
+            for partition in among
             if partition in withheld
-            or (node in heard and self._may_change(partition, heard[node], absent))
+            or (node in self._heard[partition] and self._may_change(partition, node, absent))
         ]
 
-    def _may_change(self, partition: int, answer: PulledFrom, absent: AbstractSet[NodeId]) -> bool:
+    def _may_change(self, partition: int, node: NodeId, absent: AbstractSet[NodeId]) -> bool:
+        answer = self._heard[partition][node]
         return answer.warming or (bool(absent) and self._depends_on_majority(partition, absent))
 
     def _depends_on_majority(self, partition: int, absent: AbstractSet[NodeId]) -> bool:
