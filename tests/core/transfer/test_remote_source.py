@@ -1,6 +1,7 @@
 """One source and its queue: the states of a request, and the place that its pages have reached."""
 
 import attrs
+import pytest
 
 from cluster.core.owners.voting_copies import PulledFrom
 from cluster.core.transfer.pulling.remote_source import MergingPage, NoRequest, RemoteSource
@@ -43,11 +44,14 @@ def test_resends_shorten_the_page_only_if_the_source_has_answered_before():
     assert source.resend(2.0).bytes_max == PAGE_BYTES // 2
 
 
-def test_a_source_that_recovers_between_two_pages_of_a_partition_counts_as_recovering():
+@pytest.mark.parametrize("middle_pages", [0, 1, 3])
+def test_a_source_that_recovers_after_the_first_page_counts_as_recovering(middle_pages):
     queue = SourceQueue()
     queue.replace([7, 8])
     assert queue.advance(REQUEST, attrs.evolve(PAGE, done=0, warming=b"\x01", after=b"key")) == {}
     assert queue.resume_at.after == b"key"
+    for _ in range(middle_pages):
+        assert queue.advance(REQUEST, attrs.evolve(PAGE, done=0, after=b"later")) == {}
     answers = queue.advance(REQUEST, attrs.evolve(PAGE, done=2))
     assert answers == {7: PulledFrom(1, warming=True), 8: PulledFrom(1, warming=False)}
 
