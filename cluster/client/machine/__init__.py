@@ -8,6 +8,7 @@ blocks, and only one thread at a time may call it.
 A module imports only modules from the lines below its own:
 
     core                                            passes events to the modules below
+    connector   silence                             which nodes to admit | which nodes are late
     direct                                          the direct path to the owners of a key
     in_flight                                       send, bundle, retry and give up operations
     routing   output                                which node to ask | actions for drivers

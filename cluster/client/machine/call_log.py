@@ -20,7 +20,7 @@ from weakref import ref
 
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.trace_context import current_context, end_span, start_span
-from cluster.core.messages.operations import chain_of
+from cluster.core.messages.operations import CallReport, chain_of
 from cluster.core.telemetry.calls import LARGE_BYTES, OK, SLOW_S, STEPS_MAX, Call, Step
 from cluster.errors import ClusterError
 
@@ -95,6 +95,18 @@ class WholeCall:
             if isinstance(error, ClusterError):
                 error.with_chain(call.chain)
 
+    def add_operation(self, operation: BatchOperation, name: str) -> None:
+        """Add an operation that has ended. The first one with a name gives the call its keys."""
+        call = self.call
+        if name and not call.key_count:
+            call.key = operation.keys[0]
+            call.key_count = len(operation.keys)
+            call.level = operation.level
+            call.chain = call.chain or operation.chain
+        self.add(operation.steps)
+        if operation.error:
+            self.failure = _outcome_of(operation.error)
+
     def add_wait(self, wait: Call) -> None:
         """Add a wait to the call."""
         self.add([[(wait.ended, "wait", wait.name, "", 0, wait.took_s)]])
@@ -159,24 +171,23 @@ class CallLog:
             if now - started > fast_s:
                 _add_size(each, now)
             if whole is not None:
-                call = whole.call
-                if name and not call.key_count:
-                    call.key, call.key_count = each.keys[0], len(each.keys)
-                    call.level, call.chain = each.level, call.chain or each.chain
-                whole.add(each.steps)
-                if each.error:
-                    whole.failure = _outcome_of(each.error)
+                whole.add_operation(each, name)
             elif name and (now - started > fast_s or each.error or span or each is operations[-1]):
-                keys, outcome = each.keys, CANCELLED if each.open else _outcome_of(each.error)
-                steps, level = [*each.steps], each.level
+                outcome = OK
+                if each.open:
+                    outcome = CANCELLED
+                elif each.error is not None:
+                    outcome = _outcome_of(each.error)
+                keys = each.keys
+                steps = [*each.steps]
                 call = Call(
-                    name, started, now, keys[0], len(keys), level, steps, each.chain, outcome
+                    name, started, now, keys[0], len(keys), each.level, steps, each.chain, outcome
                 )
                 self.end(call)
-                end_span(span, call)
-                for error in each.outcomes if each.error else ():
-                    if isinstance(error, ClusterError):
-                        error.with_chain(call.chain)
+                if span is not None:
+                    end_span(span, call)
+                if each.error:
+                    _mark_errors(each, call.chain)
 
     def end(self, call: Call, *, is_wanted: bool = False) -> None:
         """Take a call that has ended."""
@@ -204,6 +215,34 @@ class CallLog:
             if self.due_at == inf:
                 self.due_at = call.ended + REPORT_AFTER_S
                 self.on_due()
+
+    def take_reports(self, now: float, *, started_before: float) -> list[CallReport]:
+        """Take the pending calls up to the first that has started too late; the rest is put off."""
+        reports = []
+        while self.pending and self.pending[0].started < started_before:
+            reports.append(_report_of(self.pending.popleft(), now))
+        self.put_off_reports(now)
+        return reports
+
+    def put_off_reports(self, now: float) -> None:
+        """Plan the next attempt to report, if calls are still pending."""
+        self.due_at = inf  # first, so that a call that another thread adds meanwhile is not missed
+        if self.pending:
+            self.due_at = now + REPORT_AFTER_S
+
+
+def _report_of(call: Call, now: float) -> CallReport:
+    """Return the report of a call. It has ages instead of times, since nodes have other clocks."""
+    steps = [(float(now - step[0]), *step[1:]) for step in call.kept_steps()]
+    head = call.chain, call.name, call.key, call.key_count, call.level, call.outcome
+    return CallReport(*head, call.took_s, now - call.ended, steps)
+
+
+def _mark_errors(operation: BatchOperation, chain: int) -> None:
+    """Give the errors of an operation the chain by which its call is found in traces."""
+    for outcome in operation.outcomes:
+        if isinstance(outcome, ClusterError):
+            outcome.with_chain(chain)
 
 
 def _add_stalls(call: Call, stalls: Iterable[Step]) -> None:

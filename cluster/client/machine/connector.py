@@ -1,0 +1,181 @@
+"""Opens and closes the connections of a client, and admits only nodes of its own cluster.
+
+Any address may lead to another cluster by now. A node of that cluster is refused, with one
+exception: if no node is connected, and a seed leads to a new cluster of the same name, that node
+waits as an *offer*. The client then tries every address of its own cluster once more. It takes the
+offer only if none of them answers.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
+
+from cluster.client.machine.links import ClientLink, Links, LinkState
+from cluster.client.machine.output import Actions
+from cluster.core.ring.ring_spec import RingSpec
+from cluster.core.values import CoreError
+from cluster.wire.client_messages import RingState
+from cluster.wire.handshake import Welcome
+
+
+class AdmittedNode(NamedTuple):
+    """A node that the client may use.
+
+    Attributes:
+        ring: the ring of the node; None: it has none yet.
+        is_first: whether no node was connected before it.
+    """
+
+    ring: RingSpec | None
+    is_first: bool
+
+
+class Connector:
+    """Decides which connections the client keeps, and tells the driver to dial and to close.
+
+    Args:
+        links: the connections, and the addresses that should have one.
+        actions: get the addresses to dial and the connections to close.
+        on_new_home: called with the seed at which the client goes over to a new cluster.
+    """
+
+    def __init__(self, links: Links, actions: Actions, on_new_home: Callable[[str], None]) -> None:
+        self.ring_conflicts = 0
+        """How often the ring of a node has shown that it belongs to another cluster."""
+        self._links: Final = links
+        self._actions: Final = actions
+        self._on_new_home: Final = on_new_home
+
+    # ---------------------------------------------------------------- dialling and closing
+
+    def dial(self, now: float) -> None:
+        """Dial the addresses that are due, and ask for a tick when the next one is."""
+        for link in self._links.due(now):
+            self._actions.dials.append(link.address)
+            self._actions.dirty = True
+        self._actions.wake_by(self._links.dial_at)
+
+    def close(self, link: ClientLink, reason: str) -> None:
+        """Close a connection if it is up. It gets no more requests from now on."""
+        if link.is_up:
+            link.state = LinkState.CLOSING
+            link.reason = reason
+            self._links.withdraw(link)
+            self._hang_up(link, reason)
+
+    def close_all(self, reason: str) -> None:
+        """Close all connections, and end all attempts to connect."""
+        for link in self._links.by_address.values():
+            if link.state is LinkState.DIALLING:
+                self._refuse(link, reason)
+            else:
+                self.close(link, reason)
+
+    def close_strays(self) -> list[ClientLink]:
+        """Close unused connections to nodes outside the ring, and return the other nodes' links."""
+        strays = self._links.outside_ring()
+        for link in strays:
+            is_used = link.outstanding or link.outbox or link.node_id in self._links.outsiders
+            if not is_used:
+                self.close(link, f"node {link.node_id} is not a member of the ring")
+        return [link for link in self._links.up.values() if link not in strays]
+
+    def _refuse(self, link: ClientLink, reason: str) -> None:
+        """End a connection before it is used, so that it counts as a failed attempt."""
+        link.offer = None
+        self._hang_up(link, reason)
+
+    def _hang_up(self, link: ClientLink, reason: str) -> None:
+        """Tell the driver to close the socket of a link."""
+        self._actions.closes.append((link.address, reason))
+        self._actions.dirty = True
+
+    # ---------------------------------------------------------------- admission
+
+    def admit(self, link: ClientLink, welcome: Welcome) -> AdmittedNode | None:
+        """Bring a link up after its handshake; returns None if the node is refused or has to wait.
+
+        If the node has two connections now, one of them is closed, which may be the new one.
+        """
+        link.offer = None
+        try:
+            ring = None if welcome.ring is None else RingSpec.from_wire(welcome.ring)
+        except CoreError as error:
+            self._refuse(link, f"node {welcome.node_id} sent a bad ring: {error}")
+            return None
+        if objection := self._objection(welcome.cluster, welcome.roots, ring):
+            self._keep_out(link, welcome, f"node {welcome.node_id} {objection}")
+            return None
+        is_first = not self._links.up
+        superfluous = self._links.welcomed(link, welcome)
+        if superfluous is not None:
+            self.close(superfluous, f"node {welcome.node_id} has another connection")
+        assert welcome.node_id in self._links.up, "the node keeps one of its connections"
+        return AdmittedNode(ring, is_first)
+
+    def _keep_out(self, link: ClientLink, welcome: Welcome, reason: str) -> None:
+        """Refuse a node of another cluster, or let it wait as an offer."""
+        if welcome.ring is None:
+            self._refuse(link, reason)
+        elif self._links.may_lead_to_new_home(link.address, welcome.cluster):
+            link.offer = welcome
+            link.reason = f"{reason}; the client looks for its own one first"
+        else:
+            self.ring_conflicts += 1
+            link.is_second_way = bool(self._links.up)
+            self._refuse(link, f"{reason}; only a new client can use that one")
+
+    def release_offers(self, now: float) -> list[ClientLink]:
+        """Return the links whose offers need not wait any more; pass each to `admit` again.
+
+        If the client's own cluster has answered, `admit` will refuse them. If it has failed at
+        every address, the client leaves it here, so that `admit` will take the first offer. Until
+        one of the two has happened, the remaining addresses are dialled and the offers wait.
+        """
+        offers = self._links.offers()
+        if not offers or self._links.up:
+            return offers
+        if untried := self._links.untried_since(offers[0].dialled_at):
+            for link in untried:
+                link.dial_at = now
+            self.dial(now)
+            return []
+        self._links.leave_home()
+        self._on_new_home(offers[0].address)
+        return offers
+
+    # ---------------------------------------------------------------- rings of connected nodes
+
+    def read_ring(self, link: ClientLink, message: RingState) -> RingSpec | None:
+        """Return the ring that a node has sent; None if it is a reason to close the connection."""
+        try:
+            ring = RingSpec.from_wire(message.view)
+        except CoreError as error:
+            self.close(link, f"node {link.node_id} sent a bad ring: {error}")
+            return None
+        if not link.tells_ring:
+            # The node had no ring at the handshake, so only now it shows which cluster it is in.
+            link.tells_ring = True
+            if objection := self._objection(link.cluster, message.roots, ring):
+                self.close(link, f"node {link.node_id} {objection}")
+                return None
+        return ring
+
+    def check_ring(self, link: ClientLink, ring: RingSpec, known: RingSpec | None) -> bool:
+        """Return whether the ring of a node is the known ring or a successor of it.
+
+        If the two rings cannot be of the same cluster, the node's connection is closed.
+        """
+        if known is None:
+            return True
+        has_diverged = ring.epoch == known.epoch and ring.digest != known.digest
+        if has_diverged or ring.lineage != known.lineage:
+            self.ring_conflicts += 1
+            link.is_second_way = True
+            self.close(link, f"node {link.node_id} is of another cluster: its ring differs")
+            return False
+        return ring.epoch >= known.epoch
+
+    def _objection(self, name: str, roots: Sequence[int], ring: RingSpec | None) -> str:
+        """Return why a node is not of this client's cluster; empty if it may be."""
+        home = self._links.home
+        return "" if home is None else home.objection(name, roots, ring)

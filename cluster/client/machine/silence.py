@@ -1,0 +1,187 @@
+"""Judges nodes that send nothing: it times their silence, probes them, and gives them up.
+
+    the node owes an answer   late      its reads go to other nodes, too       see `slow_nodes`
+                              silent    it is asked last until it answers      `SILENT_AFTER_S`
+                              given up  its connection is closed               `CLOSE_AFTER_S`
+    the node owes none        idle      it is probed, and then owes an answer  `HEARTBEAT_S`
+                              forgotten its connection is replaced unprobed    `ASLEEP_S`
+
+A *probe* is a request for the ring, which a node answers at once. This module moves no requests and
+changes no routes: it tells `core` when that is needed.
+"""
+
+import random
+from collections.abc import Callable, Iterable, Sequence
+from math import inf
+from typing import Final, NamedTuple
+
+from cluster.client.machine.heartbeat import ASLEEP_S, Heartbeat, is_forgotten
+from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S, SlowNodes, WaitDecision
+from cluster.client.machine.links import ClientLink, Links
+from cluster.client.machine.output import Actions
+
+FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stood still"
+
+
+class SilenceVerdict(NamedTuple):
+    """The result of judging the nodes that owe an answer.
+
+    Attributes:
+        must_reroute: whether the health of any node has changed.
+        late: the nodes that have just become late or silent; other nodes should get their requests.
+    """
+
+    must_reroute: bool
+    late: Sequence[ClientLink]
+
+
+_UNCHANGED: Final = SilenceVerdict(must_reroute=False, late=())
+
+
+class SilenceJudge:
+    """Decides what the silence of each connected node means, and when to check it again.
+
+    Args:
+        links: the connections.
+        slow_nodes: knows how long answers usually take.
+        actions: get the connections that have a probe to send, and the time of the next check.
+        rng: randomness for the jitter of probes.
+        close: closes a connection, with a reason.
+    """
+
+    def __init__(
+        self,
+        links: Links,
+        slow_nodes: SlowNodes,
+        actions: Actions,
+        rng: random.Random,
+        close: Callable[[ClientLink, str], None],
+    ) -> None:
+        self._links: Final = links
+        self._slow_nodes: Final = slow_nodes
+        self._actions: Final = actions
+        self._close: Final = close
+        self._heartbeat: Final = Heartbeat(rng)
+        self._judge_at = inf
+        """When to judge the nodes that owe an answer."""
+
+    @property
+    def due_at(self) -> float:
+        """When `judge` or `check_idle` has work next."""
+        return min(self._judge_at, self._heartbeat.at)
+
+    def awaited(self) -> list[ClientLink]:
+        """Return the connected nodes that are late or silent."""
+        return [link for link in self._links.up.values() if link.is_awaited]
+
+    # ---------------------------------------------------------------- nodes that owe an answer
+
+    def sent(self, link: ClientLink) -> None:
+        """Note a frame to a node, so that the node is judged as soon as it can be late."""
+        late_at = link.unanswered_since + self._slow_nodes.late_after_s
+        if late_at < self._judge_at:
+            self._judge_at = late_at
+            self._actions.wake_by(late_at)
+
+    def heard(self, link: ClientLink, now: float) -> bool:
+        """End the silence of a node after its frame; returns whether it was late or silent."""
+        was_awaited = link.silent
+        took_s = now - link.unanswered_since  # below 0: the node owed no answer
+        if took_s > self._slow_nodes.quick_s or (link.times_late and took_s >= 0):
+            was_awaited = link.is_awaited
+            self._slow_nodes.answered(link, now)
+        link.silent = False
+        link.unanswered_since = now if link.outstanding else inf
+        return was_awaited
+
+    def judge(self, now: float, planned_at: float) -> SilenceVerdict:
+        """Judge the nodes that owe an answer, if that is due, and close those that are given up.
+
+        Args:
+            now: seconds on the client's clock.
+            planned_at: when this tick should have run. If that is long ago, the client itself was
+                busy, and answers may lie unread in its sockets.
+        """
+        if now < self._judge_at:
+            return _UNCHANGED
+        was_busy = now > planned_at + self._slow_nodes.late_after_s
+        owing = [link for link in self._links.up.values() if link.unanswered_since < inf]
+        self._judge_at = inf
+        late = []
+        must_reroute = False
+        for link in owing:
+            decision, again_at = self._slow_nodes.judge(link, now, was_busy=was_busy)
+            self._judge_at = min(self._judge_at, again_at)
+            if decision is WaitDecision.CLOSE:
+                self._close(link, f"no answer for {CLOSE_AFTER_S:.0f} s")
+            elif decision is WaitDecision.HEDGE:
+                assert link.is_awaited, "only a late or silent node loses its requests"
+                late.append(link)
+            must_reroute |= decision is not WaitDecision.WAIT
+        return SilenceVerdict(must_reroute, late)
+
+    def mark_late(self, links: Sequence[ClientLink], now: float) -> None:
+        """Count nodes as late that a round of the direct path has waited for, and probe them."""
+        for link in links:
+            self._slow_nodes.mark_late(link, now)
+        self.probe(links)
+
+    # ---------------------------------------------------------------- idle connections
+
+    def plan_heartbeat(self, now: float) -> None:
+        """Plan the next `check_idle` after a change of the ring or of the connected nodes."""
+        # Without any connection there is no node to ask where the missing members are.
+        self._heartbeat.seek(now, is_complete=not self._links.up or self._links.is_complete)
+        self._actions.wake_by(self._heartbeat.at)
+
+    def check_idle(self, now: float) -> None:
+        """Probe idle nodes and ask for the addresses of missing members, if that is due."""
+        if now >= self._heartbeat.at:
+            self._close_forgotten(now)
+            self.probe(self._heartbeat.due(list(self._links.up.values()), now))
+
+    def close_if_forgotten(self, link: ClientLink, now: float) -> bool:
+        """Close a connection if it was idle for too long; returns whether it was.
+
+        The whole process was paused then, so the other such connections are closed with it.
+        """
+        if not is_forgotten(link, now):
+            return False
+        self._close_forgotten(now)
+        return True
+
+    def _close_forgotten(self, now: float) -> None:
+        """Close the connections that were idle for so long that a firewall may have cut them."""
+        forgotten = [link for link in self._links.up.values() if is_forgotten(link, now)]
+        for link in forgotten:
+            link.was_forgotten = True  # so it is dialled again without a pause
+            self._close(link, FORGOTTEN)
+
+    # ---------------------------------------------------------------- probes
+
+    def probe(self, links: Iterable[ClientLink]) -> None:
+        """Make a probe the next frame to each of these nodes."""
+        for link in links:
+            link.is_to_tell = True
+            if not link.gathering and not link.writing:  # else the driver flushes it anyway
+                link.gathering = True
+                self._actions.flushes.append(link.address)
+                self._actions.dirty = True
+
+    def probe_others(self, late: Sequence[ClientLink]) -> None:
+        """Probe the idle nodes that were not heard since the late ones were asked.
+
+        Their answers show whether the client is cut off from all nodes, or only from the late ones.
+        """
+        assert late, "the silence of the others is measured from that of a late node"
+        self.probe([link for link in self._links.up.values() if link.is_unheard(late)])
+
+    def probe_sent(self, link: ClientLink, now: float) -> None:
+        """Note that the probe for a node leaves now, and begin to wait for its answer."""
+        assert link.is_to_tell, "only a planned probe is sent"
+        link.is_to_tell = False
+        if link.tells_ring:
+            link.unanswered_since = min(link.unanswered_since, now)
+            self.sent(link)
+        else:  # a node without a ring does not answer, but the probe keeps firewalls open
+            link.heard_at = now
