@@ -2,13 +2,13 @@
 
 import math
 import select
-import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from cluster.client.blocking import connect
 from cluster.client.drivers.plain_sockets import PlainSockets
+from cluster.client.drivers.thread_turns import CallingThread
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.messages.operations import Read
 from cluster.errors import Timeout, WrongContext
@@ -49,7 +49,7 @@ def test_a_signal_right_after_the_lock_was_taken_finds_that_it_is_taken(monkeypa
             cache.get("k")
         refused.append(True)
 
-    before_once(monkeypatch, cache._driver, "_begin", handler)
+    before_once(monkeypatch, cache._driver, "_begin_change", handler)
     assert cache.get("k") == 1
     assert refused
 
@@ -73,13 +73,13 @@ def test_a_thread_answered_before_it_leads_leaves_the_lead_to_others(monkeypatch
             driver.core.forget(operation)
             operation.set_same_outcome(range(1), Timeout("another thread says so"))
             operation.done = True
-            driver.complete(operation)
+            driver._turns.complete(operation)
         lead(operation, caller)
 
     monkeypatch.setattr(driver, "_lead", answered)
     with pytest.raises(Timeout, match="another thread says so"):
         cache.get("k")
-    assert driver._leader is None
+    assert driver._turns.leader is None
     with ThreadPoolExecutor(1) as pool:
         assert pool.submit(cache.get, "k").result() == 1
 
@@ -106,8 +106,9 @@ def test_a_signal_handler_does_not_wait_for_the_lead_of_its_own_thread(monkeypat
 
     def handler(operation, _):
         with driver._lock:
-            driver._choose_leader()
-        assert driver._leader is operation
+            driver._turns.drop_leader()
+            driver._turns.choose_leader()
+        assert driver._turns.leader is operation
         with monkeypatch.context() as patched:
             patched.setattr(driver, "_follow", None)
             found.append(cache.get("k"))
@@ -155,21 +156,21 @@ def test_each_request_belongs_to_the_trace_of_its_own_caller(town, cache):
 
 def test_a_thread_that_is_sending_also_sends_the_request_of_a_newcomer(monkeypatch, cache):
     driver = cache._driver
-    ask, asking = driver._ask, []
+    ask, asking = driver._send_or_lead, []
 
     def counted(operation, caller):
         asking.append(operation.keys)
         ask(operation, caller)
 
-    monkeypatch.setattr(driver, "_ask", counted)
+    monkeypatch.setattr(driver, "_send_or_lead", counted)
     with ThreadPoolExecutor(1) as pool:
         others = []
 
         def comes(*_):
             others.append(pool.submit(cache.set, "other", 2))
-            wait_for(lambda: driver._asked)
+            wait_for(lambda: driver._turns._unsent)
 
-        before_once(monkeypatch, driver, "send", comes)
+        before_once(monkeypatch, driver._sockets, "send", comes)
         cache.set("one", 1)
         assert others[0].result(timeout=PATIENCE_S)
     assert asking == [[b"one"]]
@@ -186,12 +187,10 @@ def test_an_answered_thread_is_woken_even_if_its_predecessor_does_not_wake_it(to
         # Of so different deadlines that no request, repeated elsewhere, asks for both keys.
         leading = pool.submit(cache.get, "mute", timeout=2 * PATIENCE_S)
         wait_for(lambda: town.requests(Read))
-        absent = [threading.Lock() for _ in range(2)]
-        for each in absent:
-            each.acquire()
-        driver._turns.extend(absent)
+        absent = [CallingThread() for _ in range(2)]
+        driver._runnable.extend(absent)
         assert pool.submit(cache.get, "k").result(timeout=PATIENCE_S / 2) == 1
-        assert not any(each.locked() for each in absent)
+        assert not any(each.turn.locked() for each in absent)
         cache.close()
         assert isinstance(leading.exception(), Timeout)
 
@@ -201,13 +200,14 @@ def test_a_new_leader_does_not_wake_threads_that_are_waking_each_other(monkeypat
     request.
     """
     driver, awake = cache._driver, []
-    in_line = [threading.Lock() for _ in range(3)]
-    for each in in_line:
-        each.acquire()
-    driver._turns.extend(in_line)
+    in_line = [CallingThread() for _ in range(3)]
+    driver._runnable.extend(in_line)
     before_once(
-        monkeypatch, driver, "_lead", lambda *_: awake.extend(not each.locked() for each in in_line)
+        monkeypatch,
+        driver,
+        "_lead",
+        lambda *_: awake.extend(not each.turn.locked() for each in in_line),
     )
     assert cache.get("k") == 1
     assert awake == [False] * 3
-    assert not any(each.locked() for each in in_line), "nobody else has come to wake them"
+    assert not any(each.turn.locked() for each in in_line), "nobody else has come to wake them"

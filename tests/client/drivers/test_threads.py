@@ -348,7 +348,7 @@ def set_until_interrupted(cache):
     """
     driver = cache._driver
     while True:
-        wait_for(lambda: driver._waits_until is not None and not driver._is_gathering)
+        wait_for(lambda: driver._turns.polls_until is not None and not driver._turns.has_sender)
         with suppress(Timeout):
             with pytest.raises(KeyboardInterrupt):
                 cache.set("k", 2, timeout=0.5)

@@ -435,7 +435,7 @@ def test_nothing_is_served_that_was_read_in_a_session_that_was_interrupted():
         assert cache.get("k") == 1
         with connect(*town.addresses, timeout=PATIENCE_S) as other:
             other.set("k", 2)
-        cache._driver._owner = -1  # as a thread leaves it that is interrupted in a change
+        cache._driver._is_changing = True  # as a thread leaves it that is interrupted in a change
         time.sleep(2 * near_cache.CATCH_UP_S)
         assert cache.get("k") == 2
 
