@@ -197,7 +197,8 @@ class ThreadTurns:
         That thread is woken before all others. Stalled threads are passed over.
         """
         assert self.leader is None, "there is one leader at a time"
-        for operation in chain(reversed(self._unsent), reversed(self._submitted)):
+        unsent = self._unsent.copy()  # other threads may enqueue during the loop
+        for operation in chain(reversed(unsent), reversed(self._submitted)):
             caller = operation.waiter
             if not caller.is_stalled:
                 self.leader = operation

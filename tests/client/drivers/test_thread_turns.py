@@ -151,3 +151,12 @@ def test_after_two_interruptions_each_operation_fails_or_is_sent_for_the_first_t
     hits = [play(first, second) for first in range(1, 30) for second in range(1, 40)]
     assert hits[0]
     assert not hits[-1], "every line was tried"
+
+
+def test_a_caller_may_arrive_at_any_line_while_a_leader_is_chosen():
+    for at in range(1, 15):
+        callers = Callers()
+        callers.call()
+        callers.call().waiter.is_stalled = True
+        run_with_step(callers.turns.choose_leader, at, callers.call)
+        assert callers.turns.leader is not None
