@@ -438,7 +438,8 @@ class ThreadsDriver:
             else:
                 events = self._sockets.wait(0.0 if operation.done else polls_until)
             with self._lock:
-                if self._ending is not None:
+                if self._ending is _Ending.CLOSED:
+                    turns.start_over()  # fails what an interrupted `close` has left in flight
                     return
                 self._begin_change()
                 caller.is_stalled = False

@@ -62,6 +62,38 @@ def test_a_client_that_is_closed_just_before_its_caller_waits_says_so(monkeypatc
         cache.get("k")
 
 
+def test_a_leader_returns_after_an_interrupted_close(monkeypatch, cache):
+    driver = cache._driver
+
+    def interrupt(*_):
+        raise KeyboardInterrupt
+
+    def close_halfway(*_):
+        before_once(monkeypatch, driver._turns, "submit_all", interrupt)
+        with pytest.raises(KeyboardInterrupt):
+            driver.close()
+        monkeypatch.setattr(driver, "_lead", None)  # a second call would be one of endlessly many
+
+    before_once(monkeypatch, driver, "_lead", close_halfway)
+    with pytest.raises(Timeout, match="whether this took effect is unknown"):
+        cache.set("k", 2)
+    driver.watch.end()
+    driver._sockets.close()
+
+
+def test_a_leader_whose_signal_handler_forks_does_not_lead_in_the_child(monkeypatch, cache):
+    driver = cache._driver
+
+    def become_child(*_):
+        driver.watch.end()
+        driver.forked()
+        monkeypatch.setattr(driver, "_lead", None)  # as above
+
+    before_once(monkeypatch, driver, "_lead", become_child)
+    with pytest.raises(WrongContext, match="forked"):
+        cache.get("k")
+
+
 def test_a_thread_answered_before_it_leads_leaves_the_lead_to_others(monkeypatch, cache):
     driver = cache._driver
     lead = driver._lead
