@@ -16,9 +16,9 @@ from redis.retry import Retry
 
 from cluster.client import Consistency, blocking, connect
 from cluster.errors import Timeout
-from cluster.launch import launch_cluster
+from cluster.launch import NodeProcess, launch_cluster
 from tests.process.cluster.test_rolling_restart import Load, drain
-from tests.process.kit import steady_user
+from tests.process.kit import every_kind, steady_user
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
 pytestmark = pytest.mark.process
@@ -84,9 +84,20 @@ def python_with(source):
     return ("env", f"PYTHONPATH={source}", sys.executable, "-P")
 
 
-def install_this_release(folder, node):
-    (folder / node.id).unlink()
-    (folder / node.id).symlink_to(ROOT)
+def install(source, folder, node_id):
+    (folder / node_id).unlink()
+    (folder / node_id).symlink_to(source)
+
+
+async def run_every_kind(step, python, node):
+    addresses = node.ws, f"redis://{node.resp}"
+    await trio.run_process([*python, every_kind.__file__, step, str(PATIENCE_S), *addresses])
+
+
+async def at_all_nodes(cluster, step):
+    async with trio.open_nursery() as nursery:
+        for node in cluster.nodes:
+            nursery.start_soon(step, node)
 
 
 @pytest.mark.nightly
@@ -103,7 +114,7 @@ async def test_nodes_are_upgraded_one_after_the_other_under_load(tmp_path):
                 nursery.start_soon(load.call, number)
             for node in cluster.nodes:
                 assert await node.terminate() == 0
-                install_this_release(tmp_path, node)
+                install(ROOT, tmp_path, node.id)
                 await node.restart()
             await load.wait_for_open_writes()
             unknown = len(load.unknown)
@@ -217,6 +228,15 @@ async def assert_all_replicas_answer_with(cluster, expected):
     assert numbers == {key: value for key, value in expected.items() if value is not None}
 
 
+async def assert_this_release_imports(backup, node):
+    with redis_at(node) as client:
+        assert client.delete("saved") == 1
+        importing = ["-m", "cluster", "import", backup, "--target", node.ws]
+        await trio.run_process([*python_with(ROOT), *importing])
+        assert client.hgetall("saved") == {b"field": b"value"}
+        assert client.ttl("saved") > 0
+
+
 @pytest.mark.parametrize(
     "release",
     [
@@ -230,7 +250,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
     earlier, backup = python_with(tmp_path / "earlier"), tmp_path / "backup"
     command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
     disk = ("--data-dir", str(tmp_path / "{node}-data"), "--fsync-interval", "0")
-    options = (*UNHURRIED, *disk, "--resp", "127.0.0.1:0")
+    options = (*UNHURRIED, *disk, *every_kind.OPTIONS)
     async with launch_cluster(
         3, options=options, command=command, log_dir=tmp_path / "logs"
     ) as cluster:
@@ -239,6 +259,8 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
             client.hset("saved", "field", "value")
             client.expire("saved", 86_400)
         await trio.run_process([*earlier, "-m", "cluster", "export", backup, "--target", first.ws])
+        if release == LAST_RELEASE:
+            await run_every_kind("store", earlier, first)
 
         with Users(cluster, earlier) as users:
             await trio.to_thread.run_sync(users.start, release != RELEASE_WITH_DISKS)
@@ -249,7 +271,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
                 assert ran.returncode == 0, ran.stderr
                 assert await node.wait() == 0
                 await trio.to_thread.run_sync(users.wait_for_turns)
-                install_this_release(tmp_path, node)
+                install(ROOT, tmp_path, node.id)
                 await node.restart()
                 assert re.search(r" [1-9][\d,]* records loaded", node.log_path.read_text())
                 if node is first and release == RELEASE_WITH_DISKS:
@@ -268,21 +290,16 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
             expected = await trio.to_thread.run_sync(users.end)
         await assert_all_replicas_answer_with(cluster, expected)
 
-        for step in ("kill", "restart"):
-            async with trio.open_nursery() as nursery:
-                for node in cluster.nodes:
-                    nursery.start_soon(getattr(node, step))
+        await at_all_nodes(cluster, NodeProcess.kill)
+        await at_all_nodes(cluster, NodeProcess.restart)
         await assert_all_replicas_answer_with(cluster, expected)
         assert not list(tmp_path.glob("*-data/*.old")), "a node has set its records aside"
         if release != RELEASE_WITH_DISKS:
             users.queue.assert_all_tasks_are_there_once(first)
+        if release == LAST_RELEASE:
+            await run_every_kind("check", python_with(ROOT), first)
 
-        with redis_at(first) as client:
-            assert client.delete("saved") == 1
-            importing = ["-m", "cluster", "import", backup, "--target", first.ws]
-            await trio.run_process([*python_with(ROOT), *importing])
-            assert client.hgetall("saved") == {b"field": b"value"}
-            assert client.ttl("saved") > 0
+        await assert_this_release_imports(backup, first)
         with redis_at(first, 16) as producer, redis_at(second, 16) as worker:
             producer.pipeline().set("state", "new").rpush("jobs", "job").execute()
             assert (worker.lpop("jobs"), worker.get("state")) == (b"job", b"new")
