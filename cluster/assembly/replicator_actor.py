@@ -10,6 +10,7 @@ from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replication.context import Settings
 from cluster.services.journal.journal import Journal, JournalOptions
 from cluster.services.journal.loading import LoadedJournal
+from cluster.services.replicator.building import build_replicator
 from cluster.services.replicator.options import ReplicatorOptions
 from cluster.services.replicator.replicator import Replicator, weigh
 
@@ -99,7 +100,7 @@ def _replicator(
         evicts=config.eviction != "none",
         clock_doubt=wiring.environment.why_unsure,
     )
-    return Replicator(
+    return build_replicator(
         wiring.node,
         ReplicatorOptions(
             settings=settings,

@@ -125,7 +125,7 @@ def a_replicator_that_forgets(after: int = FORGETS_AFTER) -> Iterator[None]:
     original: Callable[..., None] = Replicator.receive
 
     def receive(self: Replicator, ctx: Any, message: Any) -> None:
-        rng = self.__dict__.setdefault("_planted", self._environment.random("planted"))
+        rng = self.__dict__.setdefault("_planted", self._node.environment.random("planted"))
         if rng.randrange(after) == 0:
             RecordTable.__init__(self._table, len(self._table._partitions))
         original(self, ctx, message)

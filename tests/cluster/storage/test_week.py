@@ -14,7 +14,8 @@ import trio
 
 from actors.testing import virtual
 from cluster.services.history import history_keeper
-from cluster.services.replicator import digest_answers, replicator
+from cluster.services.replicator import digest_answers
+from cluster.services.replicator.messaging import timers
 from tests.cluster.kit.memory_cluster import generator, memory_cluster
 from tests.cluster.storage.test_memory import metric
 
@@ -96,7 +97,7 @@ class Site:
 @virtual(horizon_s=(DAYS + 1) * DAY_S)
 async def test_the_hit_rate_stays_flat_for_a_week(monkeypatch):
     monkeypatch.setattr(history_keeper, "STEP_MS", int(BACKGROUND_S) * 1000)
-    monkeypatch.setattr(replicator, "EXPIRE_INTERVAL_MAX_S", BACKGROUND_S)
+    monkeypatch.setattr(timers, "EXPIRE_INTERVAL_MAX_S", BACKGROUND_S)
     monkeypatch.setattr(digest_answers, "PURGE_INTERVAL_S", BACKGROUND_S)
     async with memory_cluster(3, **OPTIONS) as cluster:
         site = Site(generator(1))

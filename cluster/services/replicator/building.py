@@ -1,0 +1,180 @@
+"""Makes the parts of a replicator, and connects them. No part refers back to the actor."""
+
+from collections.abc import Callable
+from typing import Any
+
+from actors import Context
+from cluster.core.dispatch import Dispatcher
+from cluster.core.journal.ledger import JournalLedger
+from cluster.core.replication.context import CoordinatorContext
+from cluster.core.requests.coordinator import Coordinator
+from cluster.core.storage.clock import HybridClock
+from cluster.core.storage.memory.limit import make_memory_limit, make_table
+from cluster.core.telemetry.slow_requests import SlowRequest
+from cluster.services.messages.front_door import RootsChanged
+from cluster.services.messages.replicator import (
+    ClientGone,
+    Deliver,
+    GetEvictions,
+    GetSlowRequests,
+)
+from cluster.services.node_context import NodeContext
+from cluster.services.replicator.copy_recovery import CopyRecovery
+from cluster.services.replicator.digest_answers import DigestAnswers
+from cluster.services.replicator.followers import Followers
+from cluster.services.replicator.held_replies import HeldReplies, ReservedReplies
+from cluster.services.replicator.mail import PeerMail, ReplyRoutes
+from cluster.services.replicator.memory_manager import Evict, FreeMarkers, MemoryManager
+from cluster.services.replicator.memory_watch import MemoryWatch
+from cluster.services.replicator.messaging.client_frames import ClientFrames
+from cluster.services.replicator.messaging.journal_exchange import JournalExchange
+from cluster.services.replicator.messaging.outbox import ReplicatorOutbox
+from cluster.services.replicator.messaging.peer_frames import PeerFrames
+from cluster.services.replicator.messaging.readiness import Readiness
+from cluster.services.replicator.messaging.ring_follower import RingFollower
+from cluster.services.replicator.messaging.timers import ReplicatorTimers
+from cluster.services.replicator.metrics import ReplicatorMetrics
+from cluster.services.replicator.options import ReplicatorOptions, buggified
+from cluster.services.replicator.pushes import Pushes
+from cluster.services.replicator.record_queries import RecordQueries
+from cluster.services.replicator.replicator import Replicator
+from cluster.services.replicator.request_spans import RequestSpans
+
+
+def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicator:
+    """Return a replicator, with the records that the journal has found, if there is one."""
+    ledger = options.journal
+    coordinator = _build_coordinator(node, options)
+    context = coordinator.context
+    dispatcher = Dispatcher(coordinator, ledger, tombstone_ttl_ms=options.tombstone_ttl_ms)
+    voting = dispatcher.voting
+    mail = PeerMail(context)
+
+    # These parts look after the local copies.
+    memory = MemoryManager(node, coordinator, context.table, context.memory_limit)
+    readiness = Readiness(coordinator, voting, options.on_serving)
+    recovering = CopyRecovery(node, dispatcher, mail, on_change=readiness.check, journal=ledger)
+    digests = DigestAnswers(node, context, mail, voting, options)
+    timers = ReplicatorTimers(node, coordinator, memory, recovering)
+
+    # These parts send the output, and measure it.
+    pushes = Pushes(
+        coordinator.pusher,
+        node.new_id,
+        partitions=options.partitions,
+        repair_actors=lambda: node.present("hint_queue", "anti_entropy"),
+    )
+    metrics = ReplicatorMetrics(node, coordinator.counters, context.early_sessions)
+    spans = None if node.spans is None else RequestSpans(node.spans)
+    reply_routes = ReplyRoutes()
+    held, reserved = _build_held_replies(node, context, ledger)
+    outbox = ReplicatorOutbox(
+        node,
+        context,
+        mail=mail,
+        reply_routes=reply_routes,
+        pushes=pushes,
+        metrics=metrics,
+        spans=spans,
+        held=held,
+        reserved=reserved,
+    )
+
+    # These parts serve the journal, clients, peers and other actors.
+    journal = None
+    if ledger is not None:
+        assert held is not None, "a node with a disk holds replies"
+        journal = JournalExchange(
+            ledger,
+            node.actor("journal"),
+            held,
+            on_saved=recovering.on_saved,
+            send_released=outbox.send_released,
+        )
+    clients = ClientFrames(dispatcher, mail, reply_routes, metrics, spans, reserved)
+    peers = PeerFrames(
+        node,
+        dispatcher,
+        mail=mail,
+        outbox=outbox,
+        digests=digests,
+        recovering=recovering,
+        readiness=readiness,
+        spans=spans,
+    )
+    ring = RingFollower(coordinator, mail, digests, recovering, readiness, journal)
+    followers = Followers(context.table, node.registry)
+    queries = RecordQueries(
+        coordinator, dispatcher.replica, digests, dispatcher.recovery.counters, voting
+    )
+    options.copy_reader.attach(context, metrics, ledger)
+
+    handlers: dict[type, Callable[[Context[Any], Any], None]] = {
+        ClientGone: clients.on_gone,
+        Deliver: pushes.deliver,
+        Evict: memory.evict,
+        FreeMarkers: memory.free_markers,
+        GetEvictions: memory.tell,
+        GetSlowRequests: lambda ctx, _: ctx.reply(metrics.slow.slowest(context.wall_ms)),
+        SlowRequest: lambda _, call: metrics.slow.add(call),
+    }
+    for part in (peers, ring, timers, digests, recovering, queries, followers):
+        assert handlers.keys().isdisjoint(part.handlers), "each message has one handler"
+        handlers.update(part.handlers)
+    if journal is None:
+        handlers[RootsChanged] = lambda *_: None  # roots come here only to be saved
+    else:
+        handlers.update(journal.handlers)
+    return Replicator(
+        node,
+        coordinator,
+        clients=clients,
+        outbox=outbox,
+        timers=timers,
+        memory_watch=MemoryWatch(node, context, options.machine),
+        recovering=recovering,
+        digests=digests,
+        journal=journal,
+        handlers=handlers,
+    )
+
+
+def _build_coordinator(node: NodeContext, options: ReplicatorOptions) -> Coordinator:
+    """Return a coordinator whose table, clock and known boots continue those on the disk."""
+    ledger = options.journal
+    settings = buggified(options.settings, node.environment)
+    clock = HybridClock(options.clock_offset_max_ms)
+    table = make_table(
+        options.partitions,
+        settings.memory_max,
+        evicts=settings.evicts,
+        saved_slots=0 if ledger is None else ledger.watermark_slots,
+    )
+    if ledger is not None:
+        ledger.attach(table, clock, node.environment.now())
+    memory_limit = make_memory_limit(
+        table,
+        settings.memory_max,
+        evicts=settings.evicts,
+        uncounted_bytes_max=options.tombstone_max_bytes,
+    )
+    coordinator = Coordinator(settings, clock, table, node.new_id, memory_limit)
+    coordinator.boot_gossip.on_fenced = options.on_fenced
+    if ledger is not None:
+        coordinator.context.routes.known_boots = ledger.known_boots
+    return coordinator
+
+
+def _build_held_replies(
+    node: NodeContext, context: CoordinatorContext, ledger: JournalLedger | None
+) -> tuple[HeldReplies | None, ReservedReplies | None]:
+    """Return the place where replies wait for a disk, and the part that picks which of them do.
+
+    Without a disk no reply waits, and with a strict one all do, so that none have to be picked.
+    """
+    if ledger is None:
+        return None, None
+    held = HeldReplies(ledger, node.actor("journal"))
+    if ledger.is_strict:
+        return held, None
+    return held, ReservedReplies(ledger, held, context)

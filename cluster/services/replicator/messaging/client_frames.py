@@ -1,0 +1,126 @@
+"""Takes the frames of clients, for this node as a coordinator or as an owner on the direct path."""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+from actors import Context
+from cluster.core.dispatch import Dispatcher
+from cluster.core.messages.operations import (
+    ClientRequest,
+    DirectMissed,
+    DirectRead,
+    DirectWrite,
+    ReplicaReadReply,
+    Settled,
+    chain_of,
+)
+from cluster.services.messages.replicator import (
+    ClientBatch,
+    ClientGone,
+)
+from cluster.services.replicator.held_replies import ReservedReplies
+from cluster.services.replicator.mail import PeerMail, ReplyRoutes
+from cluster.services.replicator.messaging.outbox import outcome_of
+from cluster.services.replicator.metrics import ReplicatorMetrics
+from cluster.services.replicator.request_spans import RequestSpans
+
+
+class ClientFrames:
+    """Passes the requests of clients to the cores, and notes where the replies have to go."""
+
+    def __init__(
+        self,
+        dispatcher: Dispatcher,
+        mail: PeerMail,
+        reply_routes: ReplyRoutes,
+        metrics: ReplicatorMetrics,
+        spans: RequestSpans | None,
+        reserved: ReservedReplies | None,
+    ) -> None:
+        self._dispatcher: Final = dispatcher
+        self._direct: Final = dispatcher.direct
+        self._coordinator: Final = dispatcher.coordinator
+        self._context: Final = dispatcher.coordinator.context
+        self._mail: Final = mail
+        self._reply_routes: Final = reply_routes
+        self._metrics: Final = metrics
+        self._spans: Final = spans
+        self._reserved: Final = reserved
+
+    def serve(
+        self, ctx: Context[Any], batch: ClientBatch, before_change: Callable[[], None]
+    ) -> None:
+        """Serve the direct requests of a frame at once, and then submit the others together.
+
+        `before_change` is called before the first request that is not a direct read.
+        """
+        batch.take()
+        session_id = batch.session_id
+        if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
+            return  # the connection has ended: an answer would not arrive
+        is_clock_sure = self._dispatcher.hear_client(batch.header.clock)
+        same_ring = is_clock_sure and batch.header.digest == self._mail.ring_digest
+        to_coordinate: list[ClientRequest | Settled] = []
+        unanswered = 0
+        has_only_read = True
+        for request in batch.requests:
+            if type(request) is not DirectRead and has_only_read:
+                has_only_read = False
+                before_change()
+            if isinstance(request, (DirectRead, DirectWrite)):
+                if not self._serve_direct(ctx, session_id, request, same_ring=same_ring):
+                    unanswered += 1
+            elif isinstance(request, DirectMissed):
+                self._direct.report_missed(request, same_ring=same_ring)
+            else:
+                to_coordinate.append(request)
+        if self._spans is not None:
+            self._spans.received(session_id, to_coordinate, self._context.now)
+        if to_coordinate:
+            unanswered += self._submit(ctx, batch, to_coordinate)
+        if unanswered:
+            batch.on_unanswered(unanswered)
+
+    def _serve_direct(
+        self,
+        ctx: Context[Any],
+        session_id: int,
+        request: DirectRead | DirectWrite,
+        *,
+        same_ring: bool,
+    ) -> bool:
+        """Answer a request on the direct path; returns False if it came too late for that."""
+        reply = self._direct.serve(session_id, request, same_ring=same_ring)
+        chain = chain_of(session_id, request.request_id)
+        name = type(request).__name__
+        ctx.note(name, chain=chain, cause=chain, outcome=outcome_of(reply), bytes=len(request.keys))
+        if reply is None:
+            return False
+        if isinstance(reply, ReplicaReadReply):
+            self._metrics.read(reply.records, self._context.wall_ms)
+        self._context.answer(session_id, reply)
+        return True
+
+    def _submit(
+        self, ctx: Context[Any], batch: ClientBatch, requests: list[ClientRequest | Settled]
+    ) -> int:
+        """Give requests to the coordinator. Returns how many will get no reply of their own."""
+        session_id = batch.session_id
+        chains = [
+            chain_of(session_id, request.request_id)
+            for request in requests
+            if not isinstance(request, Settled)
+        ]
+        ctx.notes("ClientRequest", chains, message_id=None, cause=ctx.message_id)
+        if batch.is_ordered and self._reserved is not None:
+            self._reserved.asked(session_id, requests)
+        return self._coordinator.submit(
+            session_id, requests, wants_early=batch.wants_early, is_ordered=batch.is_ordered
+        )
+
+    def on_gone(self, _ctx: Context[Any], message: ClientGone) -> None:
+        """Note that a client has left, unless it is back already by a newer connection."""
+        if self._reply_routes.gone(message.session_id, message.connection):
+            self._coordinator.client_gone(message.session_id)
+            if self._spans is not None:
+                self._spans.client_gone(message.session_id, self._context.now)

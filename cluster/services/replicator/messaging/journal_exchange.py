@@ -1,0 +1,127 @@
+"""The replicator's side of its exchange with the journal; a node without a disk has none.
+
+The journal asks for changes, and reports when they are saved (`core.journal.turns`). Ring, vote and
+roots belong to other actors, and pass through here to be saved together with the records.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import attrs
+
+from actors import Context, Ref
+from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.turns import (
+    BeginTurn,
+    ChangesSaved,
+    ContinueTurn,
+    GetCeiling,
+    JournalQuestion,
+)
+from cluster.core.ring.ring import RingView
+from cluster.services.messages.front_door import RootsChanged
+from cluster.services.messages.journal import SaveNow
+from cluster.services.messages.ring_keeper import VoteCast
+from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch
+
+
+@attrs.frozen
+class _OpenQuestion:
+    """A question of the journal, and the id of its message."""
+
+    question: JournalQuestion
+    message_id: int
+
+
+class JournalExchange:
+    """Answers the journal's questions, and releases what has waited for its reports."""
+
+    def __init__(
+        self,
+        ledger: JournalLedger,
+        journal: Ref[Any],
+        held: HeldReplies,
+        *,
+        on_saved: Callable[[], None],
+        send_released: Callable[[Context[Any], ReplyBatch, float], None],
+    ) -> None:
+        """Start without a question.
+
+        Args:
+            ledger: knows what is saved, and what is not.
+            journal: the actor that writes to the disk.
+            held: the replies that wait for the disk.
+            on_saved: called when the ledger has taken a report, before any reply leaves.
+            send_released: sends replies whose wait is over; it also gets `ChangesSaved.disk_s`.
+        """
+        self._ledger: Final = ledger
+        self._journal: Final = journal
+        self._held: Final = held
+        self._on_saved: Final = on_saved
+        self._send_released: Final = send_released
+        self._open_question: _OpenQuestion | None = None
+        self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
+            BeginTurn: self._on_question,
+            ContinueTurn: self._on_question,
+            GetCeiling: self._on_question,
+            ChangesSaved: self._on_report,
+            VoteCast: self._on_vote,
+            RootsChanged: self._on_roots,
+        }
+
+    # ------------------------------------------------------------------ the start
+
+    def last_ring(self) -> RingView | None:
+        """Return the ring that the disk has from an earlier boot; None if it has none."""
+        ring = self._ledger.ring_found
+        return None if ring is None else RingView.of(ring)
+
+    @property
+    def was_found_whole(self) -> bool:
+        """Whether the disk had a journal of an earlier boot, and that was undamaged."""
+        found = self._ledger.found
+        return found is not None and found.is_whole
+
+    def allow_turns(self) -> None:
+        """Note that the replicator has taken over all that was found, so that it may be saved."""
+        self._ledger.is_open = True
+
+    # ------------------------------------------------------------------ turns
+
+    def _on_question(self, ctx: Context[Any], question: JournalQuestion) -> None:
+        """Keep a question until the batch of mail ends, so the journal never sees half of one."""
+        self._open_question = _OpenQuestion(question, ctx.message_id)
+
+    def answer_question(self) -> None:
+        """Answer the journal, if it has asked during the batch of mail that ends now."""
+        asked = self._open_question
+        if asked is None:
+            return
+        self._open_question = None
+        answer = self._ledger.answer(asked.question)
+        self._journal.tell_control(answer, cause=asked.message_id)
+
+    def _on_report(self, ctx: Context[Any], report: ChangesSaved) -> None:
+        """Note what the journal has saved, and send the replies that waited for it."""
+        self._ledger.note_saved(report)
+        self._on_saved()
+        if self._ledger.is_strict:
+            # The disk can work on the next changes while these replies leave.
+            self._held.save(self._ledger.next_saved)
+        for batch in self._held.release(report.turn):
+            self._send_released(ctx, batch, report.disk_s)
+
+    # ------------------------------------------------------------------ the state of other actors
+
+    def note_ring(self, view: RingView) -> None:
+        """Have a ring saved with the next turn."""
+        self._ledger.ring = view.as_wire()
+
+    def _on_roots(self, _ctx: Context[Any], message: RootsChanged) -> None:
+        """Have the roots of this node saved with the next turn."""
+        self._ledger.note_roots(message.address, message.roots)
+
+    def _on_vote(self, ctx: Context[Any], vote: VoteCast) -> None:
+        """Have a vote on the next ring saved at once, since the ring keeper waits for that."""
+        self._ledger.vote = vote.row
+        self._journal.tell_control(SaveNow(), cause=ctx.message_id)

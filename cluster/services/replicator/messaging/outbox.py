@@ -1,0 +1,161 @@
+"""Sends the output of the replicator's cores: one `Outgoing` per peer, one `Replies` per session.
+
+Requests go to peers, answers to the peers that asked, and replies to clients. Answers and replies
+may have to wait for the disk (`held_replies`); requests never do.
+"""
+
+from typing import Any, Final
+
+from actors import Context
+from cluster.core.replication.context import CoordinatorContext, Effects, NodeReply, NodeRequest
+from cluster.core.requests.reply_cache import without_values
+from cluster.services.messages.front_door import CloseSlowClient, Replies
+from cluster.services.messages.link import Outgoing
+from cluster.services.node_context import NodeContext
+from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch, ReservedReplies
+from cluster.services.replicator.mail import PeerMail, ReplyRoutes
+from cluster.services.replicator.metrics import ReplicatorMetrics
+from cluster.services.replicator.pushes import Pushes, record_missed
+from cluster.services.replicator.request_spans import RequestSpans
+from cluster.wire.client_messages import FrameHeader
+
+
+def outcome_of(answer: NodeReply | None) -> str:
+    """Return the word for an answer in the trace; None stands for a request that came too late."""
+    if answer is None:
+        return "expired"
+    if answer.refused:
+        return "refused"
+    return "newer" if getattr(answer, "higher", None) else "ok"
+
+
+class ReplicatorOutbox:
+    """Sends what a batch of mail has produced, and traces it."""
+
+    def __init__(
+        self,
+        node: NodeContext,
+        context: CoordinatorContext,
+        *,
+        mail: PeerMail,
+        reply_routes: ReplyRoutes,
+        pushes: Pushes,
+        metrics: ReplicatorMetrics,
+        spans: RequestSpans | None,
+        held: HeldReplies | None,
+        reserved: ReservedReplies | None,
+    ) -> None:
+        """Send the output that gathers in `context` and `mail`.
+
+        A node with a disk has `held`. All its replies wait there, unless `reserved` picks some.
+        """
+        assert reserved is None or held is not None, "replies wait only for a disk"
+        self._node: Final = node
+        self._context: Final = context
+        self._mail: Final = mail
+        self._reply_routes: Final = reply_routes
+        self._pushes: Final = pushes
+        self._metrics: Final = metrics
+        self._spans: Final = spans
+        self._held: Final = held
+        self._reserved: Final = reserved
+
+    @property
+    def waits_for_disk(self) -> bool:
+        """Whether any answer or reply is held until the journal has saved."""
+        return bool(self._held)
+
+    def answer_peer(self, node: str, request: NodeRequest, answer: NodeReply) -> None:
+        """Queue the answer to a peer for `flush`, unless it waits for a reserved key's save."""
+        reserved = self._reserved
+        if reserved is None or not reserved.hold_answer(node, request, answer, self._context.now):
+            self._mail.answer(node, answer)
+
+    def flush(self, ctx: Context[Any]) -> None:
+        """Send all output that has gathered, except for that which has to wait for the disk."""
+        context = self._context
+        mail = self._mail
+        output = context.take_output()
+        answers = mail.answers
+        replies = context.replies
+        if output is None and not answers and not replies:
+            return
+        mail.answers = {}
+        context.replies = {}
+        if output is None and self._pushes.untold:
+            output = Effects()  # so that reports which met a full mailbox are tried again
+        if self._reserved is not None:
+            if self._reserved.sessions:
+                self._reserved.hold_own(output, replies, context.now)
+        elif self._held is not None and self._held.hold_all(answers, replies, context.now):
+            answers = {}
+            replies = {}
+        header = mail.header()
+        # Requests and replies leave before the reports, for which no client waits.
+        if output is not None:
+            self._send_requests(ctx, output, answers, header)
+        if replies:
+            self._send_replies(header, replies)
+        if output is not None:
+            self._report(ctx, output)
+        for node, remaining in answers.items():
+            mail.send(node, Outgoing(header, remaining))
+
+    def send_released(self, ctx: Context[Any], batch: ReplyBatch, disk_s: float) -> None:
+        """Send answers and replies that have waited for the disk, and trace that wait."""
+        header = self._mail.header()
+        waited_s = self._context.now - batch.at
+        batch.trace_wait(self._node.trace, ctx.path, waited_s, disk_s)
+        for node, answers in batch.answers.items():
+            self._mail.send(node, Outgoing(header, answers))
+        self._send_replies(header, batch.replies, waited_s)
+
+    def _send_requests(
+        self,
+        ctx: Context[Any],
+        output: Effects,
+        answers: dict[str, list[Any]],
+        header: FrameHeader,
+    ) -> None:
+        """Send each peer its requests. Its answers go along, and are taken out of `answers`."""
+        # The trace shows first how long requests have waited for others on the same register.
+        for chain, took_s in output.contention.items():
+            self._node.trace.add(
+                "wait", ctx.path, "contention", chain=chain, cause=chain, took=took_s
+            )
+        if self._spans is not None:
+            self._spans.sent(output.sends, self._context.now)
+        for node, requests in output.sends.items():
+            for sent in requests:
+                name = type(sent).__name__
+                keys = len(sent.keys)
+                ctx.notes(name, sent.chains, message_id=sent.round_id, outcome=node, bytes=keys)
+            self._mail.send(node, Outgoing(header, [*answers.pop(node, ()), *requests]))
+
+    def _send_replies(
+        self, header: FrameHeader, by_session: dict[int, list[Any]], disk_s: float = 0.0
+    ) -> None:
+        """Hand each connected session its replies, which have waited `disk_s` for the disk."""
+        for session_id, replies in by_session.items():
+            session = self._reply_routes.get(session_id)
+            if session is not None and not session.hand_over(Replies(header, replies, 0, disk_s)):
+                # The session's mailbox is full. Replies without their values may still fit.
+                refusals = [without_values(reply) for reply in replies]
+                if not session.hand_over(Replies(header, refusals)):
+                    session.tell_control(CloseSlowClient())
+            if self._spans is not None:
+                self._spans.answered(session_id, replies, self._context.now)
+
+    def _report(self, ctx: Context[Any], output: Effects) -> None:
+        """Report missed writes and finished requests."""
+        if output.delivered or output.missed or output.doubtful or self._pushes.untold:
+            self._pushes.tell(output)
+            record_missed(self._node, ctx, output)
+        for done in output.finished:
+            chain = done.chain
+            outcome = done.outcome
+            keys = len(done.keys)
+            self._metrics.finished(done, outcome, self._context.wall_ms)
+            ctx.note(
+                done.op, chain=chain, cause=chain, outcome=outcome, took=done.took_s, bytes=keys
+            )

@@ -1,0 +1,27 @@
+"""Reports the moment from which a node that has started can serve every key."""
+
+from collections.abc import Callable
+from typing import Final
+
+from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.requests.coordinator import Coordinator
+
+
+class Readiness:
+    """Calls `on_serving` once in a boot, even if the node loses its quorums again."""
+
+    def __init__(
+        self, coordinator: Coordinator, voting: VotingCopies, on_serving: Callable[[], None]
+    ) -> None:
+        self._coordinator: Final = coordinator
+        self._voting: Final = voting
+        self._on_serving: Final = on_serving
+        self._has_reported = False
+
+    def check(self) -> None:
+        """Report once that a quorum is reachable for every key and no local copy is missing."""
+        if self._has_reported or self._voting.recovering_bits:
+            return
+        if self._coordinator.serving:
+            self._has_reported = True
+            self._on_serving()

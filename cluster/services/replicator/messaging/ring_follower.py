@@ -1,0 +1,57 @@
+"""The replicator's exchange with the ring keeper: all its parts change their ring in one step."""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+from actors import Context
+from cluster.core.requests.coordinator import Coordinator
+from cluster.services.messages.republish import Republish
+from cluster.services.messages.ring_keeper import RingChanged, RingHeard
+from cluster.services.replicator.copy_recovery import CopyRecovery
+from cluster.services.replicator.digest_answers import DigestAnswers
+from cluster.services.replicator.mail import PeerMail
+from cluster.services.replicator.messaging.journal_exchange import JournalExchange
+from cluster.services.replicator.messaging.readiness import Readiness
+
+
+class RingFollower:
+    """Gives each new ring to the parts that depend on it."""
+
+    def __init__(
+        self,
+        coordinator: Coordinator,
+        mail: PeerMail,
+        digests: DigestAnswers,
+        recovering: CopyRecovery,
+        readiness: Readiness,
+        journal: JournalExchange | None,
+    ) -> None:
+        self._coordinator: Final = coordinator
+        self._mail: Final = mail
+        self._digests: Final = digests
+        self._recovering: Final = recovering
+        self._readiness: Final = readiness
+        self._journal: Final = journal
+        self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
+            RingChanged: self._on_ring,
+            Republish: self._on_republish,
+        }
+
+    def _on_ring(self, ctx: Context[Any], message: RingChanged) -> None:
+        """Use a new ring for the disk, frame headers, routes, digests and the local copies."""
+        if self._journal is not None:
+            self._journal.note_ring(message.view)
+        self._mail.set_view(message.view)
+        self._coordinator.set_view(message.view)
+        self._digests.set_view(message.view)
+        self._recovering.enter_ring(
+            ctx, message.view, dict(message.founding), confirmed=message.confirmed
+        )
+        self._readiness.check()
+
+    def _on_republish(self, ctx: Context[Any], message: Republish) -> None:
+        """Send the current ring to the ring keeper, which has lost its own in a restart."""
+        view = self._coordinator.view
+        if view is not None:
+            node_id = self._coordinator.context.settings.node_id
+            message.to.tell_control(RingHeard(node_id, list(view.as_wire())), cause=ctx.message_id)

@@ -1,0 +1,56 @@
+from itertools import count
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+from cluster.core.journal.ledger import JournalLedger
+from cluster.core.replication.context import CoordinatorContext, Settings
+from cluster.core.storage.clock import HybridClock
+from cluster.core.storage.table import RecordTable
+from cluster.core.storage.unsaved import Unsaved
+from cluster.services.replicator.held_replies import HeldReplies
+from cluster.services.replicator.mail import PeerMail, ReplyRoutes
+from cluster.services.replicator.messaging.outbox import ReplicatorOutbox
+
+REQUEST = SimpleNamespace(keys=[b"a"], chains=[], round_id=1)
+
+
+def flush_request_and_answer(held):
+    """Return the outbox, and the messages of each frame that the peer gets."""
+    frames = []
+    settings = Settings(node_id="n1", boot=1)
+    context = CoordinatorContext(settings, HybridClock(500), RecordTable(256), count().__next__)
+    mail = PeerMail(context)
+    mail.links["n2"] = SimpleNamespace(hand_over=lambda frame: frames.append(frame.messages))
+    outbox = ReplicatorOutbox(
+        Mock(),
+        context,
+        mail=mail,
+        reply_routes=ReplyRoutes(),
+        pushes=SimpleNamespace(untold={}),
+        metrics=None,
+        spans=None,
+        held=held,
+        reserved=None,
+    )
+    context.effects.sends["n2"] = [REQUEST]
+    outbox.answer_peer("n2", REQUEST, "answer")
+    outbox.flush(Mock())
+    return outbox, frames
+
+
+def test_answers_and_requests_for_a_peer_share_a_frame():
+    outbox, frames = flush_request_and_answer(None)
+    outbox.flush(Mock())
+    assert frames == [["answer", REQUEST]]
+
+
+def test_only_the_answer_waits_for_a_strict_disk():
+    ledger = JournalLedger(Unsaved(256))
+    ledger.unsaved.note([b"a"])
+    held = HeldReplies(ledger, Mock())
+    outbox, frames = flush_request_and_answer(held)
+    assert frames == [[REQUEST]]
+    assert outbox.waits_for_disk
+    (batch,) = held.release(1)
+    outbox.send_released(Mock(), batch, 0.0)
+    assert frames == [[REQUEST], ["answer"]]

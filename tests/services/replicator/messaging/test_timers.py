@@ -1,0 +1,54 @@
+from types import SimpleNamespace
+
+from cluster.services.replicator.messaging.timers import EXPIRE_INTERVAL_S, ReplicatorTimers
+
+
+class World:
+    """Plays the actor's context and the table for its timers."""
+
+    def __init__(self, *, expiring):
+        self.expiring = expiring
+        self.waits = []
+        self.due = {}
+        context = SimpleNamespace(table=self, now=0.0, wall_ms=0)
+        self.coordinator = SimpleNamespace(context=context, wake_at=None)
+        self.recovering = SimpleNamespace(is_clock_trusted=False)
+        node = SimpleNamespace(environment=SimpleNamespace(buggify=lambda _: False))
+        memory = SimpleNamespace(evictor=None, expired=lambda _: None)
+        self.timers = ReplicatorTimers(node, self.coordinator, memory, self.recovering)
+
+    def set_timer(self, name, wait_s, message):
+        self.waits.append(wait_s)
+        self.due[name] = message
+
+    def fire(self, name):
+        message = self.due.pop(name)
+        self.timers.handlers[type(message)](self, message)
+        self.timers.arm(self)
+
+    def expire(self, _wall_ms, _limit):
+        self.expiring -= 1
+        return 1
+
+    def next_sweep_ms(self):
+        return 0 if self.expiring else None
+
+
+def test_a_tick_is_only_moved_to_an_earlier_time():
+    world = World(expiring=0)
+    for wanted in (None, 2.0, 3.0, 1.0):
+        world.coordinator.wake_at = wanted
+        world.timers.arm(world)
+    assert world.waits == [2.0, 1.0]
+
+
+def test_sweeps_wait_for_a_trusted_clock_and_end_with_the_last_value():
+    world = World(expiring=2)
+    world.timers.arm(world)
+    world.fire("expire")
+    assert world.expiring == 2
+    world.recovering.is_clock_trusted = True
+    world.fire("expire")
+    world.fire("expire")
+    assert world.waits == [EXPIRE_INTERVAL_S, EXPIRE_INTERVAL_S, 0.0]
+    assert not world.due
