@@ -75,10 +75,11 @@ class Proposer:
     def _only_reads_expired(self, key: bytes) -> bool:
         """Whether all waiting steps on a key are reads, and will have to seal an expired value."""
         steps = self._queues.waiting(key)
-        if not _are_reads(steps):
+        first = steps[0]
+        if first.act is not Act.GET or not _are_reads(steps):  # the first check is the cheap one
             return False
         # A node without a copy knows the record if a read of another level has found it.
-        known = self._context.table.get(key) or steps[0].request.records[steps[0].index]
+        known = self._context.table.get(key) or first.request.records[first.index]
         return is_unsealed_register(known, self._context.wall_ms)
 
     def _begin(self, key: bytes, steps: list[AtomicStep]) -> None:
@@ -260,8 +261,11 @@ class Proposer:
     @property
     def wake_at(self) -> float | None:
         """When `tick` is due next; None if nothing waits."""
-        times = (self._open_steps.next_deadline(), self._queues.resume_at)
-        return min((at for at in times if at is not None), default=None)
+        deadline = self._open_steps.next_deadline()
+        resume_at = self._queues.resume_at
+        if resume_at is None:
+            return deadline
+        return resume_at if deadline is None else min(deadline, resume_at)
 
 
 def _are_reads(steps: Sequence[AtomicStep]) -> bool:
