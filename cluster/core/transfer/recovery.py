@@ -94,11 +94,6 @@ class Recovery:
         if isinstance(self._table, EvictingTable):
             self._table.watermarks.lacking = voting.recovering_bits
 
-    @property
-    def has_news(self) -> bool:
-        """Whether the announcer has work to do."""
-        return self.announcer.has_news
-
     # ------------------------------------------------------------------ the ring and the disk
 
     def enter_ring(

@@ -148,7 +148,7 @@ class Replicator(Behaviour[Any]):
 
     def _follow_changes(self, ctx: Context[Any]) -> None:
         """Tell other actors what a batch has changed, and plan the work that follows from it."""
-        if self._recovering.recovery.has_news:
+        if self._recovering.recovery.announcer.has_news:
             self._recovering.settled(ctx)
         if self._journal is not None:
             self._journal.answer_question()
