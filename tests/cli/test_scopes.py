@@ -1,4 +1,4 @@
-"""Commands use only topics that the permissions in docs/security.md cover."""
+"""Commands use only topics that the permissions in docs/reference/access.md cover."""
 
 import attrs
 import pytest

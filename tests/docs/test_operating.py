@@ -1,8 +1,12 @@
 """The pages about running nodes: configurations that nodes accept, and metrics that exist."""
 
 import re
+import shlex
 from pathlib import Path
 
+import pytest
+
+from cluster.cli.main import parse_line
 from cluster.config import load
 from cluster.gateway.access.identity_file import identities_of
 from cluster.net.tls.certificates import Certificates
@@ -39,6 +43,20 @@ def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_ide
     name, _, _ = config.advertise.partition(":")
     assert name in Certificates(files, config.tls_client_auth).current.names
     assert not identities_of(config).authority.is_open
+
+
+@pytest.mark.parametrize(
+    "page", ["load", "logs", "monitoring", "outage", "restarts", "scaling", "tuning", "upgrading"]
+)
+def test_the_commands_of_a_guide_have_valid_arguments(page):
+    text = (DOCS / "operating" / f"{page}.md").read_text().replace('"$node"', "n1")
+    lines = re.findall(r"^ *hypercache (.*?)(?: [#|&]| 2>|$)", text, re.MULTILINE)
+    assert lines
+    for command, *arguments in map(shlex.split, lines):
+        if command == "node":
+            load(arguments, {})
+        else:
+            parse_line([command, *arguments])
 
 
 def test_every_signal_is_a_metric_that_the_nodes_have():

@@ -1,6 +1,6 @@
 """The permissions for each request, control topic and HTTP endpoint, in one table.
 
-docs/security.md shows the same table, and a test compares the two. Anything that is missing here
+docs/reference/access.md has this table, too; a test compares them. Anything that is missing here
 requires all permissions, so that nothing new is open by accident.
 """
 

@@ -24,7 +24,7 @@ from tests.gateway.http.test_actor import parse, send, served
 from tests.gateway.kit.fake_node import fake_node
 from tests.gateway.kit.identities import KINDS, known
 
-DOC = (Path(__file__).parents[3] / "docs" / "security.md").read_text()
+DOC = (Path(__file__).parents[3] / "docs" / "reference" / "access.md").read_text()
 
 
 def documented(heading):

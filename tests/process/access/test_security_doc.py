@@ -1,4 +1,4 @@
-"""The commands, files and verifier of docs/security.md work with real nodes, as they are pasted."""
+"""The commands, files and verifier of the pages on access control work with real nodes."""
 
 import http.server
 import json
@@ -28,13 +28,13 @@ from tests.process.kit.raw import PATIENCE_S, PATIENT, PATIENT_HTTP
 pytestmark = pytest.mark.process
 
 ROOT = Path(__file__).parents[3]
-DOC = (ROOT / "docs" / "security.md").read_text()
+DOC = "".join((ROOT / "docs" / page).read_text() for page in ("security.md", "reference/access.md"))
 BLOCKS = re.findall(r"^```(\w+)\n(.*?)^```$", DOC, re.MULTILINE | re.DOTALL)
 PROGRAM = Path(sys.executable).parent / "hypercache"
 
 
 def block(language, part):
-    """Return the only code block of the page that contains this text."""
+    """Return the only code block of the pages that contains this text."""
     [found] = [body for kind, body in BLOCKS if kind == language and part in body]
     return found
 
