@@ -45,6 +45,13 @@ jobs:
       fail-fast: false
       matrix:
         part: [tests, pages, planted, swarm, explore, mutants, redis, suites, applications, oldest, newest]
+    env: # each part has a machine of its own here, so it can do more than by default
+      SHARE: 100
+      SCRIPT_SEEDS: 5
+      SEARCH_PLANS: 10
+      SWARM_SEEDS: 200
+      SCHEDULES: 50000
+      REDIS_ROUNDS: 100
     steps:
       - uses: actions/checkout@v5
         with:
