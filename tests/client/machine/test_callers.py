@@ -96,9 +96,9 @@ def test_nothing_grows_while_callers_come_and_go_without_a_node():
             world.set(b"k%d" % number, timeout=0.1)
         world.advance(0.2)
     operations = world.core._operations
-    assert operations.active == 0
-    assert len(operations._waiting) < 100
-    assert len(operations._deadlines) < 200
+    assert operations.open.count == 0
+    assert len(operations.placement._waiting) < 100
+    assert len(operations.open._deadlines) < 200
     assert not operations.requests._parts
 
 

@@ -340,7 +340,7 @@ async def test_nodes_learn_what_is_settled(town):
 @in_both(worlds=LOOPS)
 async def test_too_many_callers_are_overloaded_at_once(town):
     async with town.connect() as cache:
-        cache._driver.core._operations._in_flight_max = 1
+        cache._driver.core._operations.open._count_max = 1
         for node in town.nodes:
             node.script = mute
         async with trio.open_nursery() as nursery:

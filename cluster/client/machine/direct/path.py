@@ -32,10 +32,10 @@ from cluster.client.machine.direct.rounds import (
     DirectReads,
     DirectRound,
     DirectWrites,
-    Piece,
 )
 from cluster.client.machine.in_flight.operations import OperationsInFlight
 from cluster.client.machine.in_flight.refusals import RefusedKey, refusal_of
+from cluster.client.machine.in_flight.requests import Piece
 from cluster.client.machine.in_flight.slow_nodes import SlowNodes
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
@@ -189,7 +189,7 @@ class DirectQuorums:
         )
         if not ways or (self._calm.refused_at and self._must_ask_first(operation, ways)):
             self._operations.submit(operation)
-        elif self._operations.watch(operation):
+        elif self._operations.open.admit(operation):
             count = len(operation.keys)
             if operation.trace:  # only coordinators write spans
                 self._operations.take_over(operation, range(count))
@@ -214,7 +214,7 @@ class DirectQuorums:
         if self._rest:
             self._rest -= 1
             return False
-        return self._operations.active < DIRECT_IN_FLIGHT_MAX or self._nodes_per_owner > 1
+        return self._operations.open.count < DIRECT_IN_FLIGHT_MAX or self._nodes_per_owner > 1
 
     @property
     def _nodes_per_owner(self) -> float:
@@ -229,7 +229,7 @@ class DirectQuorums:
         is_single = len(operation.keys) == 1
         if is_single and type(operation) is not WriteOperation:
             return True
-        bytes_max = min(DIRECT_BYTES_MAX, self._operations.request_bytes_max)
+        bytes_max = min(DIRECT_BYTES_MAX, self._operations.placement.request_bytes_max)
         return (
             _body_bytes(operation) <= bytes_max if is_single else not sizes_of(operation, bytes_max)
         )
@@ -505,7 +505,7 @@ class DirectQuorums:
         operation.asked = operation.answered = asked
         operation.epoch = 0 if ring is None else ring.epoch
         self._operations.budget.successes += 1
-        self._operations.concluded(operation)
+        self._operations.open.complete_if_ready(operation)
 
     def _write_again(self, piece: Piece, held: bytes, now: float) -> None:
         """Restamp keys for which an owner has a newer record, in a new round."""
@@ -585,7 +585,7 @@ class DirectQuorums:
             if overload is None:
                 self._operations.take_over(operation, indices)
             else:
-                self._operations.retry_later(operation, indices, overload, self._heard_at)
+                self._operations.take_over_later(operation, indices, overload, self._heard_at)
 
     # ---------------------------------------------------------------- time, nodes and ring
 

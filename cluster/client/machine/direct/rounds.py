@@ -9,11 +9,12 @@ which keys join a round, and what happens to it.
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Sequence
 from math import inf
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import attrs
 
 from cluster.client.machine.direct.cluster_clock import ClusterClock
+from cluster.client.machine.in_flight.requests import Piece
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
     BatchOperation,
@@ -42,9 +43,6 @@ from cluster.core.telemetry.calls import Step
 from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, Stamp
 
 _UNFIT: Final = "the answer does not fit the request"
-
-Piece: TypeAlias = tuple[BatchOperation, Sequence[int]]
-"""Keys of an operation, by index."""
 
 
 @attrs.define(eq=False)

@@ -1,1 +1,12 @@
-"""Requests that wait for their answers: bundles, retries, refusals and deadlines."""
+"""Requests to coordinators that wait for their answers.
+
+A module imports only modules from the lines below its own:
+
+    answers                           matches answers to requests
+    operations                        passes each event to the modules below
+    retries   resends   fail_fast     refused keys | broken connections | silent nodes
+    placement                         sends keys to nodes, or lets them wait for one
+    open_operations                   admits and completes operations
+    requests   explain   slow_nodes   requests by id | texts of errors | late nodes
+    refusals   bundles   budget       the steps after a refusal | bundles | the retry budget
+"""

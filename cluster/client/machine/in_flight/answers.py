@@ -105,7 +105,7 @@ class Answers:
             if reply.code in BEFORE_A_LOOK:
                 parts = self._requests.waiting_for(request_id) if bundle is None else bundle.members
                 refusal = refusal_of(0, reply)
-                if self._operations.repeat_refused(parts, refusal, now):
+                if self._operations.resends.refused(parts, refusal, now):
                     self._on_refused(link, [refusal], now)
                     return
             if bundle is not None and reply.code in ONE_IS_BAD:
@@ -165,7 +165,7 @@ class Answers:
             return
         self._operations.budget.successes += 1
         if not operation.open:
-            self._operations.concluded(operation)
+            self._operations.open.complete_if_ready(operation)
 
 
 class ReplyHandler:

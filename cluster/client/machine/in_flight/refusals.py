@@ -6,14 +6,13 @@ the request was certainly not executed.
 
 import enum
 import re
-from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final
 
 import attrs
 
-from cluster.client.machine.operation import BatchOperation
+from cluster.client.machine.operation import BatchOperation, ControlOperation
 from cluster.core.messages.operations import FailureCode, Refused
+from cluster.core.values import Level
 from cluster.errors import ClusterError, Unavailable, error_for
 
 ONE_IS_BAD: Final = frozenset(
@@ -82,44 +81,67 @@ class RefusedKey:
 
 
 class NextStep(enum.Enum):
-    """What the client does about a refusal."""
+    """What the client can do about a refused key, in the order of preference."""
 
-    FAIL = enum.auto()
-    """Return the error to the caller. For a read at ONE that was too old, ask all owners first."""
+    ASK_AGAIN = enum.auto()
+    """Ask any node at once, outside of bundles. Each reply has room for a key, so this ends."""
+    ASK_SINGLY = enum.auto()
+    """Request each key on its own, so that a bad key fails alone."""
+    RAISE_LEVEL = enum.auto()
+    """Ask again at level LINEARIZABLE."""
     MOVE = enum.auto()
-    """Ask another node at once."""
-    WAIT = enum.auto()
-    """Ask again later, as far as the retry budget allows."""
+    """Ask another node at once, if one is left."""
+    PUT_OFF = enum.auto()
+    """Ask again later, if the deadline and the retry budget allow it."""
+    AWAIT_LATE_NODE = enum.auto()
+    """Keep waiting, if a late node still has the key. It may answer at any moment."""
+    ASK_ALL_OWNERS = enum.auto()
+    """Ask again at level ALL, if a node is connected."""
+    FAIL = enum.auto()
+    """Return the error to the caller."""
 
 
-_NOT_EXECUTED: Final[Mapping[FailureCode | None, NextStep]] = MappingProxyType(
-    {
-        None: NextStep.MOVE,
-        FailureCode.UNAVAILABLE: NextStep.MOVE,
-        FailureCode.DRAINING: NextStep.MOVE,
-        FailureCode.NOT_OWNER: NextStep.MOVE,
-        FailureCode.OVERLOADED: NextStep.WAIT,
-    }
-)
-_AFTER_ALL_WERE_ASKED: Final[Mapping[FailureCode | None, NextStep]] = MappingProxyType(
-    {FailureCode.DRAINING: NextStep.WAIT, FailureCode.NOT_OWNER: NextStep.WAIT}
-)
-
-
-def next_step(operation: BatchOperation, code: FailureCode | None, *, node_left: bool) -> NextStep:
-    """Decide what to do about a refusal.
+def next_steps(  # noqa: C901 - one case for each kind of refusal
+    refusal: RefusedKey, operation: BatchOperation, *, is_batch: bool, is_dialling: bool
+) -> tuple[NextStep, ...]:
+    """Decide what to do about a refused key.
 
     Args:
-        operation: the operation that was refused.
-        code: the reason; None: the answer was older than what the session has seen.
-        node_left: whether there is a node that was not asked yet.
+        refusal: the key, and why it was refused.
+        operation: the operation of the key; it is only read.
+        is_batch: whether the refused request had further keys.
+        is_dialling: whether further nodes are about to be connected.
+
+    Returns:
+        The steps to try, until one is possible. The last one always is.
     """
-    step = _NOT_EXECUTED.get(code, NextStep.FAIL)
-    if code is FailureCode.INTERNAL and operation.moves_freely:
-        step = NextStep.MOVE
-    if step is NextStep.MOVE and not node_left:
-        return _AFTER_ALL_WERE_ASKED.get(code, NextStep.FAIL)
-    return step
+    if refusal.left_out:
+        return (NextStep.ASK_AGAIN,)
+    if refusal.may_be_fine and is_batch:
+        return (NextStep.ASK_SINGLY,)
+    retries: tuple[NextStep, ...]
+    match refusal.code:
+        case FailureCode.LEVEL_CONFLICT if operation.level is not Level.LINEARIZABLE:
+            # Only nodes of the first release refuse this. Later ones raise the level themselves.
+            return (NextStep.RAISE_LEVEL,)
+        case FailureCode.OVERLOADED:  # An immediate retry would add to the load.
+            retries = (NextStep.PUT_OFF,)
+        case FailureCode.DRAINING | FailureCode.NOT_OWNER:
+            retries = (NextStep.MOVE, NextStep.PUT_OFF, NextStep.AWAIT_LATE_NODE)
+        case FailureCode.UNAVAILABLE if is_dialling and type(operation) is not ControlOperation:
+            # A node that is connected in a moment may reach the owners.
+            retries = (NextStep.MOVE, NextStep.PUT_OFF, NextStep.AWAIT_LATE_NODE)
+        case FailureCode.UNAVAILABLE:
+            retries = (NextStep.MOVE, NextStep.AWAIT_LATE_NODE)
+        case FailureCode.INTERNAL if operation.moves_freely:  # A write may have been executed.
+            retries = (NextStep.MOVE, NextStep.AWAIT_LATE_NODE)
+        case None if refusal.index in (operation.sought or ()):  # All owners were stale.
+            retries = (NextStep.AWAIT_LATE_NODE,)
+        case None:  # One owner was stale.
+            retries = (NextStep.MOVE, NextStep.AWAIT_LATE_NODE, NextStep.ASK_ALL_OWNERS)
+        case _:
+            retries = ()
+    return (*retries, NextStep.FAIL)
 
 
 def left_out(refusal: RefusedKey) -> RefusedKey:

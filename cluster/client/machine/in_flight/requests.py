@@ -16,7 +16,7 @@ import random
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from math import inf
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, TypeAlias, TypeVar
 
 from cluster.client.machine.in_flight.bundles import Bundles
 from cluster.client.machine.links import ClientLink, LinkState
@@ -47,6 +47,11 @@ RETRY_BACKOFF_FIRST_S: Final = 0.02
 RETRY_BACKOFF_MAX_S: Final = 1.0
 
 T = TypeVar("T")
+
+Piece: TypeAlias = tuple[BatchOperation, Sequence[int]]
+"""Keys of an operation, by index."""
+Delayed: TypeAlias = Piece | list[NodePart]
+"""A retry that waits for its time: keys for any node, or the parts of a resend to the same node."""
 
 
 class Requests:

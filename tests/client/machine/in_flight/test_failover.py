@@ -3,7 +3,8 @@
 import pytest
 
 from cluster.client.machine.in_flight.budget import RETRIES_AT_START
-from cluster.client.machine.in_flight.operations import RESEND_WITHIN_S, TRIED_MAX
+from cluster.client.machine.in_flight.placement import TRIED_MAX
+from cluster.client.machine.in_flight.resends import RESEND_WITHIN_S
 from cluster.client.machine.operation import QUESTIONS, ControlOperation
 from cluster.core.messages.operations import (
     Failure,

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.client.machine.heartbeat import HEARTBEAT_S
-from cluster.client.machine.in_flight.operations import RESEND_WITHIN_S
+from cluster.client.machine.in_flight.resends import RESEND_WITHIN_S
 from cluster.core.messages.operations import FailureCode, Refused, Write
 from cluster.errors import Timeout, Unavailable
 from tests.client.kit.fakes import FakeNode, address_of

@@ -1,0 +1,89 @@
+"""The operations whose callers wait: their number, their deadlines and their completion.
+
+An operation is open from `admit` until every key has its outcome, or its caller has left. This
+holds on the direct path, too. The driver gets each completed operation once.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.client.machine.in_flight.explain import too_many
+from cluster.client.machine.in_flight.requests import Deadlines, Requests
+from cluster.client.machine.operation import BatchOperation, NodePart
+from cluster.client.machine.output import Actions
+from cluster.errors import ClusterError
+
+
+class OpenOperations:
+    """The open operations of one client.
+
+    Args:
+        requests: their requests to coordinators.
+        actions: get completed operations, and the earliest deadline.
+        count_max: most operations that may be open.
+    """
+
+    def __init__(self, requests: Requests, actions: Actions, count_max: int) -> None:
+        self.count = 0
+        self._count_max: Final = count_max
+        self._requests: Final = requests
+        self._actions: Final = actions
+        self._deadlines: Final = Deadlines(actions.wake_by)
+
+    @property
+    def check_at(self) -> float:
+        """When to call `take_overdue`: at the earliest deadline, or before it."""
+        return self._deadlines.at
+
+    def admit(self, operation: BatchOperation) -> bool:
+        """Open an operation. If too many are open, fail it with `Overloaded` and return False."""
+        self.count += 1
+        if self.count > self._count_max:
+            self.fail_keys(operation, range(len(operation.keys)), too_many(self.count - 1))
+            return False
+        self._deadlines.add(operation, self.count)
+        return True
+
+    def complete_if_ready(self, operation: BatchOperation) -> None:
+        """Pass an operation to its caller if every key has its outcome."""
+        if operation.open or operation.done:
+            return
+        operation.done = True
+        self.count -= 1
+        if operation.silent_node and len(operation.request_ids) > 1:
+            self._drop_requests(operation)  # A late node may still have a hedged read.
+        self._actions.completed.append(operation)
+        self._actions.dirty = True
+
+    def fail_keys(
+        self, operation: BatchOperation, indices: Sequence[int], error: ClusterError
+    ) -> None:
+        """Give keys an error as their outcome, and complete the operation if they were the last."""
+        operation.set_same_outcome(indices, error)
+        self.complete_if_ready(operation)
+
+    def fail_part(self, part: NodePart, error: ClusterError) -> None:
+        """Stop waiting for the answer to a request, and fail its keys."""
+        self._requests.answered(part.request_id)
+        self.fail_keys(part.operation, part.all_indices(), error)
+
+    def forget(self, operation: BatchOperation) -> None:
+        """Drop an operation whose caller has left; later answers are ignored."""
+        if not operation.done:
+            operation.done = True
+            self.count -= 1
+            self._drop_requests(operation)
+
+    def in_order(self) -> list[BatchOperation]:
+        """Return the open operations in the order of their arrival."""
+        return self._deadlines.in_order()
+
+    def take_overdue(self, now: float) -> list[BatchOperation]:
+        """Return each operation once after its deadline. It stays open until its keys fail."""
+        return self._deadlines.due(now, self.count)
+
+    def _drop_requests(self, operation: BatchOperation) -> None:
+        """Stop waiting for the answers to all requests of an operation."""
+        assert operation.done, "an open operation needs its answers"
+        for request_id in operation.request_ids:
+            self._requests.answered(request_id)

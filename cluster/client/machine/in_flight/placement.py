@@ -1,0 +1,152 @@
+"""Turns the keys of operations into requests to nodes, and keeps them while no node can be asked.
+
+The router chooses among the nodes. This module excludes those that were tried for the same keys,
+and those whose release lacks the request. Its callers decide whether keys may be sent (again).
+
+An argument `tried` holds the boots of the nodes that were asked for the keys before.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.client.machine.in_flight.explain import all_away, known_absent, not_known
+from cluster.client.machine.in_flight.open_operations import OpenOperations
+from cluster.client.machine.in_flight.requests import SWEEP_SLACK, Piece, Requests
+from cluster.client.machine.links import ClientLink, Links
+from cluster.client.machine.operation import OPEN, BatchOperation, ControlOperation, NodePart
+from cluster.client.machine.routing import Router, sizes_of
+from cluster.errors import ClusterError
+
+TRIED_MAX: Final = 5
+"""Nodes that are asked for the same keys before a refusal is final."""
+FRAME_BYTES_DEFAULT: Final = 4 * 1024 * 1024
+"""The assumed size limit of a frame, until a node has told its own."""
+
+
+class KeyPlacement:
+    """Sends keys to coordinators, and owns the keys that wait for one."""
+
+    def __init__(
+        self, router: Router, links: Links, requests: Requests, operations: OpenOperations
+    ) -> None:
+        self.request_bytes_max = FRAME_BYTES_DEFAULT // 2
+        """Most bytes of keys and values in one request."""
+        self.absent: frozenset[str] = frozenset()
+        """Nodes that get no new requests, even if they are connected; see `ClientCore.follow`."""
+        self._router: Final = router
+        self._links: Final = links
+        self._requests: Final = requests
+        self._operations: Final = operations
+        self._waiting: list[Piece] = []
+
+    # ---------------------------------------------------------------- sending
+
+    def place(
+        self, operation: BatchOperation, indices: Sequence[int], tried: tuple[int, ...] = ()
+    ) -> None:
+        """Send keys to nodes. Without a node they wait, or fail if none can be expected."""
+        if operation.done or self.try_send(operation, indices, tried):
+            return
+        error = self._why_not_wait(operation, indices)
+        if error is None:
+            self._waiting.append((operation, indices))
+        else:
+            self._operations.fail_keys(operation, indices, error)
+
+    def try_send(
+        self, operation: BatchOperation, indices: Sequence[int], tried: tuple[int, ...] = ()
+    ) -> bool:
+        """Send keys to nodes that were not tried; returns False if there is none."""
+        if isinstance(operation, ControlOperation):
+            return self._try_send_control(operation, tried)
+        excluded = tried
+        if tag := operation.tag:
+            up = self._links.up.values()
+            excluded += tuple(link.boot for link in up if link.request_tag_max < tag)
+        batches = self._router.plan(
+            operation.keys,
+            indices,
+            sizes_of(operation, self.request_bytes_max),
+            self.request_bytes_max,
+            excluded,
+            operation.level,
+        )
+        for batch in batches:
+            self._requests.add(operation, batch.indices, batch.link, tried)
+        return bool(batches)
+
+    def _try_send_control(self, operation: ControlOperation, tried: tuple[int, ...]) -> bool:
+        """Send a control request to the node that it names, or else to any; False: it cannot go."""
+        if tried and not operation.moves_freely:
+            return False
+        named = operation.node
+        link = self._router.any_node(tried) if named is None else self._links.find(named)
+        if link is None or link.node_id in self.absent:
+            return False
+        self._requests.add(operation, None, link, tried)
+        return True
+
+    def replace(self, part: NodePart, tried: tuple[int, ...]) -> None:
+        """Drop a request, and place its keys anew, except those that other nodes have already."""
+        self._requests.answered(part.request_id)
+        if indices := part.own_indices():
+            self.place(part.operation, indices, tried)
+
+    def duplicate(self, part: NodePart, tried: tuple[int, ...]) -> None:
+        """Ask another node, too, for those keys of a read that have no outcome yet."""
+        operation = part.operation
+        assert operation.moves_freely, "a write with two coordinators can take effect twice"
+        assert not part.elsewhere, "a request is hedged only once at a time"
+        # Without indices, the answer to this part would overwrite the outcomes that came first.
+        part.indices = part.all_indices()
+        part.elsewhere = frozenset(at for at in part.indices if operation.outcomes[at] is OPEN)
+        self.place(operation, sorted(part.elsewhere), tried)
+
+    # ---------------------------------------------------------------- waiting
+
+    def place_waiting(self) -> None:
+        """Try again to send the keys that wait for a node."""
+        waiting = self._waiting
+        self._waiting = []
+        for operation, indices in waiting:
+            self.place(operation, indices)
+
+    def sweep(self) -> None:
+        """Drop the waiting keys of completed operations, once there may be many of them."""
+        open_count = self._operations.count
+        if not open_count or len(self._waiting) > 2 * open_count + SWEEP_SLACK:
+            self._waiting = [(each, indices) for each, indices in self._waiting if not each.done]
+
+    def _why_not_wait(
+        self, operation: BatchOperation, indices: Sequence[int]
+    ) -> ClusterError | None:
+        """Return the error for keys that would wait for a node in vain; None: a node may come."""
+        if self._links.all_away:
+            return all_away(operation, indices, self._links.failures())
+        named = operation.node if isinstance(operation, ControlOperation) else None
+        candidates = list(self._links.members) if named is None else [named]
+        if candidates and self.absent.issuperset(candidates):
+            return known_absent(operation, indices, candidates)
+        if self._links.is_complete and (outdated := self.nodes_if_all_outdated(operation)):
+            return not_known(operation, indices, outdated)
+        return None
+
+    # ---------------------------------------------------------------- nodes
+
+    def can_move(self, operation: BatchOperation, tried: tuple[int, ...]) -> bool:
+        """Whether a further node can be asked, within the limit of `TRIED_MAX` nodes."""
+        return len(tried) < TRIED_MAX and self.has_untried_node(operation, tried)
+
+    def has_untried_node(self, operation: BatchOperation, tried: tuple[int, ...]) -> bool:
+        """Whether a usable node that was not tried knows the request of an operation."""
+        untried = (link for link in self._usable_links() if link.boot not in tried)
+        return any(link.request_tag_max >= operation.tag for link in untried)
+
+    def nodes_if_all_outdated(self, operation: BatchOperation) -> list[str]:
+        """Return the usable nodes if all their releases lack this request; otherwise nothing."""
+        if self.has_untried_node(operation, ()):
+            return []
+        return [link.node_id for link in self._usable_links()]
+
+    def _usable_links(self) -> list[ClientLink]:
+        return [link for link in self._links.up.values() if link.node_id not in self.absent]

@@ -1,0 +1,92 @@
+"""Sends writes again to the node that had them when its connection broke.
+
+A request that is not a read is never sent to another node once it was sent: the first node may
+execute it, and a write with two coordinators can take effect twice, before and after another write.
+It is sent again to the same boot of the same node with the same id, so that the node recognises the
+retry. If the node refuses the retry, the outcome of the first copy is still unknown. Then the
+request is sent to this node once more, or given up as unknown, but never sent to another node.
+
+These retries do not use up the retry budget: they are few, they back off, and without them the
+outcome stays unknown.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.client.machine.in_flight.explain import lost_with_boot, refused_repeat
+from cluster.client.machine.in_flight.open_operations import OpenOperations
+from cluster.client.machine.in_flight.refusals import FOR_GOOD, RefusedKey
+from cluster.client.machine.in_flight.requests import Delayed, DelayedRetries, Requests
+from cluster.client.machine.links import ClientLink
+from cluster.client.machine.operation import NodePart
+
+RESEND_WITHIN_S: Final = 30.0
+"""Seconds after a connection broke during which its requests may be sent again. Nodes keep the
+outcomes of a lost connection for twice as long; a later retry might be executed twice.
+"""
+
+
+class WriteResends:
+    """Resends requests under their old ids, or fails them with an unknown outcome."""
+
+    def __init__(
+        self, operations: OpenOperations, requests: Requests, delayed: DelayedRetries[Delayed]
+    ) -> None:
+        self.count = 0
+        """Requests that were sent again."""
+        self._operations: Final = operations
+        self._requests: Final = requests
+        self._delayed: Final = delayed
+
+    def resume(self, link: ClientLink, now: float) -> None:
+        """Resend a node's stranded requests by this link; fail those that it may have forgotten."""
+        remembered = []
+        for part in self._requests.stranded(link.node_id):
+            until = _remembered_until(part.link)
+            if link.boot == part.link.boot and now <= until:
+                part.link = link
+                part.repeat_until = until
+                remembered.append(part)
+            else:
+                self._operations.fail_part(part, lost_with_boot(part))
+        self._send(remembered)
+
+    def refused(self, parts: Sequence[NodePart], refusal: RefusedKey, now: float) -> bool:
+        """Put off or fail the parts of a refused resend; returns False if it was no resend.
+
+        Nodes may refuse a request before they look into their reply cache, so the first copy may
+        have been executed.
+        """
+        parts = [part for part in parts if part in self._requests]
+        if not parts or parts[0].repeat_until is None:
+            return False
+        resend_at = now + refusal.retry_after_s + self._delayed.pause_of(parts[0].operation)
+        last_deadline = max(part.operation.deadline for part in parts)
+        if refusal.code in FOR_GOOD or resend_at >= min(parts[0].repeat_until, last_deadline):
+            for part in parts:
+                self._operations.fail_part(part, refused_repeat(part, refusal.message))
+        else:
+            for part in parts:
+                self._requests.take_back(part)
+                part.put_off = True
+            self._delayed.put(resend_at, parts)
+        return True
+
+    def end_pause(self, parts: Sequence[NodePart]) -> None:
+        """Resend parts that were put off, unless a broken connection has stranded them since."""
+        self._send([part for part in parts if part.put_off])
+
+    def _send(self, parts: Sequence[NodePart]) -> None:
+        """Put the parts for which a caller still waits into the outboxes of their links."""
+        for part in parts:
+            if part in self._requests:
+                part.put_off = False
+                self.count += 1
+                self._requests.put(part)
+
+
+def _remembered_until(lost: ClientLink) -> float:
+    """Return until when a node certainly recognises the requests of a broken connection."""
+    # A client that was paused notices the break long after the node did.
+    broke_at = min(lost.lost_at, lost.heard_at + RESEND_WITHIN_S)
+    return broke_at + RESEND_WITHIN_S
