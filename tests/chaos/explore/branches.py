@@ -27,7 +27,9 @@ GROUPS = {
         core/paxos/ancestry core/paxos/rounds core/paxos/proposer core/paxos/intake
         core/paxos/key_queues core/paxos/sealing_places core/paxos/open_steps core/paxos/ballots
         core/paxos/outcomes
-        client/machine/direct/path client/machine/direct/rounds""",
+        client/machine/direct/path client/machine/direct/rounds client/machine/direct/choice
+        client/machine/direct/owners client/machine/direct/unsent
+        client/machine/direct/outcomes""",
 }
 
 

@@ -11,7 +11,9 @@ The reading in a delayed frame is too old. So a lower reading changes the clock 
 
 from typing import Final
 
-from cluster.core.values import COUNTER_BITS
+from cluster.client.machine.seen_stamps import SeenStamps
+from cluster.core.storage.clock import client_boot, stamp
+from cluster.core.values import COUNTER_BITS, Stamp
 
 AHEAD_MAX_MS: Final = 250
 """How far ahead of the clock of the nodes a reading may be for the client to follow it. Nodes
@@ -83,3 +85,22 @@ class ClusterClock:
             return False
         self._last = max(self._last, reading)
         return True
+
+
+class SessionStamps:
+    """Makes the stamps of a session's writes: a reading of the clock, and the session's id."""
+
+    def __init__(self, clock: ClusterClock, session: SeenStamps, session_id: int) -> None:
+        self._clock: Final = clock
+        self._session: Final = session
+        self._boot = client_boot(session_id)
+
+    def renew_session(self, session_id: int) -> None:
+        """Stamp further writes with the id of another session."""
+        self._boot = client_boot(session_id)
+
+    def new_stamp(self, now: float) -> Stamp:
+        """Return a stamp above all that were made before; the session counts it as seen."""
+        reading = self._clock.tick(now, self._session.clock)
+        self._session.observe(reading)
+        return stamp(reading, self._boot)

@@ -2,7 +2,12 @@
 
 Without a coordinator each request saves one hop in each direction, and a batch takes half the work.
 A round (`rounds`) is one message to each node, with the keys that it owns. Single keys that wait at
-the same moment share one, and a batch has one for each thousand keys.
+the same moment share one, and a batch has one for each thousand keys. A round is in turn:
+
+* unsent: further keys can join it (`unsent`),
+* open: it was sent, and callers wait for its answers,
+* done, if it writes: every caller has its outcome, and only stragglers are missing,
+* closed: further answers are ignored.
 
 The client handles the frequent, simple cases: a write that enough owners accept, with a new stamp
 if a majority refuses the first; and a read for which all answers agree. It hands everything else
@@ -24,31 +29,31 @@ the same as when a coordinator exits.
 
 from collections.abc import Callable, Iterable, Sequence
 from math import inf
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final
 
-from cluster.client.machine.direct.cluster_clock import ClusterClock
+from cluster.client.machine.direct.choice import PathChoice, suits_direct_path
+from cluster.client.machine.direct.cluster_clock import ClusterClock, SessionStamps
+from cluster.client.machine.direct.outcomes import DirectOutcomes
+from cluster.client.machine.direct.owners import OwnerChoice
 from cluster.client.machine.direct.rounds import (
     AnswerFindings,
-    DirectReads,
     DirectRound,
-    DirectWrites,
+    Way,
 )
+from cluster.client.machine.direct.unsent import UnsentRounds
 from cluster.client.machine.in_flight.operations import OperationsInFlight
 from cluster.client.machine.in_flight.refusals import RefusedKey, refusal_of
 from cluster.client.machine.in_flight.requests import Piece
 from cluster.client.machine.in_flight.slow_nodes import SlowNodes
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
-    DIRECT_TAG,
     BatchOperation,
-    DeleteOperation,
     ReadOperation,
-    WriteOperation,
     rows,
 )
-from cluster.client.machine.routing import Router, sizes_of, split
+from cluster.client.machine.routing import Router, split
 from cluster.client.machine.seen_stamps import SeenStamps
-from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX, DIRECT_SHARED_KEYS_MAX
+from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX
 from cluster.core.messages.operations import (
     DirectMissed,
     FailureCode,
@@ -62,42 +67,15 @@ from cluster.core.messages.operations import (
 from cluster.core.owners.calm import Calm
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replication.shares import TOGETHER_S
-from cluster.core.ring.ring import RingView
-from cluster.core.storage.clock import STAMP_BYTES, client_boot, hlc_of, is_ballot, stamp
-from cluster.core.storage.record import with_known
-from cluster.core.values import BootId, Level, NodeId, Stamp, hash_of
+from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
+from cluster.core.values import BootId, NodeId
 
 _REPLIES: Final = frozenset((ReplicaWriteReply, ReplicaReadReply, Refused))
 """The types of messages that may answer a round."""
 
-DIRECT_IN_FLIGHT_MAX: Final = 64
-"""With at least this many operations in flight, large bundles to one coordinator are as fast, if it
-owns all keys.
-"""
-
-DIRECT_BYTES_MAX: Final = 256 * 1024
-"""Operations with more bytes of keys and values are sent once, to a coordinator, instead of to each
-owner.
-"""
-
 DELIVERY_S: Final = 0.5
 """Seconds after which an owner counts as having missed a completed write that it has not
 acknowledged.
-"""
-
-REST_FIRST: Final = 8
-REST_MAX: Final = 1024
-"""Operations that go to a coordinator after one had to be handed over, unless the client always
-uses the direct path. The number doubles each time, and halves after each operation that succeeded.
-"""
-
-_LEVELS: Final[dict[type[BatchOperation], tuple[Level, ...]]] = {
-    ReadOperation: (Level.QUORUM, Level.ONE, Level.ALL),
-    WriteOperation: (Level.QUORUM, Level.ALL),
-    DeleteOperation: (Level.QUORUM, Level.ALL),
-}
-"""The kinds of operations for the direct path, with their levels. A write at ONE is sent only once,
-and at LINEARIZABLE a coordinator has to order the requests.
 """
 
 _LASTING: Final = frozenset(
@@ -105,23 +83,9 @@ _LASTING: Final = frozenset(
 )
 """Refusals that the next write would probably meet, too."""
 
-_Way: TypeAlias = tuple[ClientLink, ...]
-"""All owners of a group of partitions if each of them can be asked; otherwise empty."""
-_Slot: TypeAlias = tuple[type[BatchOperation], Level, bool]
-
-
-class _RoundPlan(NamedTuple):
-    """What all rounds with the same owners and level have in common; see `DirectRound`."""
-
-    owners: tuple[NodeId, ...]
-    need: int
-    keys_max: int
-    readers: list[dict[ClientLink, None]]
-    """The sets of owners that reads ask in turn, to spread their load."""
-
 
 class DirectQuorums:
-    """The direct path of one client; see the module.
+    """The direct path of one client. It owns the rounds that were sent.
 
     Args:
         always: whether to use the direct path wherever possible, or only where it is faster.
@@ -148,186 +112,71 @@ class DirectQuorums:
         """When `tick` must be called."""
         self.begun = 0
         """Operations that were started on the direct path."""
-        self.handed_over = 0
-        """How often an operation, or some of its keys, had to be handed over to a coordinator."""
         self.clock: Final = ClusterClock()
-        self._always: Final = always
-        self._boot = client_boot(session_id)
-        self._session: Final = session
-        self._router: Final = router
         self._operations: Final = operations
-        self._requests: Final = operations.requests
         self._slow_nodes: Final = slow_nodes
         self._on_refusal: Final = on_refusal
-        self._open: dict[int, DirectRound] = {}
-        """Rounds that were sent, by request id and in the order of sending."""
-        self._gathering: dict[_Slot, DirectRound] = {}
-        """Unsent rounds that further operations can join."""
-        self._leaving: dict[DirectRound, None] = {}
-        """Unsent rounds."""
-        self._fit: dict[NodeId, ClientLink] = {}
-        """Healthy nodes that can be asked, by id."""
-        self._ways: dict[int, _Way] = {}
-        """The owners to ask, by group of partitions."""
+        self._stamps: Final = SessionStamps(self.clock, session, session_id)
+        self._choice: Final = PathChoice(router, always=always)
+        self._owners: Final = OwnerChoice(router)
+        self._unsent: Final = UnsentRounds(self._owners, operations.requests)
+        self._outcomes: Final = DirectOutcomes(session, router, operations, self._choice)
+        self._calm: Final = Calm()
+        self._sent: dict[int, DirectRound] = {}
+        """Rounds that are open or done, by request id and in the order of sending."""
         self._boots: dict[NodeId, BootId] = {}
         """The latest known boot of each node: answers of older ones do not count any more."""
-        self._plans: dict[tuple[_Way, Level], _RoundPlan] = {}
-        self._calm: Final = Calm()
         self._heard_at = 0.0
-        """When the last message of any node arrived."""
-        self._turn = 0
-        self._rest = 0
-        """Operations that still go to coordinators before the direct path is tried again."""
-        self._next_rest = REST_FIRST
+        """When the last message of any node arrived. It is the time for events that bring none."""
+
+    @property
+    def handed_over(self) -> int:
+        """How often an operation, or some of its keys, had to be handed over to a coordinator."""
+        return self._outcomes.handed_over
 
     # ---------------------------------------------------------------- callers
 
     def submit(self, operation: BatchOperation) -> None:
         """Start an operation: ask the owners, or let `in_flight.operations` ask a coordinator."""
-        ways = (
-            self._ways_of(operation.keys) if self._is_quicker() and self._suits(operation) else ()
+        operations = self._operations
+        may_go_direct = (
+            self.clock.is_known
+            and self._choice.choose_direct(operations.open.count)
+            and suits_direct_path(operation, operations.placement.request_bytes_max)
         )
-        if not ways or (self._calm.refused_at and self._must_ask_first(operation, ways)):
-            self._operations.submit(operation)
-        elif self._operations.open.admit(operation):
-            count = len(operation.keys)
-            if operation.trace:  # only coordinators write spans
-                self._operations.take_over(operation, range(count))
-                return
-            self.begun += 1
-            if count <= DIRECT_BATCH_KEYS_MAX:
-                self._ask(operation, range(count), ways)
-                return
-            for some in split(range(count), DIRECT_BATCH_KEYS_MAX):
-                self._ask(operation, some, self._ways_of(rows(operation.keys, some)))
+        ways = self._owners.ways_of(operation.keys) if may_go_direct else ()
+        if not ways or (self._calm.refused_at and self._is_risky_write(operation, ways)):
+            operations.submit(operation)
+            return
+        if not operations.open.admit(operation):
+            return
+        indices = range(len(operation.keys))
+        if operation.trace:  # Only coordinators write spans.
+            operations.take_over(operation, indices)
+            return
+        self.begun += 1
+        if len(indices) <= DIRECT_BATCH_KEYS_MAX:
+            self._unsent.add(operation, indices, ways)
+            return
+        for some in split(indices, DIRECT_BATCH_KEYS_MAX):
+            self._unsent.add(operation, some, self._owners.ways_of(rows(operation.keys, some)))
 
-    def _must_ask_first(self, operation: BatchOperation, ways: Sequence[_Way]) -> bool:
+    def _is_risky_write(self, operation: BatchOperation, ways: Sequence[Way]) -> bool:
+        """Whether a write should not guess its stamp, since an owner has refused lately."""
         owners = (link.node_id for way in ways for link in way)
         is_calm = self._calm.holds_among(owners, self._heard_at)
         return not is_calm and type(operation) is not ReadOperation
 
-    def _is_quicker(self) -> bool:
-        if not self.clock.is_known:
-            return False
-        if self._always:
-            return True
-        if self._rest:
-            self._rest -= 1
-            return False
-        return self._operations.open.count < DIRECT_IN_FLIGHT_MAX or self._nodes_per_owner > 1
+    def renew_session(self, session_id: int) -> None:
+        """Stamp further writes with the id of another session."""
+        self._stamps.renew_session(session_id)
 
-    @property
-    def _nodes_per_owner(self) -> float:
-        """By how many times the nodes outnumber the owners of a key."""
-        ring = self._router.ring
-        return 1.0 if ring is None else max(1.0, len(ring.members) / ring.replication_factor)
-
-    def _suits(self, operation: BatchOperation) -> bool:
-        """Whether an operation is of a kind and size for the direct path."""
-        if operation.level not in _LEVELS.get(type(operation), ()):
-            return False
-        is_single = len(operation.keys) == 1
-        if is_single and type(operation) is not WriteOperation:
-            return True
-        bytes_max = min(DIRECT_BYTES_MAX, self._operations.placement.request_bytes_max)
-        return (
-            _body_bytes(operation) <= bytes_max if is_single else not sizes_of(operation, bytes_max)
-        )
-
-    def _ways_of(self, keys: Sequence[bytes]) -> Sequence[_Way]:
-        """Return the different sets of owners of these keys; empty if a coordinator is needed."""
-        if len(self._fit) < 2 or self._router.is_behind:  # noqa: PLR2004 - else one node does all
-            return ()
-        view = self._router.view
-        if view is None:
-            return ()
-        groups, shift = view.groups, view.shift
-        if len(keys) == 1 or len(view.owner_sets) == 1:
-            way = self._way(view, groups[hash_of(keys[0]) >> shift])
-            return (way,) if way else ()
-        found = dict.fromkeys([groups[hash_of(key) >> shift] for key in keys])
-        ways = [self._way(view, group) for group in found]
-        return ways if all(ways) else ()
-
-    def _way(self, view: RingView, group: int) -> _Way:
-        way = self._ways.get(group)
-        if way is None:
-            owners, later = view.owner_sets[group]
-            links = tuple(self._fit[node] for node in owners if node in self._fit)
-            is_whole = owners == later and len(links) == len(owners) > 1
-            way = self._ways[group] = links if is_whole else ()
-        return way
-
-    def _ask(self, operation: BatchOperation, indices: Sequence[int], ways: Sequence[_Way]) -> None:
-        """Add keys with these owners to a round; single keys share one."""
-        slot, way = (type(operation), operation.level, indices[0] in operation.tried), ways[0]
-        if len(operation.keys) > 1:
-            key = operation.keys[indices[0]]
-            if operation.level is Level.ONE:
-                key = operation.keys[self._draw(indices)]
-                way = self._ways_of([key])[0]
-            round_ = self._new_round(slot, way, key)
-            round_.pieces.append((operation, indices))
-        else:
-            key = operation.keys[0]
-            size_bytes = len(key) + _body_bytes(operation)
-            gathering = self._gathering.get(slot)
-            if gathering is None or not gathering.fits(key, size_bytes, way[0].bundle_bytes_max):
-                gathering = self._gathering[slot] = self._new_round(slot, way, key)
-            round_ = gathering
-            round_.join(operation, size_bytes)
-        for each in ways:
-            if each is not round_.way:
-                round_.is_mixed = True
-                self._queue(round_, round_.widen(each, self._turn))
-
-    def _draw(self, indices: Sequence[int]) -> int:
-        """Draw the key of a batch at ONE whose first owner is asked.
-
-        A first owner evicts the keys of which it sees no reads, so each of them needs its turns. A
-        plain rotation could fall into step with a program that repeats a few batches.
-        """
-        self._turn += 1
-        return indices[hash_of(b"%d" % self._turn) % len(indices)]
-
-    def _new_round(self, slot: _Slot, way: _Way, first_key: bytes) -> DirectRound:
-        """Start a round that is not sent yet, for keys with these owners."""
-        kind, level, _ = slot
-        owners, need, keys_max, readers = self._plans.get((way, level)) or self._plan(way, level)
-        round_: DirectRound
-        if kind is not ReadOperation:
-            round_ = DirectWrites(need, owners, way, dict.fromkeys(way), slot, keys_max, len(way))
-        elif level is Level.ONE and (link := self._router.one(first_key)) and link in way:
-            # This owner coordinates the writes of the key, so it has them first.
-            round_ = DirectReads(need, owners, way, {link: None}, slot, keys_max, need)
-        else:
-            self._turn += 1
-            asked = readers[self._turn % len(way)].copy()
-            round_ = DirectReads(need, owners, way, asked, slot, keys_max, need)
-        self._leaving[round_] = None
-        self._queue(round_, round_.asked)
-        return round_
-
-    def _plan(self, way: _Way, level: Level) -> _RoundPlan:
-        need = level.needed(len(way))
-        plan = self._plans[way, level] = _RoundPlan(
-            tuple(link.node_id for link in way),
-            need,
-            min(int(DIRECT_SHARED_KEYS_MAX * self._nodes_per_owner), DIRECT_BATCH_KEYS_MAX),
-            [dict.fromkeys((way[start:] + way[:start])[:need]) for start in range(len(way))],
-        )
-        return plan
-
-    def _queue(self, round_: DirectRound, links: Iterable[ClientLink]) -> None:
-        for link in links:
-            link.direct.append(round_)
-            self._requests.send_now(link)
-
-    # ---------------------------------------------------------------- what leaves
+    # ---------------------------------------------------------------- sending
 
     def fetch(self, link: ClientLink, now: float) -> list[Any]:
         """Return the messages for a node, to be sent now."""
-        waiting, link.direct = link.direct, []
+        waiting = link.direct
+        link.direct = []
         messages: list[Any] = []
         for each in waiting:
             if isinstance(each, DirectMissed):
@@ -336,7 +185,7 @@ class DirectQuorums:
             round_: DirectRound = each
             if not round_.request_id:
                 self._begin(round_, now)
-            if round_.request_id in self._open and link in round_.asked:
+            if round_.request_id in self._sent and link in round_.asked:
                 link.outstanding += 1
                 if link.unanswered_since == inf:
                     link.unanswered_since = now
@@ -348,34 +197,29 @@ class DirectQuorums:
         return messages
 
     def _begin(self, round_: DirectRound, now: float) -> None:
-        """Give a round its id and stamp, and wait for its answers."""
-        self._has_left(round_)
+        """Open an unsent round: give it an id, a stamp and its timers."""
+        self._unsent.remove(round_)
         round_.end_joining()
-        if not round_.pieces:
+        if not round_.pieces:  # Its callers have left, or it was handed over.
             return
+        requests = self._operations.requests
         round_.sent_at = now
-        round_.begin(self._requests.new_id(), self._new_stamp)
-        round_.chain = chain_of(self._requests.session_id, round_.request_id)
-        operation = round_.pieces[0][0]
+        round_.begin(requests.new_id(), self._stamps.new_stamp)
+        round_.chain = chain_of(requests.session_id, round_.request_id)
+        operation, _ = round_.pieces[0]
         if len(round_.pieces) == 1 and not operation.chain:
             operation.chain = round_.chain
         if round_.is_mixed:
-            view = self._router.view
-            assert view is not None, "a change of the ring ends all rounds"
-            round_.spread(view.owner_sets_of(round_.column))
+            round_.spread(self._owners.owners_by_key(round_.column))
             round_.alone_at = min(now + TOGETHER_S, round_.half_time_at)
             self._wake_by(round_.alone_at)
-        self._open[round_.request_id] = round_
-        self._look(round_, now + self._slow_nodes.late_after_s)
-
-    def _new_stamp(self, now: float) -> Stamp:
-        reading = self.clock.tick(now, self._session.clock)
-        self._session.observe(reading)
-        return stamp(reading, self._boot)
+        self._sent[round_.request_id] = round_
+        round_.look_at = now + self._slow_nodes.late_after_s
+        self._wake_by(round_.look_at)
 
     def unsendable(self, request_id: int) -> bool:
         """Handle a request that cannot be encoded; returns False if it is not from a round."""
-        round_ = self._open.get(request_id)
+        round_ = self._sent.get(request_id)
         if round_ is not None:
             self._continue_by_coordinator(round_)
         return round_ is not None
@@ -383,8 +227,9 @@ class DirectQuorums:
     # ---------------------------------------------------------------- answers
 
     def take(self, link: ClientLink, reply: Any, now: float) -> bool:
-        """Handle the answer of an owner; returns False if it does not belong to a round."""
-        kind, self._heard_at = type(reply), now
+        """Handle the answer of an owner; returns False if it is not for the direct path."""
+        self._heard_at = now
+        kind = type(reply)
         if kind not in _REPLIES:
             return False
         if kind is Refused:
@@ -392,17 +237,17 @@ class DirectQuorums:
         node = link.node_id
         if reply.boots or reply.boot != self._boots.get(node):
             self._learn_boots(link, reply)
-            if reply.boot < self._boots[node]:
+            if reply.boot < self._boots[node]:  # The node has restarted since it answered.
                 return True
-        round_ = self._open.get(reply.round_id)
+        round_ = self._sent.get(reply.round_id)
         if round_ is not None:
             is_ok = not (reply.refused or (kind is ReplicaWriteReply and reply.higher))
-            self._has_answered(round_, node, "ok" if is_ok else answer_name(reply), now)
+            round_.note_answer(node, "ok" if is_ok else answer_name(reply), now)
             if reply.refused:
                 self._note_refusal(round_, node, reply.refused, now)
             elif not self._count(round_, node, reply, now):
                 return True
-            self._go_on(round_, now)
+            self._advance(round_, now)
         return True
 
     def _count(
@@ -415,7 +260,7 @@ class DirectQuorums:
         """Count an answer; returns False if nothing follows from it but to wait for the others."""
         try:
             findings = round_.take(node, reply, self.clock, now)
-        except ValueError:
+        except ValueError:  # The answer is malformed, so the owner may have done anything.
             round_.refused[node] = FailureCode.INTERNAL
             return True
         if findings is not None:
@@ -434,27 +279,24 @@ class DirectQuorums:
 
     def _take_refusal(self, link: ClientLink, reply: Refused, now: float) -> bool:
         """Handle the refusal of a request; returns False if it is not from a round."""
-        round_ = self._open.get(reply.request_id)
+        round_ = self._sent.get(reply.request_id)
         if round_ is None:
             return False
-        self._has_answered(round_, link.node_id, answer_name(reply), now)
+        round_.note_answer(link.node_id, answer_name(reply), now)
         self._note_refusal(round_, link.node_id, reply.code, now)
-        is_busy = reply.code is FailureCode.OVERLOADED and reply.retry_after_ms  # not: too large
-        if is_busy:
+        # Without a pause, OVERLOADED means only that the request was too large.
+        if reply.code is FailureCode.OVERLOADED and reply.retry_after_ms:
             self._on_refusal(link, [refusal_of(0, reply)], now)
             if self._calm.count_among(round_.owners, now) > round_.spare_owners:
                 round_.overload = reply
-        self._go_on(round_, now)
+        self._advance(round_, now)
         return True
 
     def _note_refusal(self, round_: DirectRound, node: NodeId, code: int, now: float) -> None:
+        """Record a refusal in its round, and for later writes if its cause is likely to last."""
         round_.refused[node] = code
         if code in _LASTING:
             self._calm.note_refusal(node, now)
-
-    def renew_session(self, session_id: int) -> None:
-        """Stamp further writes with the id of another session."""
-        self._boot = client_boot(session_id)
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
         """Note the boot of a node: answers of older ones do not count any more."""
@@ -462,227 +304,191 @@ class DirectQuorums:
         if boot <= known:
             return
         self._boots[node] = boot
-        for round_ in list(self._open.values()) if known else ():
+        if not known:  # No answer of this node has been counted yet.
+            return
+        for round_ in list(self._sent.values()):
             if round_.void(node, boot):
                 self._continue_by_coordinator(round_)
 
     def _apply(self, round_: DirectRound, findings: AnswerFindings, now: float) -> None:
-        """Carry out what follows from an answer."""
-        asked = round_.asked_per_key
+        """Complete, restamp or hand over keys of a round, as its answers demand."""
         for piece, outcome in findings.settled:
-            if not piece[0].done:
-                self._settle(piece, outcome, asked)
+            self._outcomes.settle(piece, outcome, round_.asked_per_key)
         for piece in findings.again:
-            if not piece[0].done:
-                self._write_again(piece, findings.above, now)
+            self._restamp(piece, findings.above, now)
         if findings.settled:
             if round_.waits_for and (round_.is_done or round_.is_over):
-                self._wait_no_more(round_)
-            if self._next_rest > REST_FIRST:
-                self._next_rest //= 2
+                round_.stop_waiting()
+            self._choice.note_success()
         if findings.apart:
-            self._pass_on(findings.apart, round_.overload)
+            self._hand_over(round_, findings.apart)
 
-    def _settle(self, piece: Piece, outcome: Any, asked: int) -> None:
-        """Give keys of an operation their outcome."""
-        operation, indices = piece
-        session, ring, keys = self._session, self._router.ring, operation.keys
-        if len(keys) > 1:
-            keys = rows(keys, indices)
-        if isinstance(operation, ReadOperation):
-            if operation.level is Level.ONE and any(map(session.is_stale, keys, outcome)):
-                self._pass_on([piece])
-                return
-            if operation.known:
-                outcome = [with_known(outcome[0], operation.known)]
-            session.read(keys, outcome)
-            operation.set_outcomes(indices, outcome)
-        else:
-            ttl_ms = operation.ttl_ms if isinstance(operation, WriteOperation) else 0
-            deleted = isinstance(operation, DeleteOperation)
-            session.wrote(keys, outcome, ttl_ms, deleted=deleted)
-            operation.set_same_outcome(indices, outcome)
-        operation.asked = operation.answered = asked
-        operation.epoch = 0 if ring is None else ring.epoch
-        self._operations.budget.successes += 1
-        self._operations.open.complete_if_ready(operation)
+    def _restamp(self, piece: Piece, held: bytes, now: float) -> None:
+        """Write keys again in a new round, above the stamp that an owner holds.
 
-    def _write_again(self, piece: Piece, held: bytes, now: float) -> None:
-        """Restamp keys for which an owner has a newer record, in a new round."""
+        A coordinator takes over if that is the ballot of a register or too far ahead of the clock,
+        or if an owner cannot be asked any more.
+        """
         operation, indices = piece
-        ways = () if is_ballot(held) else self._ways_of(rows(operation.keys, indices))
+        if operation.done:
+            return
+        ways = () if is_ballot(held) else self._owners.ways_of(rows(operation.keys, indices))
         assert len(operation.tried[indices[0]]) == STAMP_BYTES, "the second stamp is final"
         if ways and self.clock.reach(hlc_of(held), now):
             reach(Rare.CLIENT_RESTAMPED)
-            self._ask(operation, indices, ways)
+            self._unsent.add(operation, indices, ways)
         else:
-            self._pass_on([piece])
+            self._outcomes.hand_over([piece])
 
     # ---------------------------------------------------------------- ends
 
-    def _go_on(self, round_: DirectRound, now: float) -> None:
+    def _advance(self, round_: DirectRound, now: float) -> None:
         """Close a round, pass it to a coordinator or wait, depending on its answers."""
         if round_.is_over:
             self._close(round_)
         elif round_.is_done:
-            self._look(round_, now + DELIVERY_S)
+            self._wait_until(round_, now + DELIVERY_S)
         elif round_.is_hopeless or not (round_.waits_for or round_.is_leaving):
-            self._give_up(round_, now)
+            self._cut_short(round_, now)
 
-    def _give_up(self, round_: DirectRound, now: float) -> None:
+    def _cut_short(self, round_: DirectRound, now: float) -> None:
         """Settle the keys that have enough answers; a coordinator continues with the rest."""
         findings = round_.cut_short(self.clock, now)
         if findings is None:
             self._continue_by_coordinator(round_)
         else:
             self._apply(round_, findings, now)
-            self._go_on(round_, now)
-
-    def _has_answered(self, round_: DirectRound, node: NodeId, how: str, now: float) -> None:
-        round_.steps.append((now, "answer", how, node, round_.chain, 0.0))
-        link = round_.waits_for.pop(node, None)
-        if link is not None:
-            link.outstanding -= 1
-
-    def _wait_no_more(self, round_: DirectRound) -> None:
-        """Stop waiting for the owners that have not answered, so that they do not count as late.
-
-        This leaves out nodes that are late already, and were asked for their ring.
-        """
-        for link in round_.waits_for.values():
-            link.outstanding -= 1
-            if not link.outstanding and not link.is_late:
-                link.unanswered_since = inf
-        round_.waits_for.clear()
+            self._advance(round_, now)
 
     def _close(self, round_: DirectRound) -> None:
+        """Forget a sent round, so that further answers to it are ignored."""
         if round_.waits_for:
-            self._wait_no_more(round_)
-        self._open.pop(round_.request_id, None)
+            round_.stop_waiting()
+        self._sent.pop(round_.request_id, None)
 
     def _continue_by_coordinator(self, round_: DirectRound) -> None:
-        """Let a coordinator continue with the keys that have no outcome."""
+        """Close a sent round: written keys get hints, and the others go to a coordinator."""
+        assert round_.request_id, "an unsent round is dissolved instead"
         if round_.is_done:
             self._request_hints(round_)
             return
         self._close(round_)
-        for piece, outcome in round_.written():  # others may have read and replaced them
-            if not piece[0].done:
-                self._settle(piece, outcome, round_.asked_per_key)
+        # Keys that have their quorum must not be written again: others may have replaced them.
+        for piece, outcome in round_.written():
+            self._outcomes.settle(piece, outcome, round_.asked_per_key)
         self._request_hints(round_)
         if len(round_.refused) == len(round_.asked) and not round_.is_doubtful:
-            round_.untry()
-        self._pass_on(round_.left(), round_.overload)
+            round_.untry()  # No owner has stored anything under its stamp.
+        self._hand_over(round_, round_.left())
 
-    def _pass_on(self, pieces: Iterable[Piece], overload: Refused | None = None) -> None:
-        """Hand keys over to a coordinator; after a refusal for overload, as a retry."""
-        for operation, indices in pieces:
-            if operation.done:
-                continue
-            self.handed_over += 1
-            self._rest = self._next_rest
-            self._next_rest = min(2 * self._next_rest, REST_MAX)
-            if overload is None:
-                self._operations.take_over(operation, indices)
-            else:
-                self._operations.take_over_later(operation, indices, overload, self._heard_at)
+    def _hand_over(self, round_: DirectRound, pieces: Iterable[Piece]) -> None:
+        """Hand keys of a round over to a coordinator, after a pause if its owners are busy."""
+        if round_.overload is None:
+            self._outcomes.hand_over(pieces)
+        else:
+            self._outcomes.hand_over_later(pieces, round_.overload, self._heard_at)
 
-    # ---------------------------------------------------------------- time, nodes and ring
+    def _dissolve(self, round_: DirectRound) -> None:
+        """Hand an unsent round over to a coordinator."""
+        assert not round_.request_id, "owners may have executed a round that was sent"
+        pieces = round_.left()
+        round_.pieces = []  # Links still have the round in their queues, and skip it if empty.
+        self._unsent.remove(round_)
+        self._outcomes.hand_over(pieces)
+
+    def _request_hints(self, round_: DirectRound) -> list[ClientLink]:
+        """Close a round, and ask owners to keep hints for its stragglers; returns the latter."""
+        self._close(round_)
+        stragglers, keys_by_keeper = round_.missed()
+        for keeper, keys in keys_by_keeper.items():
+            keeper.direct.append(DirectMissed(keys, [link.node_id for link in stragglers]))
+            self._operations.requests.send_now(keeper)
+        return stragglers
+
+    # ---------------------------------------------------------------- time
 
     def tick(self, now: float) -> list[ClientLink]:
         """Handle rounds that take too long; returns the links to owners that missed a write."""
         if now < self.at:
             return []
-        self.at, late = inf, dict[ClientLink, None]()
-        usual_s = self._slow_nodes.late_after_s
-        for round_ in list(self._open.values()):
+        self.at = inf
+        stragglers: list[ClientLink] = []
+        for round_ in list(self._sent.values()):
             if round_.alone_at <= now:
-                round_.alone_at, round_.is_alone = inf, len(round_.pieces) > 1
-                self._apply(round_, round_.settle_some(self.clock, now), now)
+                self._settle_separately(round_, now)
             self._wake_by(round_.alone_at)
-            late_s = now - round_.look_at
-            if late_s < 0:
-                self._look(round_, round_.look_at)
-            elif late_s > usual_s and not round_.was_late:  # this client was busy, not the owner
-                round_.was_late = True
-                self._look(round_, now + usual_s)
-            elif round_.is_done:
-                late.update(dict.fromkeys(self._request_hints(round_)))
-            elif now >= round_.half_time_at or self._operations.budget.take(now):
-                round_.overload = None  # it is no further retry
-                self._give_up(round_, now)
+            if round_.look_at <= now:
+                stragglers += self._handle_overdue(round_, now)
             else:
-                self._look(round_, round_.half_time_at)
-        return [link for link in late if link.is_up]
+                self._wake_by(round_.look_at)
+        return [link for link in dict.fromkeys(stragglers) if link.is_up]
 
-    def _look(self, round_: DirectRound, at: float) -> None:
+    def _settle_separately(self, round_: DirectRound, now: float) -> None:
+        """Let the keys of a mixed round complete without waiting for the owners of other keys."""
+        assert round_.is_mixed, "keys with the same owners complete together"
+        round_.alone_at = inf
+        round_.is_alone = len(round_.pieces) > 1
+        self._apply(round_, round_.settle_some(self.clock, now), now)
+
+    def _handle_overdue(self, round_: DirectRound, now: float) -> list[ClientLink]:
+        """End a late round or give it more time; returns the owners that missed a done write."""
+        late_after_s = self._slow_nodes.late_after_s
+        if now - round_.look_at > late_after_s and not round_.was_late:
+            # The tick itself is late, so this client was busy and may have unread answers.
+            round_.was_late = True
+            self._wait_until(round_, now + late_after_s)
+        elif round_.is_done:
+            return self._request_hints(round_)
+        elif now >= round_.half_time_at or self._operations.budget.take(now):
+            round_.overload = None  # The hand-over must not be charged to the budget again.
+            self._cut_short(round_, now)
+        else:
+            self._wait_until(round_, round_.half_time_at)
+        return []
+
+    def _wait_until(self, round_: DirectRound, at: float) -> None:
+        """Set the time at which a round is overdue."""
         round_.look_at = at
         self._wake_by(at)
 
     def _wake_by(self, at: float) -> None:
+        """Have `tick` look at the rounds at this time at the latest."""
         if at < self.at:
             self.at = at
             self._operations.wake_by(at)
 
-    def _request_hints(self, round_: DirectRound) -> list[ClientLink]:
-        """Ask an owner to keep hints for those that have not acknowledged a completed write."""
-        self._close(round_)
-        behind, keys_by_keeper = round_.missed()
-        for keeper, keys in keys_by_keeper.items():
-            keeper.direct.append(DirectMissed(keys, [link.node_id for link in behind]))
-            self._requests.send_now(keeper)
-        return behind
+    # ---------------------------------------------------------------- nodes and ring
 
     def set_links(self, links: Iterable[ClientLink], now: float) -> None:
-        """Set the nodes that can be asked."""
-        self._ways.clear()
-        self._plans.clear()
-        self._fit = {
-            link.node_id: link
-            for link in links
-            if link.is_healthy(now) and link.request_tag_max >= DIRECT_TAG
-        }
+        """Set the nodes that new rounds can ask."""
+        self._owners.set_links(links, now)
 
     def lost(self, link: ClientLink, now: float) -> None:
         """Handle the end of a connection: the node will not answer any more."""
-        waiting, link.direct = link.direct, []
+        waiting = link.direct
+        link.direct = []
         for each in waiting:
             if not isinstance(each, DirectMissed) and not each.request_id:
                 self._dissolve(each)
-        for round_ in [each for each in self._open.values() if link in each.asked]:
-            self._has_answered(round_, link.node_id, "lost", now)
-            round_.refused[link.node_id] = FailureCode.INTERNAL
+        for round_ in [each for each in self._sent.values() if link in each.asked]:
+            round_.note_answer(link.node_id, "lost", now)
+            round_.refused[link.node_id] = FailureCode.INTERNAL  # It may have executed the round.
             if round_.is_done:
                 self._request_hints(round_)
             else:
-                self._go_on(round_, now)
+                self._advance(round_, now)
 
     def unheard(self, now: float) -> list[ClientLink]:
         """Return the owners that rounds wait for, and that have sent nothing of late."""
         since = now - self._slow_nodes.late_after_s
-        asked = dict.fromkeys(e for each in self._open.values() for e in each.waits_for.values())
+        rounds = self._sent.values()
+        asked = dict.fromkeys(link for each in rounds for link in each.waits_for.values())
         return [link for link in asked if link.heard_at < since and not link.is_late]
 
     def restart(self) -> None:
         """Handle a change of the ring: answers given by the old one do not count any more."""
-        self._ways.clear()
-        for round_ in list(self._leaving):
+        self._owners.forget_ways()
+        for round_ in self._unsent.in_order():
             self._dissolve(round_)
-        for round_ in list(self._open.values()):
+        for round_ in list(self._sent.values()):
             self._continue_by_coordinator(round_)
-
-    def _dissolve(self, round_: DirectRound) -> None:
-        """Hand an unsent round over to a coordinator."""
-        pieces, round_.pieces = round_.left(), []
-        self._has_left(round_)
-        self._pass_on(pieces)
-
-    def _has_left(self, round_: DirectRound) -> None:
-        """Remove a round from the unsent ones, so that no operation joins it any more."""
-        self._leaving.pop(round_, None)
-        if self._gathering.get(round_.slot) is round_:
-            del self._gathering[round_.slot]
-
-
-def _body_bytes(operation: BatchOperation) -> int:
-    return len(operation.bodies[0]) if isinstance(operation, WriteOperation) else 0

@@ -2,14 +2,14 @@
 
 A round is one request to each node, with those of its keys that the node owns. The keys belong to
 operations of one key each, or all to one operation. Answers are counted by the same rules as in a
-coordinator: `core.replication.verdict` and `core.replication.shares`. The module `path` decides
-which keys join a round, and what happens to it.
+coordinator: `core.replication.verdict` and `core.replication.shares`. The module `unsent` decides
+which keys join a round, and `path` what happens to it.
 """
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Sequence
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import attrs
 
@@ -44,6 +44,11 @@ from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, Stamp
 
 _UNFIT: Final = "the answer does not fit the request"
 
+Way: TypeAlias = tuple[ClientLink, ...]
+"""The links to all owners of a key."""
+Slot: TypeAlias = tuple[type[BatchOperation], Level, bool]
+"""What the operations of a round have in common: type, level, and whether they are restamped."""
+
 
 @attrs.define(eq=False)
 class AnswerFindings:
@@ -69,13 +74,11 @@ class DirectRound(ABC):
     need: int
     """How many owners of each key have to answer."""
     owners: Owners
-    way: tuple[ClientLink, ...]
+    way: Way
     """The owners of the first key, by id and as links."""
     asked: dict[ClientLink, None]
     """Links to the nodes that are asked; for writes all owners."""
-    slot: Any
-    """Type, level and whether they are restamped: all operations of the round have these in common.
-    """
+    slot: Slot
     keys_max: int
     """Most operations that may join."""
     asked_per_key: int
@@ -182,6 +185,24 @@ class DirectRound(ABC):
         new = (new[start:] + new[:start])[:wanted]
         self.asked.update(dict.fromkeys(new))
         return new
+
+    def note_answer(self, node: NodeId, name: str, now: float) -> None:
+        """Stop waiting for one owner, and record the name of its answer for the call log."""
+        self.steps.append((now, "answer", name, node, self.chain, 0.0))
+        link = self.waits_for.pop(node, None)
+        if link is not None:
+            link.outstanding -= 1
+
+    def stop_waiting(self) -> None:
+        """Stop waiting for the owners that have not answered, so that they do not count as late.
+
+        This leaves out nodes that are late already, and were asked for their ring.
+        """
+        for link in self.waits_for.values():
+            link.outstanding -= 1
+            if not link.outstanding and not link.is_late:
+                link.unanswered_since = inf
+        self.waits_for.clear()
 
     @abstractmethod
     def begin(self, request_id: int, new_stamp: Callable[[float], Stamp]) -> None:
@@ -514,6 +535,11 @@ class DirectReads(DirectRound):
             return False
         del self.answers[node]
         return True
+
+
+def body_bytes(operation: BatchOperation) -> int:
+    """Return the size of the value that an operation on one key writes; 0: it writes none."""
+    return len(operation.bodies[0]) if isinstance(operation, WriteOperation) else 0
 
 
 def _records_of(operation: BatchOperation, indices: Sequence[int], at: Stamp) -> list[bytes]:

@@ -243,7 +243,7 @@ def test_connections_to_nodes_that_have_moved_are_forgotten():
     caller.set(KEY)
     caller.play("wait 1000")
     caller.direct.set_links([], caller.now)
-    found = caller.direct._plans, caller.direct._ways
+    found = caller.direct._owners._plans, caller.direct._owners._ways
     assert found == ({}, {})
 
 
@@ -328,4 +328,4 @@ def test_repeated_batches_at_one_reach_the_owners_that_decide_on_eviction(nodes)
             caller.get(*keys[start : start + 2], level=Level.ONE)
     assert caller.direct.begun >= 60
     asked = {(key, node) for node, message in caller.sent for key in message.keys}
-    assert {(key, caller.direct._router.owners(key)[0]) for key in keys} <= asked
+    assert {(key, caller.direct._owners._router.owners(key)[0]) for key in keys} <= asked

@@ -1,0 +1,99 @@
+"""The two ends of a key on the direct path: it gets its outcome, or a coordinator takes over."""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+from cluster.client.machine.direct.choice import PathChoice
+from cluster.client.machine.in_flight.operations import OperationsInFlight
+from cluster.client.machine.in_flight.requests import Piece
+from cluster.client.machine.operation import (
+    DeleteOperation,
+    ReadOperation,
+    WriteOperation,
+    rows,
+)
+from cluster.client.machine.routing import Router
+from cluster.client.machine.seen_stamps import SeenStamps
+from cluster.core.messages.operations import (
+    Refused,
+)
+from cluster.core.storage.record import with_known
+from cluster.core.values import Level
+
+
+class DirectOutcomes:
+    """Completes keys or hands them over. Operations that are done already are skipped.
+
+    Args:
+        session: learns the stamps that callers see.
+        router: knows the epoch of the ring.
+        operations: completes operations, and sends keys to coordinators.
+        choice: learns of each hand-over.
+    """
+
+    def __init__(
+        self,
+        session: SeenStamps,
+        router: Router,
+        operations: OperationsInFlight,
+        choice: PathChoice,
+    ) -> None:
+        self.handed_over = 0
+        """How often an operation, or some of its keys, had to be handed over to a coordinator."""
+        self._session: Final = session
+        self._router: Final = router
+        self._operations: Final = operations
+        self._choice: Final = choice
+
+    def settle(self, piece: Piece, outcome: Any, asked: int) -> None:
+        """Give keys their outcome. A read at ONE that is older than the session is handed over.
+
+        Args:
+            piece: the keys.
+            outcome: the records that were read, or the stamp of the write.
+            asked: how many owners of each key were asked.
+        """
+        operation, indices = piece
+        if operation.done:
+            return
+        session = self._session
+        keys = operation.keys
+        if len(keys) > 1:
+            keys = rows(keys, indices)
+        if isinstance(operation, ReadOperation):
+            if operation.level is Level.ONE and any(map(session.is_stale, keys, outcome)):
+                self.hand_over([piece])
+                return
+            if operation.known:
+                outcome = [with_known(outcome[0], operation.known)]
+            session.read(keys, outcome)
+            operation.set_outcomes(indices, outcome)
+        else:
+            ttl_ms = operation.ttl_ms if isinstance(operation, WriteOperation) else 0
+            deleted = isinstance(operation, DeleteOperation)
+            session.wrote(keys, outcome, ttl_ms, deleted=deleted)
+            operation.set_same_outcome(indices, outcome)
+        operation.asked = asked
+        operation.answered = asked
+        ring = self._router.ring
+        operation.epoch = 0 if ring is None else ring.epoch
+        self._operations.budget.successes += 1
+        self._operations.open.complete_if_ready(operation)
+
+    def hand_over(self, pieces: Iterable[Piece]) -> None:
+        """Let a coordinator continue with keys at once."""
+        for operation, indices in pieces:
+            if not operation.done:
+                self._count_hand_over()
+                self._operations.take_over(operation, indices)
+
+    def hand_over_later(self, pieces: Iterable[Piece], overload: Refused, now: float) -> None:
+        """Hand over keys that a busy owner has refused. This is a retry, so it needs budget."""
+        for operation, indices in pieces:
+            if not operation.done:
+                self._count_hand_over()
+                self._operations.take_over_later(operation, indices, overload, now)
+
+    def _count_hand_over(self) -> None:
+        self.handed_over += 1
+        self._choice.note_hand_over()

@@ -1,0 +1,147 @@
+"""Chooses the owners that a round of the direct path asks.
+
+A key can take the direct path only if it has several owners, all of them are connected and healthy,
+and no ring change moves it. The links to these owners are its *way*. A write asks all of them.
+A read asks as many as its level needs, and the owners take turns.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from cluster.client.machine.direct.rounds import (
+    DirectReads,
+    DirectRound,
+    DirectWrites,
+    Slot,
+    Way,
+)
+from cluster.client.machine.links import ClientLink
+from cluster.client.machine.operation import (
+    DIRECT_TAG,
+    ReadOperation,
+)
+from cluster.client.machine.routing import Router
+from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX, DIRECT_SHARED_KEYS_MAX
+from cluster.core.replication.shares import Owners
+from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import RingSpec
+from cluster.core.values import Level, NodeId, hash_of
+
+
+class _RoundPlan(NamedTuple):
+    """What all rounds with the same owners and level have in common; see `DirectRound`."""
+
+    owners: tuple[NodeId, ...]
+    need: int
+    keys_max: int
+    readers: list[dict[ClientLink, None]]
+    """The sets of owners that reads ask in turn, to spread their load."""
+
+
+class OwnerChoice:
+    """The nodes that the direct path can ask, and whose turn it is."""
+
+    def __init__(self, router: Router) -> None:
+        self._router: Final = router
+        self._usable: dict[NodeId, ClientLink] = {}
+        """Healthy nodes whose release has the direct path."""
+        self._ways: dict[int, Way] = {}
+        """The ways found so far, by group of partitions; empty: the group needs a coordinator."""
+        self._plans: dict[tuple[Way, Level], _RoundPlan] = {}
+        self._turn = 0
+
+    def set_links(self, links: Iterable[ClientLink], now: float) -> None:
+        """Set the nodes that can be asked."""
+        self._ways.clear()
+        self._plans.clear()
+        self._usable = {
+            link.node_id: link
+            for link in links
+            if link.is_healthy(now) and link.request_tag_max >= DIRECT_TAG
+        }
+
+    def forget_ways(self) -> None:
+        """Forget the ways found so far, since the ring has changed."""
+        self._ways.clear()
+
+    def ways_of(self, keys: Sequence[bytes]) -> Sequence[Way]:
+        """Return the different ways of these keys; empty if any key needs a coordinator."""
+        # This comes first because the router computes its view on demand, which takes long.
+        if len(self._usable) <= 1 or self._router.is_behind:
+            return ()
+        view = self._router.view
+        if view is None:
+            return ()
+        if len(keys) == 1 or len(view.owner_sets) == 1:
+            group = view.groups[hash_of(keys[0]) >> view.shift]
+            way = self._ways.get(group) or self._way_of(view, group)
+            return (way,) if way else ()
+        groups = view.groups
+        shift = view.shift
+        found = dict.fromkeys([groups[hash_of(key) >> shift] for key in keys])
+        ways = [self._way_of(view, group) for group in found]
+        return ways if all(ways) else ()
+
+    def _way_of(self, view: RingView, group: int) -> Way:
+        """Return and remember the way of a group of partitions; empty if it needs a coordinator."""
+        if group not in self._ways:
+            owners, target_owners = view.owner_sets[group]
+            links = tuple(self._usable[node] for node in owners if node in self._usable)
+            is_direct = owners == target_owners and len(links) == len(owners) > 1
+            self._ways[group] = links if is_direct else ()
+        return self._ways[group]
+
+    def owners_by_key(self, keys: list[bytes]) -> Sequence[Owners]:
+        """Return the owners of each key of a round."""
+        view = self._router.view
+        assert view is not None, "rounds are only made while a ring is known"
+        return view.owner_sets_of(keys)
+
+    def draw_index(self, indices: Sequence[int]) -> int:
+        """Draw the key of a batch at ONE whose first owner is asked.
+
+        A first owner evicts the keys of which it sees no reads, so each of them needs its turns. A
+        plain rotation could fall into step with a program that repeats a few batches.
+        """
+        self._turn += 1
+        return indices[hash_of(b"%d" % self._turn) % len(indices)]
+
+    def new_round(self, slot: Slot, way: Way, first_key: bytes) -> DirectRound:
+        """Make an empty round, and choose which owners of its first key it asks."""
+        kind, level, _ = slot
+        owners, need, keys_max, readers = self._plans.get((way, level)) or self._plan(way, level)
+        if kind is not ReadOperation:
+            return DirectWrites(need, owners, way, dict.fromkeys(way), slot, keys_max, len(way))
+        if level is Level.ONE and (link := self._router.one(first_key)) and link in way:
+            # This owner coordinates the writes of the key, so it has them first.
+            return DirectReads(need, owners, way, {link: None}, slot, keys_max, need)
+        self._turn += 1
+        asked = readers[self._turn % len(way)].copy()
+        return DirectReads(need, owners, way, asked, slot, keys_max, need)
+
+    def widen(self, round_: DirectRound, way: Way) -> Sequence[ClientLink]:
+        """Let a round ask enough owners of a further way; returns the owners that are new to it."""
+        assert not round_.request_id, "the owners of a round are fixed once it is sent"
+        round_.is_mixed = True
+        return round_.widen(way, self._turn)
+
+    def _plan(self, way: Way, level: Level) -> _RoundPlan:
+        """Compute and remember the plan for rounds of this way and level."""
+        assert len(way) > 1, "a single owner coordinates its keys itself"
+        need = level.needed(len(way))
+        # In a larger ring each node gets only a share of a round, so more keys may join.
+        keys_max = int(DIRECT_SHARED_KEYS_MAX * nodes_per_owner(self._router.ring))
+        rotations = [way[start:] + way[:start] for start in range(len(way))]
+        plan = _RoundPlan(
+            owners=tuple(link.node_id for link in way),
+            need=need,
+            keys_max=min(keys_max, DIRECT_BATCH_KEYS_MAX),
+            readers=[dict.fromkeys(rotation[:need]) for rotation in rotations],
+        )
+        self._plans[way, level] = plan
+        return plan
+
+
+def nodes_per_owner(ring: RingSpec | None) -> float:
+    """Return by how many times the ring members outnumber the owners of a key."""
+    return 1.0 if ring is None else max(1.0, len(ring.members) / ring.replication_factor)

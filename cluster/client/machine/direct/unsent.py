@@ -1,0 +1,86 @@
+"""Gathers keys in rounds until the driver fetches them.
+
+A new round is queued at once on the links to its owners. Until the first of these links is flushed,
+further operations on single keys can join it. So sharing a round never delays an operation.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from cluster.client.machine.direct.owners import OwnerChoice
+from cluster.client.machine.direct.rounds import (
+    DirectRound,
+    Slot,
+    Way,
+    body_bytes,
+)
+from cluster.client.machine.in_flight.requests import Requests
+from cluster.client.machine.links import ClientLink
+from cluster.client.machine.operation import (
+    BatchOperation,
+)
+from cluster.core.values import Level
+
+
+class UnsentRounds:
+    """The rounds that no owner has been sent yet."""
+
+    def __init__(self, owners: OwnerChoice, requests: Requests) -> None:
+        self._owners: Final = owners
+        self._requests: Final = requests
+        self._rounds: dict[DirectRound, None] = {}
+        self._joinable: dict[Slot, DirectRound] = {}
+        """Those of them that further single keys can join."""
+
+    def in_order(self) -> list[DirectRound]:
+        """Return the unsent rounds, the oldest first."""
+        return list(self._rounds)
+
+    def add(self, operation: BatchOperation, indices: Sequence[int], ways: Sequence[Way]) -> None:
+        """Put keys with these ways into a round: a batch gets its own, single keys share one."""
+        slot = (type(operation), operation.level, indices[0] in operation.tried)
+        if len(operation.keys) > 1:
+            round_ = self._add_batch(operation, indices, slot, ways[0])
+        else:
+            round_ = self._add_single(operation, slot, ways[0])
+        for way in ways:
+            if way is not round_.way:
+                self._queue(round_, self._owners.widen(round_, way))
+
+    def remove(self, round_: DirectRound) -> None:
+        """Remove a round that is sent or handed over, so that no operation joins it any more."""
+        self._rounds.pop(round_, None)
+        if self._joinable.get(round_.slot) is round_:
+            del self._joinable[round_.slot]
+
+    def _add_batch(
+        self, operation: BatchOperation, indices: Sequence[int], slot: Slot, way: Way
+    ) -> DirectRound:
+        """Start a round for keys of a batch; `way` is that of the first of them."""
+        key = operation.keys[indices[0]]
+        if operation.level is Level.ONE:
+            key = operation.keys[self._owners.draw_index(indices)]
+            way = self._owners.ways_of([key])[0]
+        round_ = self._owners.new_round(slot, way, key)
+        self._queue(round_, round_.asked)
+        round_.pieces.append((operation, indices))
+        return round_
+
+    def _add_single(self, operation: BatchOperation, slot: Slot, way: Way) -> DirectRound:
+        """Let a single key join the round of its slot, or a new one if it does not fit in."""
+        key = operation.keys[0]
+        size_bytes = len(key) + body_bytes(operation)
+        round_ = self._joinable.get(slot)
+        if round_ is None or not round_.fits(key, size_bytes, way[0].bundle_bytes_max):
+            round_ = self._owners.new_round(slot, way, key)
+            self._joinable[slot] = round_
+            self._queue(round_, round_.asked)
+        round_.join(operation, size_bytes)
+        return round_
+
+    def _queue(self, round_: DirectRound, links: Iterable[ClientLink]) -> None:
+        """Keep a round as unsent, and tell the driver to fetch it for these links."""
+        self._rounds[round_] = None
+        for link in links:
+            link.direct.append(round_)
+            self._requests.send_now(link)
