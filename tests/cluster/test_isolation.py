@@ -1,4 +1,4 @@
-"""Actors share nothing that changes, except what `ALLOWED` lists."""
+"""Actors share nothing that changes, and send no callbacks, except what is listed here."""
 
 import socket
 from contextlib import asynccontextmanager
@@ -14,7 +14,7 @@ from actors.testing import virtual
 from chaos.simulated import cluster as simulated
 from cluster.assembly.node import Node
 from cluster.assembly.wiring import Wiring
-from tests.cluster.kit.reach import shared
+from tests.cluster.kit.reach import Mail, shared
 from tests.gateway.redis.ports import ports, say
 
 ALLOWED = {
@@ -40,8 +40,17 @@ ALLOWED = {
         "Node._on_outdated Node._on_fenced Node._inherit",
     ),
     "a message for several peers is encoded once": ("peers link-* front_door session-*", "Codec"),
-    "a pop looks whether its client is still there": ("ordered resp", "RunTransaction Transaction"),
     "frozen, with a dict or list that is filled once": ("*", "RingView Hello"),
+}
+ALLOWED_CALLBACKS = {"ClientBatch.on_taken", "ClientBatch.on_unanswered"}
+"""They limit the requests that wait. As messages, they would add to the cost of each frame."""
+ALLOWED_TO_KEEP = {
+    # A sender may keep these parts of its messages, as long as no actor changes them.
+    "Outgoing.header": "one header serves many frames",
+    "SendRing.header": "one header serves many frames",
+    "Outgoing.messages[]": "a link only encodes them, and their sender may have to resend them",
+    "Replies.replies[]": "the reply cache keeps them for retries",
+    "_Answered.message.body": "a session only encodes the answer to a control topic",
 }
 
 
@@ -88,11 +97,31 @@ async def busy_node(monkeypatch):
 @pytest.mark.slow
 @virtual()
 async def test_no_two_actors_reach_the_same_mutable_object(monkeypatch):
+    mail = Mail(monkeypatch, "n1", is_allowed)
     async with busy_node(monkeypatch) as node:
         names = {each.path.rpartition("/")[2] for each in actors(node.system.introspect())}
         assert {"journal", "resp", "http", "ordered", "history", "ring_tender", "link-1"} <= names
         found = shared(node, is_allowed)
         assert not found, "\n".join(map(repr, found))
+        assert {"FromPort", "TransactionsEnded", "CheckClients", "ClientsLeft"} <= mail.kinds
+        assert mail.callbacks <= ALLOWED_CALLBACKS
+        kept = mail.kept_by_senders(node)
+        assert not {way for way in kept if not way.startswith(tuple(ALLOWED_TO_KEEP))}
+
+
+@pytest.mark.parametrize("way", ["tell", "tell_control", "hand_over"])
+@virtual()
+async def test_a_planted_callback_and_a_kept_list_are_found_in_a_message(monkeypatch, way):
+    async with ports(1) as (cluster, _):
+        node = cluster["n1"].node
+        mail = Mail(monkeypatch, "n1", is_allowed)
+        kept = []
+        node.system.cell("ordered").current._behaviour.planted = kept
+        send = getattr(node._wiring.actor("resp"), way)
+        send(Slotted((kept, lambda: None)))
+        assert mail.callbacks == {"Slotted.held[]"}
+        kept.append("later")
+        assert mail.kept_by_senders(node) == {"changed Slotted.held[]"}
 
 
 class Slotted:

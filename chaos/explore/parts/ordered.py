@@ -21,7 +21,14 @@ from chaos.explore.schedule import Step
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ordered.databases import OrderedDatabases
-from cluster.core.ordered.flows import Flows, KeysListed, ListKeys, OrderedCounts, OrderedLimits
+from cluster.core.ordered.flows import (
+    Flows,
+    KeysListed,
+    ListKeys,
+    OrderedCounts,
+    OrderedLimits,
+    RollCall,
+)
 from cluster.core.ordered.sending.pending import PendingTransaction
 from cluster.core.ordered.transactions import Ending, Transaction, TransactionOutcome
 from cluster.core.redis.answers import decoded
@@ -312,6 +319,7 @@ class _Databases(Extension):
                 node.send(node.links[peer], parts)
         requests, flows.requests, self.wake_at = flows.requests, [], flows.wake_at
         for request in requests:
+            assert not isinstance(request, RollCall), "no transaction here comes from a Redis port"
             if isinstance(request, ListKeys):
                 listed = KeysListed(request.request_id, self._keys(request.prefix))
                 self._lists.append((flows.now + self._listing_s, listed))

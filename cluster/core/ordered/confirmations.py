@@ -86,6 +86,11 @@ class PopConfirmations:
             self._late.append(ticket)
             self._due_at = now
 
+    def undelivered(self, ticket: int) -> None:
+        """Never confirm a pop, since its client had left before the element reached the port."""
+        self._open.pop(ticket, None)
+        self._delivered.pop(ticket, None)
+
     def claim(self, tag: int) -> int:
         """Let only the success of a record confirm its pop. Returns that ticket; 0: unknown."""
         tickets = [ticket for ticket, pop in self._open.items() if pop.tag == tag]

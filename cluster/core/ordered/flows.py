@@ -53,7 +53,31 @@ class KeysListed:
     keys: Sequence[bytes]
 
 
-Flow: TypeAlias = Generator[ClientRequest | ListKeys | float, Any, T]
+@attrs.frozen
+class RollCall:
+    """Asks which of the transactions with these chains have lost a client; see `Absentees`."""
+
+    request_id: int
+    deadline: float
+    chains: tuple[int, ...]
+
+
+@attrs.frozen
+class Absentees:
+    """The reply to `RollCall`.
+
+    Attributes:
+        request_id: of the roll call.
+        transactions: those of which a client has left, or has lost its right to the command. Each
+            has its chain, and the positions of its clients that are still connected.
+    """
+
+    request_id: int
+    transactions: tuple[tuple[int, frozenset[int]], ...]
+
+
+FlowRequest: TypeAlias = ClientRequest | ListKeys | RollCall
+Flow: TypeAlias = Generator[FlowRequest | float, Any, T]
 ScriptCall: TypeAlias = Callable[[list[bytes]], Answer]
 ScriptRunner: TypeAlias = Callable[
     [bytes, Sequence[bytes], Sequence[bytes], ScriptCall, int, Callable[[int], float]], Answer
@@ -149,7 +173,7 @@ class Flows:
         failed_at: when a request has last lacked a majority; the caller sets it.
         disk_s: how long the last reply has waited for this node's disk alone; the same.
         reachable: the nodes that this one has a link to.
-        requests: for the store; the caller takes them.
+        requests: for the store and the Redis port; the caller takes them.
         messages: for nodes, also for this one, each with receiver and database; the same.
         lines: for the log, each with its level; the same.
         serving: the batches for which a flow works; its requests are traced as their parts.
@@ -183,7 +207,7 @@ class Flows:
         self.hand_over_at: Final[dict[int, float]] = {}
         self.failed_at, self.disk_s = -inf, 0.0
         self.reachable: Final = reachable
-        self.requests: list[ClientRequest | ListKeys] = []
+        self.requests: list[FlowRequest] = []
         self.messages: list[tuple[NodeId, int, OrderedMessage]] = []
         self.lines: list[tuple[str, str]] = []
         self.serving: Final[dict[Flow[None], Sequence[TransactionBatch]]] = {}
@@ -274,7 +298,7 @@ class Flows:
             wanted = None
         self._let_wait(flow, wanted)
 
-    def _let_wait(self, flow: Flow[None], wanted: ClientRequest | ListKeys | float | None) -> None:
+    def _let_wait(self, flow: Flow[None], wanted: FlowRequest | float | None) -> None:
         if wanted is None:  # it has ended
             self._has_news = True
         elif isinstance(wanted, float):

@@ -57,7 +57,7 @@ from cluster.services.messages.front_door import (
     GetClients,
     Replies,
 )
-from cluster.services.messages.ordered import TransactionsEnded
+from cluster.services.messages.ordered import CheckClients, TransactionsEnded
 from cluster.services.messages.peers import ChannelsHeard, MembersChanged
 from cluster.services.messages.replicator import GetSlowRequests
 
@@ -179,7 +179,7 @@ class RedisActor(Behaviour[Any]):
         elif isinstance(message, MembersChanged):
             self._client.follow(message.members)
             self._services.publisher.take(message)
-        elif isinstance(message, TransactionsEnded):
+        elif isinstance(message, (TransactionsEnded, CheckClients)):
             self._services.ordered.take(message)
         elif isinstance(message, Drain):
             self._local.is_closed = True

@@ -23,6 +23,7 @@ from cluster.core.identity.identity import Identity
 from cluster.core.ordered.commands.blocking import wait_of
 from cluster.core.ordered.commands.database import runs
 from cluster.core.ordered.commands.streams import read_in
+from cluster.core.ordered.flows import Absentees
 from cluster.core.ordered.leading.redelivery import PUSHES
 from cluster.core.ordered.leading.tasks import recorded_by
 from cluster.core.ordered.names import DATABASES
@@ -66,7 +67,10 @@ from cluster.gateway.redis.scripts import Scripts
 from cluster.services.asking import ask
 from cluster.services.messages.ordered import (
     AbandonPop,
+    CheckClients,
+    ClientsLeft,
     ConfirmPop,
+    EndedTransaction,
     FromPort,
     ListDatabases,
     RecordFailed,
@@ -99,6 +103,8 @@ _MULTI: Final = [b"MULTI"], [b"multi"]
 _EXEC: Final = [b"EXEC"], [b"exec"]
 _SUCCEEDED: Final = Ending.DONE, Ending.HELD
 _CONNECTION_BYTES: Final = 5
+_FORGOTTEN: Final = 0.0, ()
+"""Stands for a transaction that is open no longer, as after a restart of either actor."""
 
 Handle: TypeAlias = Callable[[str, Sequence[bytes]], Awaitable[Answer]]
 """Executes a command that concerns no key, given its name and arguments."""
@@ -109,16 +115,22 @@ class OrderedCall:
     """A transaction of one client.
 
     Attributes:
-        request: as the client would send it alone.
+        request: as the client would send it alone. The actor `ordered` gets a copy.
+        is_connected: returns whether the client has not closed its connection.
+        is_allowed: returns whether the client still has the right to a command that blocks.
         on_done: called when the outcome is known. Set it before `OrderedAccess.send`.
         outcome: without an answer if a shared command has to be sent again.
         steps: see `Call`.
+        blocked_s: at its end, how long a pop has waited for an element.
     """
 
     request: RunTransaction
+    is_connected: Callable[[], bool]
+    is_allowed: Callable[[], bool] = lambda: True
     on_done: Callable[[], object] = lambda: None
     outcome: TransactionOutcome | ClusterError | None = None
     steps: list[Step] = attrs.Factory(list)
+    blocked_s: float = 0.0
 
 
 @attrs.frozen
@@ -143,13 +155,11 @@ class OrderedAccess:
     reads: Counter[bool] = attrs.field(factory=Counter, init=False)
     confirmed: list[ConfirmPop] = attrs.field(factory=list, init=False)
     _shared: dict[object, list[OrderedCall]] = attrs.field(factory=dict, init=False)
-    _open: dict[int, tuple[RunTransaction, float, list[OrderedCall]]] = attrs.field(
-        factory=dict, init=False
-    )
+    _open: dict[int, tuple[float, list[OrderedCall]]] = attrs.field(factory=dict, init=False)
+    """By chain, when each transaction without an outcome was sent, and the calls that share it."""
 
-    def begin(self, request: RunTransaction, slot: object = None) -> OrderedCall:
+    def begin(self, call: OrderedCall, slot: object = None) -> OrderedCall:
         """Gather a transaction. Single commands with equal slots share one, which costs less."""
-        call = OrderedCall(request)
         self._shared.setdefault(slot or call, []).append(call)
         return call
 
@@ -159,37 +169,73 @@ class OrderedAccess:
             return
         messages, chains, node = list[Any](self.confirmed), [], self.node
         for calls in self._shared.values():
-            request = _joined([each.request for each in calls]) if calls[1:] else calls[0].request
-            request.chain, request.trace = node.new_id(), ASKED_IN.get()
-            self._open[request.chain] = request, node.environment.now(), calls
-            messages.append(request)
-            chains.append(request.chain)
+            chain = node.new_id()
+            self._open[chain] = node.environment.now(), calls
+            messages.append(_message_for(calls, chain))
+            chains.append(chain)
         self.confirmed.clear()
         self._shared.clear()
         if not node.actor("ordered").hand_over(FromPort(messages)):
             full = Overloaded("the mailbox of the actor `ordered` is full: nothing was done")
-            self.take(TransactionsEnded([(chain, full) for chain in chains]))
+            self._take_outcomes([EndedTransaction(chain, full) for chain in chains])
 
-    def take(self, ended: TransactionsEnded) -> None:
-        """Pass outcomes to their calls."""
-        now, node = self.node.environment.now(), self.node.node_id
-        for chain, outcome in ended.outcomes or [(x, Timeout(_RESTARTED)) for x in self._open]:
-            if chain not in self._open:  # one of the two actors has restarted
-                continue
-            request, since, calls = self._open.pop(chain)
-            steps = [
-                (since + request.blocked_s, "attempt", "Transaction", node, chain, 0.0),
-                (now, "answer", request.ending, node, chain, 0.0),
-            ]
-            is_done = isinstance(outcome, TransactionOutcome) and outcome.ending is Ending.DONE
-            answers = outcome.answers if is_done else ()  # type: ignore[union-attr]
-            self._count_reads(request.transaction.commands, answers)
-            has_lost_one = isinstance(outcome, Unavailable) and not request.is_there()
-            for at, call in enumerate(calls):
-                call.outcome, call.steps = outcome, steps
-                if calls[1:] and (is_done or (has_lost_one and call.request.is_there())):
-                    call.outcome = TransactionOutcome(Ending.DONE, answers[at : at + 1])
-                call.on_done()
+    def take(self, message: TransactionsEnded | CheckClients) -> None:
+        """Handle a message of the actor `ordered`."""
+        if isinstance(message, CheckClients):
+            self._check_clients(message)
+        elif message.transactions is None:
+            lost = [EndedTransaction(chain, Timeout(_RESTARTED)) for chain in self._open]
+            self._take_outcomes(lost)
+        else:
+            self._take_outcomes(message.transactions)
+
+    def _check_clients(self, check: CheckClients) -> None:
+        """Look at the connections of some transactions, and tell `ordered` which have lost any."""
+        absent: list[tuple[int, frozenset[int]]] = []
+        for chain in check.roll_call.chains:
+            _, calls = self._open.get(chain, _FORGOTTEN)
+            connected = frozenset(at for at, call in enumerate(calls) if call.is_connected())
+            are_allowed = all(call.is_allowed() for call in calls)
+            if not calls or len(connected) < len(calls) or not are_allowed:
+                absent.append((chain, connected))
+        absentees = Absentees(check.roll_call.request_id, tuple(absent))
+        self.node.actor("ordered").tell_control(ClientsLeft(check.session_id, absentees))
+
+    def _take_outcomes(self, transactions: Sequence[EndedTransaction]) -> None:
+        """Pass outcomes to their calls, and report the elements that no client is left to take."""
+        for ended in transactions:
+            sent_at, calls = self._open.pop(ended.chain, _FORGOTTEN)
+            if ended.if_undelivered and not any(call.is_connected() for call in calls):
+                # The control lane keeps this ahead of a confirmation by the client's last commands.
+                self.node.actor("ordered").tell_control(ended.if_undelivered)
+            self._end_calls(calls, ended, sent_at)
+
+    def _end_calls(
+        self, calls: Sequence[OrderedCall], ended: EndedTransaction, sent_at: float
+    ) -> None:
+        """Give each call its share of an outcome.
+
+        A shared transaction is refused if one of its clients has left. The others then get an
+        outcome without an answer, so that they send their commands again.
+        """
+        node = self.node.node_id
+        outcome = ended.outcome
+        steps = [
+            (sent_at + ended.blocked_s, "attempt", "Transaction", node, ended.chain, 0.0),
+            (self.node.environment.now(), "answer", ended.ending, node, ended.chain, 0.0),
+        ]
+        is_done = isinstance(outcome, TransactionOutcome) and outcome.ending is Ending.DONE
+        answers = outcome.answers if is_done else ()  # type: ignore[union-attr]
+        self._count_reads(_commands_of(calls), answers)
+        is_refused = isinstance(outcome, Unavailable)
+        has_lost_one = is_refused and not all(call.is_connected() for call in calls)
+        for at, call in enumerate(calls):
+            call.outcome = outcome
+            call.steps = steps
+            call.blocked_s = ended.blocked_s
+            if len(calls) > 1 and (is_done or (has_lost_one and call.is_connected())):
+                call.outcome = TransactionOutcome(Ending.DONE, answers[at : at + 1])
+            call.on_done()
 
     def _count_reads(self, commands: Sequence[Words], answers: Sequence[bytes]) -> None:
         for words, answer in zip(commands, answers, strict=False):
@@ -220,7 +266,7 @@ class OrderedCommands:
     Args:
         access: of the node.
         running: has the client, with its database, protocol and identity.
-        is_there: returns whether the client has not closed its connection.
+        is_connected: returns whether the client has not closed its connection.
         refusal: returns why the client may not execute a command; None if it may.
         repeats: knows what its present pipeline has done.
         has_sentinels: returns whether the client may have come by sentinels.
@@ -236,7 +282,7 @@ class OrderedCommands:
         self,
         access: OrderedAccess,
         running: RunningCall,
-        is_there: Callable[[], bool],
+        is_connected: Callable[[], bool],
         refusal: Callable[[RedisCommand, Words], Problem | None],
         repeats: RepeatGuard,
         has_sentinels: Callable[[], bool],
@@ -247,13 +293,13 @@ class OrderedCommands:
         self._running: Final = running
         self._client: Final = running.client
         self._refusal: Final = refusal
-        self._is_there: Final = is_there
+        self._is_connected: Final = is_connected
         self._repeats: Final = repeats
         self._has_sentinels: Final = has_sentinels
         self.waiting: list[Words] = []
         self.begun: OrderedCall | None = None
         self._was_allowed = True
-        """Whether the client still had the right to its pop at the last look."""
+        """Whether the client has had the right to its present pop at every roll call."""
         self._takes_tasks = False
         """Whether a blocking pop of the client has taken an element that could be put back."""
         self._waiting_bytes = 0
@@ -290,9 +336,9 @@ class OrderedCommands:
             failed = RecordFailed(self._client.database, tag)
             self._access.node.actor("ordered").tell_control(failed)
 
-    def _request(
+    def _new_call(
         self, commands: Sequence[Words], kind: TransactionKind, **more: Any
-    ) -> RunTransaction:
+    ) -> OrderedCall:
         client, access = self._client, self._access
         prefixes = client.identity.key_prefixes
         more.setdefault("protocol", client.protocol)
@@ -303,11 +349,10 @@ class OrderedCommands:
             transaction.ticket = self._next_ticket()
             transaction.redelivers_tasks = access.redeliver != "none"
             self.moves_on(pops=True)
-        request = RunTransaction(client.database, transaction, is_there=self._is_there)
+        request = RunTransaction(client.database, transaction)
         if self._is_patient(transaction):
             request.patience_s = FAILOVER_S if self._has_sentinels() else OUTCOME_WAIT_S
-            request.clients = [self._is_there]
-        return request
+        return OrderedCall(request, self._is_connected)
 
     def _is_patient(self, transaction: Transaction) -> bool:
         """Whether a write waits for its true answer beyond its deadline."""
@@ -328,9 +373,9 @@ class OrderedCommands:
         return self._ticket
 
     async def _run(
-        self, make: Callable[..., RunTransaction], *arguments: Any, **more: Any
+        self, make: Callable[..., OrderedCall], *arguments: Any, **more: Any
     ) -> TransactionOutcome:
-        """Make a request, unless it is `begun`, and wait for its outcome.
+        """Make a call, unless it is `begun`, and wait for its outcome.
 
         Raises:
             CommandError: it has failed.
@@ -368,7 +413,7 @@ class OrderedCommands:
             return self._repeats.refuse(problem) if is_outage else problem
         waited_s = self._access.node.environment.now() - (self._running.started or 0.0)
         must_move = self._has_sentinels() and waited_s >= FAILOVER_S
-        if request.patience_s and (must_move or not self._is_there()):
+        if request.patience_s and (must_move or not self._is_connected()):
             raise trio.ClosedResourceError from error
         self._repeats.note_write()
         return problem
@@ -382,9 +427,9 @@ class OrderedCommands:
             self._takes_tasks |= pop.kind is TransactionKind.POP
         if isinstance(call.outcome, TransactionOutcome):
             self._note_refusals(request.transaction, call.outcome)
-        self._running.blocked_s += request.blocked_s
-        waited = call.steps[0][0], "wait", "blocked", "", 0, request.blocked_s
-        return [[waited], call.steps] if request.blocked_s else [call.steps]
+        self._running.blocked_s += call.blocked_s
+        waited = call.steps[0][0], "wait", "blocked", "", 0, call.blocked_s
+        return [[waited], call.steps] if call.blocked_s else [call.steps]
 
     def _note_refusals(self, transaction: Transaction, outcome: TransactionOutcome) -> None:
         is_discarded = (
@@ -432,17 +477,18 @@ class OrderedCommands:
             return None
         self.moves_on()
         if is_whole:
-            return self._access.begin(self._request(inner, TransactionKind.WHOLE))
+            return self._access.begin(self._new_call(inner, TransactionKind.WHOLE))
         if "blocking" in command.flags:
             try:
-                return self._access.begin(self._pop_request(command, inner[0], 0.0))
+                return self._access.begin(self._new_pop(command, inner[0], 0.0))
             except CommandError:  # the connection answers with it
                 return None
-        request = self._request(inner, TransactionKind.PIPELINE)
+        call = self._new_call(inner, TransactionKind.PIPELINE)
+        request = call.request
         own = request.transaction
         failure = command.is_write, request.patience_s  # commands that share a slot fail alike
         slot = request.database, own.protocol, own.key_prefixes, own.ticket, failure
-        return self._access.begin(request, slot)
+        return self._access.begin(call, slot)
 
     def end_lone(self, call: OrderedCall, *, is_followed: bool) -> list[bytes]:
         """The answers to such a call; none if it is left to the connection as `begun`."""
@@ -481,7 +527,7 @@ class OrderedCommands:
         """Execute the first commands that wait; returns their answers, which may be none yet."""
         commands = self.waiting
         try:
-            outcome = await self._run(self._request, commands, TransactionKind.PIPELINE)
+            outcome = await self._run(self._new_call, commands, TransactionKind.PIPELINE)
             answers = await self._answers_of(commands, outcome)
             if outcome.ending is not Ending.DONE:
                 answers *= len(commands)
@@ -492,18 +538,21 @@ class OrderedCommands:
 
     # ------------------------------------------------------------------ pops that block
 
-    def _pop_request(self, command: RedisCommand, words: Words, waited_s: float) -> RunTransaction:
-        def is_there() -> bool:
-            self._was_allowed = not self._refusal(command, words)
-            return self._was_allowed and self._is_there()
+    def _new_pop(self, command: RedisCommand, words: Words, waited_s: float) -> OrderedCall:
+        def is_allowed() -> bool:
+            if self._refusal(command, words):
+                self._was_allowed = False
+            return self._was_allowed
 
         (keys, seconds), redeliver = wait_of(command, words), self._access.redeliver
         is_kombu = redeliver == "kombu" and any(KOMBU_MARK in key for key in keys)
         redelivers = command.word in PUSHES and (is_kombu or redeliver == "all")
         kind = TransactionKind.POP if keys else TransactionKind.WHOLE
-        request, self._was_allowed = self._request([words], kind, redelivers=redelivers), True
-        request.blocks_s, request.is_there = max(0.0, (seconds or inf) - waited_s), is_there
-        return request
+        call = self._new_call([words], kind, redelivers=redelivers)
+        call.request.blocks_s = max(0.0, (seconds or inf) - waited_s)
+        call.is_allowed = is_allowed
+        self._was_allowed = True
+        return call
 
     async def pop(self, command: RedisCommand, words: Words) -> bytes:
         """Execute a blocking command; returns its answer, or nothing if the connection ends.
@@ -518,7 +567,7 @@ class OrderedCommands:
             words = await self._from_last_entries(words) if command.name == "xread" else words
             while True:
                 waited_s = self._running.blocked_s - before_s
-                outcome = await self._run(self._pop_request, command, words, waited_s)
+                outcome = await self._run(self._new_pop, command, words, waited_s)
                 if outcome.ending is not Ending.BLOCKED or self._was_allowed:
                     break
                 await self._client.reauthenticate()  # the answer of a verifier may have expired
@@ -530,7 +579,7 @@ class OrderedCommands:
                 self._client.is_leaving = True
                 return b""
             return encoded(error.problem)
-        if outcome.ending is Ending.BLOCKED and not may_hang_up and self._is_there():
+        if outcome.ending is Ending.BLOCKED and not may_hang_up and self._is_connected():
             return encoded(self._refusal(command, words) or _STOPS)
         self._client.is_leaving |= outcome.ending is Ending.BLOCKED
         return b"".join(outcome.answers)
@@ -541,7 +590,7 @@ class OrderedCommands:
         if b"$" not in read.ids or read.block_ms is None:
             return words
         lasts = [[b"xrevrange", key, b"+", b"-", b"count", b"1"] for key in read.keys]
-        outcome = await self._run(self._request, lasts, TransactionKind.WHOLE, protocol=RESP3)
+        outcome = await self._run(self._new_call, lasts, TransactionKind.WHOLE, protocol=RESP3)
         found: list[Any] = [*map(decoded, outcome.answers)]
         if problems := [each for each in found if isinstance(each, Problem)]:
             raise CommandError(problems[0])
@@ -566,7 +615,7 @@ class OrderedCommands:
         if max(map(len, words)) > KEY_BYTES_MAX:
             return Problem(f"ERR a key has at most {KEY_BYTES_MAX} bytes here")
         try:
-            outcome = await self._run(self._request, [[b"watch", *keys]], TransactionKind.WATCH)
+            outcome = await self._run(self._new_call, [[b"watch", *keys]], TransactionKind.WATCH)
         except CommandError as error:
             return error.problem
         if outcome.ending is not Ending.DONE:
@@ -582,7 +631,7 @@ class OrderedCommands:
         commands, early = await self._divided(queue, handle, has_scripts=has_scripts)
         try:
             kind = TransactionKind.WHOLE
-            outcome = await self._run(self._request, commands, kind, watched=watched)
+            outcome = await self._run(self._new_call, commands, kind, watched=watched)
         except CommandError as error:
             return error.problem
         if outcome.ending is Ending.CHANGED:
@@ -630,14 +679,24 @@ class OrderedCommands:
         return commands, early
 
 
-def _joined(requests: Sequence[RunTransaction]) -> RunTransaction:
-    """One pipeline of the single commands of several clients."""
-    first, commands = requests[0], [each.transaction.commands[0] for each in requests]
-    pipeline = attrs.evolve(first.transaction, commands=commands)
+def _commands_of(calls: Sequence[OrderedCall]) -> list[Words]:
+    return [words for call in calls for words in call.request.transaction.commands]
+
+
+def _message_for(calls: Sequence[OrderedCall], chain: int) -> RunTransaction:
+    """Return the transaction of one call, or one pipeline of the single commands of several.
+
+    It shares no list or dict with the calls, since another actor gets it.
+    """
+    first = calls[0].request
+    commands = [list(words) for words in _commands_of(calls)]
+    watched = dict(first.transaction.watched)
     return RunTransaction(
         first.database,
-        pipeline,
-        is_there=lambda: all(each.is_there() for each in requests),
+        attrs.evolve(first.transaction, commands=commands, watched=watched),
+        blocks_s=first.blocks_s,
+        chain=chain,
+        trace=ASKED_IN.get(),
         patience_s=first.patience_s,
-        clients=[client for each in requests for client in each.clients],
+        client_count=len(calls),
     )

@@ -1,12 +1,13 @@
-"""Messages to `ordered`, the actor of the ordered databases."""
+"""Messages to `ordered`, the actor of the ordered databases, and its own to the Redis port."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from math import inf
 
 import attrs
 
 from actors import Request
 from cluster.core.messages.ordered import OrderedPart
+from cluster.core.ordered.flows import Absentees, RollCall
 from cluster.core.ordered.head import Head
 from cluster.core.ordered.leading.queues import DatabaseQueues
 from cluster.core.ordered.transactions import Transaction, TransactionOutcome
@@ -23,26 +24,20 @@ class RunTransaction(Request[TransactionOutcome]):
     Attributes:
         database: its number.
         transaction: the commands.
-        blocks_s: how long a pop waits.
-        is_there: returns whether its client still does. If not, it ends as `Ending.BLOCKED`.
-        chain: its id in traces; 0: it has none.
+        blocks_s: how long a pop waits. If its client leaves, it ends as `Ending.BLOCKED`.
+        chain: its id in traces and in roll calls; 0: it has none.
         trace: the context of its span; empty: it has none.
-        blocked_s: at its end, how long a pop has waited for an element.
-        ending: how it has ended, for traces.
         patience_s: see `PendingTransaction`.
-        clients: each returns whether a client is connected that waits with such patience.
+        client_count: how many clients of the Redis port share it; 0 outside of `FromPort`.
     """
 
     database: int
     transaction: Transaction
     blocks_s: float = inf
-    is_there: Callable[[], bool] = lambda: True
     chain: int = 0
     trace: bytes = b""
-    blocked_s: float = 0.0
-    ending: str = "refused"
     patience_s: float = 0.0
-    clients: Sequence[Callable[[], bool]] = ()
+    client_count: int = 0
 
 
 @attrs.frozen
@@ -61,10 +56,53 @@ class FromPort:
 
 
 @attrs.frozen
-class TransactionsEnded:
-    """Tells `resp` outcomes by their chains; None: all open ones are lost in a restart."""
+class PopUndelivered:
+    """The client of a pop that may be undone had left when its element reached the port."""
 
-    outcomes: Sequence[tuple[int, TransactionOutcome | ClusterError]] | None
+    database: int
+    ticket: int
+
+
+@attrs.define  # made for every command
+class EndedTransaction:
+    """The end of a transaction of the Redis port.
+
+    Attributes:
+        chain: as in its `RunTransaction`.
+        outcome: the leader's outcome, or the error.
+        ending: how it has ended, in the words of traces.
+        blocked_s: how long a pop has waited for an element.
+        if_undelivered: what the port sends back if the client has left; None: nothing.
+    """
+
+    chain: int
+    outcome: TransactionOutcome | ClusterError
+    ending: str = "refused"
+    blocked_s: float = 0.0
+    if_undelivered: PopUndelivered | None = None
+
+
+@attrs.frozen
+class TransactionsEnded:
+    """Tells `resp` which transactions have ended; None: all open ones are lost in a restart."""
+
+    transactions: Sequence[EndedTransaction] | None
+
+
+@attrs.frozen
+class CheckClients:
+    """Asks `resp` to look at the connections of some transactions, and to send `ClientsLeft`."""
+
+    session_id: int
+    roll_call: RollCall
+
+
+@attrs.frozen
+class ClientsLeft:
+    """Answers `CheckClients`, even if none has left. Each start of `ordered` has a new session."""
+
+    session_id: int
+    absentees: Absentees
 
 
 @attrs.frozen

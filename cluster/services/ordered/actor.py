@@ -24,6 +24,7 @@ from cluster.core.ordered.flows import (
     ListKeys,
     OrderedCounts,
     OrderedLimits,
+    RollCall,
     ScriptRunner,
     answer_in,
 )
@@ -46,11 +47,15 @@ from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.ordered import (
     AbandonPop,
+    CheckClients,
+    ClientsLeft,
     ConfirmPop,
+    EndedTransaction,
     FromPort,
     GetQueues,
     ListDatabases,
     OrderedHeard,
+    PopUndelivered,
     ReadHead,
     ReadPages,
     RecordFailed,
@@ -92,20 +97,6 @@ _ID_BYTES: Final = 8
 @attrs.frozen
 class _Due:
     """A time that the core waits for has come."""
-
-
-@attrs.define
-class _PortReply:
-    """Takes the place of a `Reply` for a transaction of the Redis port."""
-
-    chain: int
-    ended: list[tuple[int, TransactionOutcome | ClusterError]]
-    open: bool = True
-
-    def send(self, outcome: TransactionOutcome | ClusterError) -> None:
-        self.ended.append((self.chain, outcome))
-
-    fail = send
 
 
 @attrs.frozen
@@ -156,17 +147,21 @@ class OrderedActor(Behaviour[Any]):
         self._session_id = 0
         """0 until the databases are used for the first time."""
         self._armed_for = inf
+        self._unsettled = 0
+        """Requests to the replicator since it was told which replies have arrived."""
         self._has_closer = False
         self._wary_until: Final[dict[str, float]] = {}
         """By node that has come or left cleanly; "" stands for all that were lost otherwise."""
         self._open = 0
         """Transactions without an outcome."""
-        self._ended: Final[list[tuple[int, TransactionOutcome | ClusterError]]] = []
+        self._ended: Final[list[EndedTransaction]] = []
         self._is_draining = False
         self._drained: Reply[None] | None = None
         self._handlers: Final[dict[type, Callable[[Context[Any], Any], Any]]] = {
-            RunTransaction: lambda ctx, run: self._run(run, ctx.take_reply()),
+            RunTransaction: self._on_run,
             FromPort: self._on_port,
+            ClientsLeft: self._on_clients_left,
+            PopUndelivered: self._on_undelivered,
             Replies: self._on_replies,
             OrderedHeard: self._on_heard,
             AbandonPop: lambda _, pop: self._confirmations(pop.database).abandon(pop.ticket),
@@ -293,46 +288,98 @@ class OrderedActor(Behaviour[Any]):
         for each in sent.messages:
             if isinstance(each, ConfirmPop):
                 self._confirmations(each.database).moves_on(each.ticket)
+            elif error := self._refusal_by_peers(each) or self._own_refusal():
+                self._ended.append(EndedTransaction(each.chain, error))
             else:
-                self._run(each, _PortReply(each.chain, self._ended))
+                self._submit(each, partial(self._end_for_port, each))
 
-    def _run(self, run: RunTransaction, reply: Reply[Any] | _PortReply) -> None:
-        names = (words[0].lower() for words in run.transaction.commands)
-        if self._earlier or (self._without_groups and b"xgroup" in names):
-            node = min(self._earlier or self._without_groups)
-            why = f"{node} runs an earlier release, upgrade all nodes first"
-            reply.fail(Unavailable(f"ordered database {run.database}: {why}: nothing was done"))
-        else:
-            self._submit(run, reply, reply.send)
-
-    def _submit(
-        self, run: RunTransaction, reply: Reply[Any] | _PortReply, then: Callable[[Any], Any]
+    def _end_for_port(
+        self, run: RunTransaction, outcome: TransactionOutcome, blocked_s: float
     ) -> None:
-        def is_there() -> bool:
-            is_ended = self._is_draining and run.transaction.ticket  # pops end at once
-            return reply.open and not is_ended and run.is_there()
+        """Gather an outcome for the port. It gets a copy, since the sender keeps its last one."""
+        result = _error_of(run.database, outcome) or TransactionOutcome(
+            outcome.ending, tuple(outcome.answers), tuple(outcome.messages), outcome.expected
+        )
+        ended = EndedTransaction(run.chain, result, outcome.ending.word, blocked_s)
+        if outcome.ending is Ending.HELD:
+            ended.if_undelivered = PopUndelivered(run.database, run.transaction.ticket)
+        self._ended.append(ended)
 
-        def end(outcome: TransactionOutcome) -> None:
-            self._open -= 1
-            run.blocked_s, run.ending = pending.blocked_s, outcome.ending.word
+    def _on_clients_left(self, _: Context[Any], left: ClientsLeft) -> None:
+        if left.session_id == self._session_id:  # the ids of requests begin anew at a restart
+            self._flows.on_reply(left.absentees)
+
+    def _on_undelivered(self, _: Context[Any], pop: PopUndelivered) -> None:
+        self._confirmations(pop.database).undelivered(pop.ticket)
+
+    def _on_run(self, ctx: Context[Any], run: RunTransaction) -> None:
+        reply = ctx.take_reply()
+        if error := self._refusal_by_peers(run):
+            reply.fail(error)
+        else:
+            self._run_for_asker(run, reply, reply.send)
+
+    def _run_for_asker(
+        self, run: RunTransaction, reply: Reply[Any], then: Callable[[TransactionOutcome], object]
+    ) -> None:
+        """Run a transaction. An error goes to the asker, and any other outcome to `then`."""
+
+        def end(outcome: TransactionOutcome, _blocked_s: float) -> None:
             if error := _error_of(run.database, outcome):
                 reply.fail(error)
             else:
                 then(outcome)
 
+        if refusal := self._own_refusal():
+            reply.fail(refusal)
+        else:
+            self._submit(run, end, reply)
+
+    def _refusal_by_peers(self, run: RunTransaction) -> ClusterError | None:
+        """Return the error for a transaction that a node of an earlier release rules out."""
+        names = (words[0].lower() for words in run.transaction.commands)
+        if self._earlier or (self._without_groups and b"xgroup" in names):
+            node = min(self._earlier or self._without_groups)
+            why = f"{node} runs an earlier release, upgrade all nodes first"
+            return Unavailable(f"ordered database {run.database}: {why}: nothing was done")
+        return None
+
+    def _own_refusal(self) -> ClusterError | None:
+        """Return why this node takes no transactions; None if it does."""
         if self._is_draining:
-            reply.fail(Draining(f"{self._node.node_id} shuts down: nothing was done"))
-            return
+            return Draining(f"{self._node.node_id} shuts down: nothing was done")
         if self._limits.value_max < VALUE_BYTES_MIN:
-            reply.fail(
-                InvalidValue(f"ordered databases need --value-max {VALUE_BYTES_MIN} or more")
-            )
-            return
+            return InvalidValue(f"ordered databases need --value-max {VALUE_BYTES_MIN} or more")
+        return None
+
+    def _submit(
+        self,
+        run: RunTransaction,
+        then: Callable[[TransactionOutcome, float], None],
+        asker: Reply[Any] | None = None,
+    ) -> None:
+        """Pass a transaction to its sender. `then` gets its outcome and its time asleep."""
+
+        def is_wanted() -> bool:
+            if self._is_draining and run.transaction.ticket:
+                return False  # pops end at once
+            return asker is None or asker.open
+
+        def end(outcome: TransactionOutcome) -> None:
+            self._open -= 1
+            then(outcome, pending.blocked_s)
+
         self._open += 1
-        pending = PendingTransaction(run.transaction, end, is_there, self._flows.now + run.blocks_s)
-        pending.chain, pending.trace = run.chain, run.trace
-        pending.patience_s = run.patience_s
-        pending.connected = lambda: [is_connected() for is_connected in run.clients]
+        pending = PendingTransaction(
+            run.transaction,
+            end,
+            is_wanted,
+            blocks_until=self._flows.now + run.blocks_s,
+            chain=run.chain,
+            trace=run.trace,
+            patience_s=run.patience_s,
+            connected=[True] * run.client_count,
+        )
         self._core.sender(run.database).submit(pending)
 
     def _confirmations(self, database: int) -> PopConfirmations:
@@ -358,7 +405,7 @@ class OrderedActor(Behaviour[Any]):
 
         keep = Transaction((), TransactionKind.KEEP_PAGES, keep_ms=int(1000 * read.keep_s))
         keep.watched = {read.backup.encode(): read.root} if read.backup else {}
-        self._submit(RunTransaction(read.database, keep), reply, answer)
+        self._run_for_asker(RunTransaction(read.database, keep), reply, answer)
 
     def _on_read_pages(self, ctx: Context[Any], read: ReadPages) -> None:
         self._read(ctx.take_reply(), DatabaseStore(self._flows, read.database).load(read.ids))
@@ -430,28 +477,36 @@ class OrderedActor(Behaviour[Any]):
             if not self._flows.requests:
                 self._log_and_arm(ctx)
                 break
-            self._ask_store(ctx)
+            self._send_requests(ctx)
         if self._ended:
-            ended, port = TransactionsEnded([*self._ended]), self._node.actor("resp")
+            ended = TransactionsEnded([*self._ended])
             self._ended.clear()
-            if not port.hand_over(ended):  # each connection waits for one outcome at most
-                port.tell_control(ended)
+            self._tell_port(ended)
         if self._drained and not self._open and not any(x.is_leaving for x in self._used.values()):
             self._drained.send(None)
             self._drained = None
 
-    def _ask_store(self, ctx: Context[Any]) -> None:
+    def _tell_port(self, message: TransactionsEnded | CheckClients) -> None:
+        """Send a message even if the port's mailbox is full. They are few: each is waited for."""
+        port = self._node.actor("resp")
+        if not port.hand_over(message):
+            port.tell_control(message)
+
+    def _send_requests(self, ctx: Context[Any]) -> None:
         flows, requests = self._flows, list[Any]()
         taken, flows.requests = flows.requests, []
         for each in taken:
             if isinstance(each, ListKeys):
                 ctx.start_task(partial(self._list, ctx.ref, each), name="sweep")
+            elif isinstance(each, RollCall):
+                self._tell_port(CheckClients(self._session_id, each))
             else:
                 requests.append(each)
         if not requests:
             return
-        is_due = any(not each.request_id % SETTLED_EVERY for each in requests)
-        settled = [Settled(flows.first_open)] if is_due else []
+        self._unsettled += len(requests)
+        settled = [Settled(flows.first_open)] if self._unsettled >= SETTLED_EVERY else []
+        self._unsettled %= SETTLED_EVERY
         size_bytes = sum([len(body) for each in requests for body in getattr(each, "bodies", ())])
         batch = ClientBatch(
             self._session_id, ctx.ref, _HEADER, requests + settled, size_bytes, _CONNECTION,

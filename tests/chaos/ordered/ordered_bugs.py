@@ -16,12 +16,12 @@ from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.waiters import Waiters
 from cluster.core.ordered.rows import Rows
 from cluster.core.ordered.sending import relays
+from cluster.core.ordered.sending.pending import PendingTransaction
 from cluster.core.ordered.snapshots import Snapshot
 from cluster.core.ordered.storing import DatabaseStore
 from cluster.gateway.redis.ordered import OrderedCommands
 from cluster.gateway.redis.records.repeats import RepeatGuard
 from cluster.gateway.redis.records.store import problem_of
-from cluster.services.ordered import actor
 from tests.chaos.planted import disk_bugs
 
 
@@ -86,11 +86,13 @@ def no_relay_is_tried():
     return patch.object(relays, "RELAYS_MAX", 0)
 
 
+@contextmanager
 def clients_never_leave():
-    pending = actor.PendingTransaction
-    return patch.object(
-        actor, "PendingTransaction", lambda run, end, _, at: pending(run, end, lambda: True, at)
-    )
+    with (
+        patch.object(PendingTransaction, "note_absence", lambda *_: None),
+        patch.object(PopConfirmations, "undelivered", lambda *_: None),
+    ):
+        yield
 
 
 def stores_leave_out_a_member():

@@ -3,6 +3,8 @@
 The walk begins at each behaviour and at the variables of its tasks. It follows attributes, slots,
 containers, closures and bound methods. It ends at the runtimes (`actors`, trio's scheduler), at
 classes and at modules, so it does not see global variables.
+
+`Mail` walks each message as well, since an actor may use what it is sent without keeping it.
 """
 
 import enum
@@ -17,6 +19,8 @@ from pathlib import PurePath
 import attrs
 import trio
 
+from actors import Ref
+from actors._messaging.ref import Recipient
 from actors.introspection import actors
 
 LEAVES = (
@@ -24,10 +28,11 @@ LEAVES = (
     *(type, types.ModuleType, types.CodeType, types.WrapperDescriptorType),
 )
 RUNTIME = trio.lowlevel.Task, trio.Nursery, trio.lowlevel.TrioToken
-FIXED = (
-    *(tuple, frozenset, functools.partial, types.FunctionType, types.MethodType),
+CALLABLES = (
+    *(functools.partial, types.FunctionType, types.MethodType),
     *(types.BuiltinFunctionType, types.MethodWrapperType),
 )
+FIXED = (tuple, frozenset, *CALLABLES)
 
 
 def attributes(thing):
@@ -94,7 +99,7 @@ def variables(task):
                 yield from variables(child)
 
 
-def walk(roots, is_end):
+def walk(roots, is_end, unopened=()):
     """Return by id each object that can be reached, a shortest way to it, and its holder's id."""
     found, waiting = {}, deque((way, thing, None) for way, thing in roots)
     while waiting:
@@ -105,19 +110,27 @@ def walk(roots, is_end):
         if id(thing) in found or is_runtime or isinstance(thing, LEAVES) or is_end(thing):
             continue
         found[id(thing)] = thing, way, holder
-        if not isinstance(thing, trio.CancelScope):  # its parts are the scheduler's
+        if not isinstance(thing, (trio.CancelScope, unopened)):  # a scope's parts are trio's
             waiting.extend((way + step, each, id(thing)) for step, each in parts(thing))
     return found
 
 
-def shared(node, is_allowed):
-    """Return the outermost shared objects. A walk ends where `is_allowed(actor, object)`."""
-    reached, ways = {}, {}
+def reached_by_actors(node, is_allowed):
+    """Return the walk of each actor by its name. It ends where `is_allowed(actor, object)`."""
+    reached = {}
     for actor in actors(node.system.introspect()):
         running, name = node.system.cell(actor.path).current, actor.path.rpartition("/")[2]
         roots = [("self", running._behaviour), *variables(running._nursery.parent_task)]
         reached[name] = walk(roots, functools.partial(is_allowed, name))
-        for key, (thing, way, _) in reached[name].items():
+    return reached
+
+
+def shared(node, is_allowed):
+    """Return the outermost objects that are mutable and shared."""
+    reached = reached_by_actors(node, is_allowed)
+    ways = {}
+    for name, things in reached.items():
+        for key, (thing, way, _) in things.items():
             ways.setdefault(key, Sharing(thing, {})).ways[name] = way
     found = {key: each for key, each in ways.items() if len(each.ways) > 1}
     found = {key: each for key, each in found.items() if is_mutable(each.thing)}
@@ -131,3 +144,55 @@ def shared(node, is_allowed):
     return [
         each for key, each in found.items() if any(is_outermost(name, key) for name in each.ways)
     ]
+
+
+class Mail:
+    """Looks into each message for an actor of one node, at the moment when it is sent.
+
+    Attributes:
+        kinds: the names of the classes of all messages.
+        callbacks: the ways to the functions in them, such as `ClientBatch.on_taken`.
+    """
+
+    def __init__(self, monkeypatch, node_id, is_allowed):
+        self._prefix = f"/{node_id}/"
+        self._is_allowed = is_allowed
+        self._mutable = {}
+        self._parts_when_sent = {}
+        self.kinds = set()
+        self.callbacks = set()
+        for kind, name in (Recipient, "post"), (Recipient, "post_control"), (Ref, "hand_over"):
+            monkeypatch.setattr(kind, name, self._watching(getattr(kind, name)))
+
+    def _watching(self, send):
+        def watched(receiver, message, *arguments, **options):
+            if receiver.path.startswith(self._prefix):
+                self._look_into(message, receiver.path.rpartition("/")[2])
+            return send(receiver, message, *arguments, **options)
+
+        return watched
+
+    def _look_into(self, message, receiver):
+        kind = type(message).__name__
+        self.kinds.add(kind)
+        found = walk([(kind, message)], functools.partial(self._is_allowed, receiver), CALLABLES)
+        for key, (thing, way, _) in found.items():
+            if callable(thing):
+                self.callbacks.add(way)
+            elif is_mutable(thing):
+                self._mutable.setdefault(key, Sharing(thing, {})).ways[receiver] = way
+                self._parts_when_sent.setdefault(key, parts(thing))
+
+    def kept_by_senders(self, node):
+        """Return the ways to mutable parts of messages that others than their receivers reach.
+
+        A way begins with "changed" if the part is no longer as it was sent.
+        """
+        kept = set()
+        for name, things in reached_by_actors(node, self._is_allowed).items():
+            for key in things.keys() & self._mutable.keys():
+                sent = self._mutable[key]
+                if name not in sent.ways:
+                    mark = "" if parts(sent.thing) == self._parts_when_sent[key] else "changed "
+                    kept.update(mark + way for way in sent.ways.values())
+        return kept

@@ -167,7 +167,7 @@ def test_after_an_unbound_copy_only_a_saved_answer_holds(flows):
 
 def test_a_late_copy_has_only_the_writes_of_patient_clients(flows):
     hasty = write()
-    patient = write(patience_s=30.0, connected=lambda: [True])
+    patient = write(patience_s=30.0, connected=[True])
     batch = SentBatch(flows, 1, [hasty, patient])
     assert batch.pass_first_deadline() is hasty
     assert batch.pass_first_deadline() is None

@@ -43,6 +43,11 @@ class SentBatch:
         return bool(self._in_time or self._overdue)
 
     @property
+    def has_overdue(self) -> bool:
+        """Whether any of its transactions is awaited beyond its deadline."""
+        return bool(self._overdue)
+
+    @property
     def first_deadline(self) -> float:
         """The earliest deadline of the transactions that are in time; `inf` if none is."""
         return self._in_time[0].deadline if self._in_time else inf

@@ -31,8 +31,8 @@ def deliver_outcome(
             confirmations.record_failed(tag)
     elif pending.confirms and outcome.ending is Ending.DONE:
         confirmations.confirm(pending.confirms)
-    elif transaction.redelivers_tasks and outcome.answers and pending.is_there():
-        # The pop of a client that has left is never confirmed, so the leader undoes it.
+    elif transaction.redelivers_tasks and outcome.answers and pending.is_wanted():
+        # A pop that ends during a shutdown is never confirmed, so the leader undoes it.
         _note_delivered_pop(pending, outcome, counts, confirmations)
     pending.end(outcome)
 

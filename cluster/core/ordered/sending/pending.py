@@ -2,14 +2,17 @@
 
 import enum
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from math import inf
 from typing import Final
 
 import attrs
 
 from cluster.core.ordered.flows import Flows
-from cluster.core.ordered.transactions import Transaction, TransactionOutcome
+from cluster.core.ordered.transactions import POPS, Transaction, TransactionOutcome
+
+LATE_START_S: Final = 0.5
+"""A transaction is not begun with less time left, nor after so long if its client has left."""
 
 _ABANDONED: Final = [b"abandoned"]
 """Keeps the position of a command. No leader knows it, so it only gets an error."""
@@ -33,7 +36,7 @@ class PendingTransaction:
     Attributes:
         transaction: what the client wants.
         end: takes the outcome.
-        is_there: returns whether the client still waits.
+        is_wanted: returns False once its asker has given up, or a shutdown ends a pop.
         blocks_until: when a pop ends without an element.
         deadline: when it is given up, unless the leader works on a long command.
         chain: its id in traces; 0: it has none.
@@ -43,13 +46,14 @@ class PendingTransaction:
         pop_state: only that of a blocking pop ever changes.
         confirms: the ticket of the pop whose task it records; 0: none.
         patience_s: how long a write that was sent waits for its outcome; 0: until its deadline.
-        connected: returns for each client whether it could still take that outcome. Several
-            clients have one command each.
+        connected: for each of its clients at the Redis port, whether it was connected at the last
+            roll call. Several clients have one command each. Empty: it has not come from the port.
+        has_absentee: whether a roll call has found that one of them waits no longer.
     """
 
     transaction: Transaction
     end: Callable[[TransactionOutcome], None]
-    is_there: Callable[[], bool] = lambda: True
+    is_wanted: Callable[[], bool] = lambda: True
     blocks_until: float = inf
     deadline: float = 0.0
     chain: int = 0
@@ -59,19 +63,36 @@ class PendingTransaction:
     pop_state: PopState = PopState.ASKING
     confirms: int = 0
     patience_s: float = 0.0
-    connected: Callable[[], Sequence[bool]] = tuple
+    connected: Sequence[bool] = ()
+    has_absentee: bool = False
+
+    @property
+    def is_abandoned(self) -> bool:
+        """Whether a client is known to wait no longer."""
+        return self.has_absentee or not self.is_wanted()
+
+    def note_absence(self, still_connected: Container[int]) -> None:
+        """Note that a client waits no longer, given the positions of those that are connected."""
+        self.has_absentee = True
+        self.connected = [at in still_connected for at in range(len(self.connected))]
+
+    def needs_its_clients(self, now: float) -> bool:
+        """Whether this transaction may only be sent if its clients are still there.
+
+        A pop would lose its element. A late write may have been repeated on another connection.
+        """
+        return self.transaction.kind in POPS or now > self.queued_at + LATE_START_S
 
     def is_awaited(self, now: float) -> bool:
         """Whether this is a write for whose outcome a client waits even beyond the deadline."""
         has_time = now < self.queued_at + self.patience_s
-        return has_time and self.transaction.may_write and any(self.connected())
+        return has_time and self.transaction.may_write and any(self.connected)
 
     def without_abandoned(self) -> Transaction:
         """Return the transaction without the commands of clients that shared it and have left."""
-        connected = self.connected()
-        if len(connected) <= 1:
+        if len(self.connected) <= 1:
             return self.transaction
-        pairs = zip(self.transaction.commands, connected, strict=True)
+        pairs = zip(self.transaction.commands, self.connected, strict=True)
         commands = [words if is_connected else _ABANDONED for words, is_connected in pairs]
         return attrs.evolve(self.transaction, commands=commands)
 

@@ -10,12 +10,13 @@ from typing import Final
 
 import attrs
 
-from cluster.core.ordered.flows import Flows
+from cluster.core.ordered.flows import Flow, Flows
 from cluster.core.ordered.sending.pending import PendingTransaction, PopState, TransactionQueue
+from cluster.core.ordered.sending.roll_calls import call_roll
 from cluster.core.ordered.transactions import POPS, TransactionKind
 
-LOOKS_MAX: Final = 50
-"""The sockets of so many pops are looked at in one turn; of all, if one of those has closed."""
+SAMPLE_POPS_MAX: Final = 50
+"""How many pops a routine roll call asks about. Each costs the port a system call."""
 TIMEOUTS_S: Final = 0.02
 """Timeouts of pops are checked at most this often."""
 
@@ -33,7 +34,7 @@ class BlockingPops:
         self._queue: Final = queue
         self._by_ticket: Final[dict[int, PendingTransaction]] = {}
         """The oldest pop comes first."""
-        self._next_look = 0
+        self._next_sample = 0
         self.timeout_at = inf
         self.left: list[int] = []
 
@@ -103,16 +104,21 @@ class BlockingPops:
                 next_at = min(next_at, pop.blocks_until)
         self.timeout_at = max(next_at, now + TIMEOUTS_S)
 
-    def next_sample(self) -> list[PendingTransaction]:
-        """Return the pops whose turn it is to be checked for clients that have left."""
-        first = self._next_look if self._next_look < len(self._by_ticket) else 0
-        self._next_look = first + LOOKS_MAX
-        return [*self._by_ticket.values()][first : self._next_look]
+    def wake_abandoned(self) -> Flow[None]:
+        """Wake the pops whose clients have left, so that they end when they leave the queue.
 
-    def wake_abandoned(self) -> None:
-        """Wake the pops whose clients have left. They end when they leave the queue."""
+        The pops take turns in a small sample. Clients often leave together, so all pops are
+        checked if the sample has lost one.
+        """
+        first = self._next_sample if self._next_sample < len(self._by_ticket) else 0
+        self._next_sample = first + SAMPLE_POPS_MAX
+        sample = [*self._by_ticket.values()][first : self._next_sample]
+        yield from call_roll(self._flows, sample)
+        if not any(pop.is_abandoned for pop in sample):
+            return
+        yield from call_roll(self._flows, self._by_ticket.values())
         for pop in self._by_ticket.values():
-            if not pop.is_there():
+            if pop.is_abandoned:
                 self._wake(pop)
 
     def _wake(self, pop: PendingTransaction) -> None:

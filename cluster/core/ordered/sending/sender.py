@@ -6,7 +6,8 @@ is sent until a leader answers it, or no client waits for it.
 Two flows do the work: `_send_batches` talks to the leader, and `_keep_times` watches the deadlines.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
+from itertools import islice
 from math import inf
 from typing import Final
 
@@ -18,9 +19,10 @@ from cluster.core.ordered.sending.batch import SentBatch
 from cluster.core.ordered.sending.checks import LeaderChecks
 from cluster.core.ordered.sending.deadlines import RESEND_S, BatchDeadlines
 from cluster.core.ordered.sending.outcomes import deliver_outcome
-from cluster.core.ordered.sending.pending import PendingTransaction, TransactionQueue
+from cluster.core.ordered.sending.pending import LATE_START_S, PendingTransaction, TransactionQueue
 from cluster.core.ordered.sending.pops import BlockingPops
 from cluster.core.ordered.sending.relays import Relays
+from cluster.core.ordered.sending.roll_calls import call_roll
 from cluster.core.ordered.sending.route import LeaderRoute, RouteState
 from cluster.core.ordered.transactions import (
     POPS,
@@ -43,8 +45,6 @@ from cluster.core.values import NodeId
 BATCH_TRANSACTIONS_MAX: Final = 256
 BATCH_BYTES_MAX: Final = 128 * 1024
 """A batch takes no further transaction once it has so many, or so many bytes."""
-LATE_START_S: Final = 0.5
-"""A transaction is not begun with less time left, nor after so long if its client has left."""
 RENEW_S: Final = 1.0
 """How often the leader is told which pops sleep, since a message or the leader may be lost."""
 
@@ -218,11 +218,10 @@ class DatabaseSender:
     def _renew(self) -> None:
         """Remind the leader of the sleeping pops, and test by a batch that it still leads."""
         self._renew_at = inf
-        sample = self._pops.next_sample()
         if self.relays.is_probe_unanswered:  # it was lost, or the leader runs 0.2.0
             self._pops.wake_all()
-        elif not all(pop.is_there() for pop in sample):
-            self._pops.wake_abandoned()
+        elif self._pops:
+            self._flows.start(self._pops.wake_abandoned())
         self.route.renew()
         if self._pops:
             self.checks.demand()
@@ -261,7 +260,10 @@ class DatabaseSender:
     def _send_batch(self) -> Flow[None]:
         """Make a batch of all that waits, get its answer, and pass the outcomes on."""
         assert not self._batch.is_awaited, "one batch is under way at a time"
-        members, size_bytes = self._take_from_queue()
+        cleared = yield from self._clear_for_sending()
+        if self.route.state is RouteState.SEARCHING:
+            return  # the leader was lost during the roll call
+        members, size_bytes = self._take_from_queue(cleared)
         confirmed, aged, renewed = self.confirmations.take()
         message = self._next_message(members, confirmed + aged, renewed)
         self._number = message.number
@@ -279,36 +281,41 @@ class DatabaseSender:
             self.confirmations.repeat(confirmed)
             self._end_unanswered_batch(members)
 
-    def _take_from_queue(self) -> tuple[list[PendingTransaction], int]:
-        """Take as many transactions as fit into a batch; returns them and their bytes."""
+    def _clear_for_sending(self) -> Flow[set[PendingTransaction]]:
+        """Call the roll for the front of the queue; returns the transactions that may leave it."""
+
+        def is_in_doubt(pending: PendingTransaction) -> bool:
+            return pending.needs_its_clients(self._flows.now) and not pending.is_abandoned
+
+        front = [*islice(self._queue, BATCH_TRANSACTIONS_MAX)]
+        is_answered = yield from call_roll(self._flows, filter(is_in_doubt, front))
+        return {each for each in front if is_answered or not is_in_doubt(each)}
+
+    def _take_from_queue(
+        self, cleared: Container[PendingTransaction]
+    ) -> tuple[list[PendingTransaction], int]:
+        """Take cleared transactions in their order until a batch is full; also returns its size."""
         members: list[PendingTransaction] = []
         size_bytes = 0
-        while self._queue.first:
+        while self._queue.first in cleared and size_bytes < BATCH_BYTES_MAX:
             pending = self._queue.take()
-            if self._end_if_client_left(pending):
+            if pending.needs_its_clients(self._flows.now) and pending.is_abandoned:
+                self._end_abandoned(pending)
                 continue
             if pending.transaction.kind in POPS:
                 self._pops.begin_attempt(pending)
             self._flows.waited(pending.chain, self._waits_for, pending.queued_at)
             members.append(pending)
             size_bytes += pending.transaction.size_bytes
-            if len(members) >= BATCH_TRANSACTIONS_MAX or size_bytes >= BATCH_BYTES_MAX:
-                break
         return members, size_bytes
 
-    def _end_if_client_left(self, pending: PendingTransaction) -> bool:
-        """End a transaction that must not begin without its client; returns whether it has.
-
-        A pop would lose its element. A late write may have been repeated on another connection.
-        """
-        if pending.transaction.kind in POPS and not pending.is_there():
+    def _end_abandoned(self, pending: PendingTransaction) -> None:
+        """End a transaction in place of sending it, since its client has left."""
+        if pending.transaction.kind in POPS:
             self._pops.note_left(pending.transaction.ticket)
             self._end(pending, TransactionOutcome(Ending.BLOCKED))
-            return True
-        if self._flows.now > pending.queued_at + LATE_START_S and not pending.is_there():
+        else:
             self._end(pending, TransactionOutcome(Ending.UNAVAILABLE, [b"its client has left"]))
-            return True
-        return False
 
     def _next_message(
         self, members: Sequence[PendingTransaction], confirmed: list[int], renewed: list[int]
@@ -331,10 +338,10 @@ class DatabaseSender:
     def _exchange(self, message: TransactionBatch) -> Flow[None]:
         """Send the batch to one leader after the other, for as long as it needs an answer."""
         while self._needs_answer(message):
-            if abandoned := self._batch.give_up_abandoned():
-                for pending in abandoned:
-                    self._fail(pending, Ending.UNKNOWN)
-                continue
+            if self._batch.has_overdue:
+                knows_clients = yield from self._give_up_abandoned_writes()
+                if not (knows_clients and self._needs_answer(message)):
+                    continue
             match self.route.state:
                 case RouteState.FOLLOWING | RouteState.LEADING:
                     yield from self._send_copy(message)
@@ -345,6 +352,14 @@ class DatabaseSender:
                     yield from self._find_leader(may_renumber=False)
                     for chain in self._batch.chains:
                         self._flows.waited(chain, self._waits_for, since)
+
+    def _give_up_abandoned_writes(self) -> Flow[bool]:
+        """Fail the overdue writes that no client awaits; returns whether the port has answered."""
+        patient = [each for each in self._batch.awaited() if each.patience_s]
+        is_answered = yield from call_roll(self._flows, patient)
+        for pending in self._batch.give_up_abandoned():
+            self._fail(pending, Ending.UNKNOWN)
+        return is_answered
 
     def _needs_answer(self, message: TransactionBatch) -> bool:
         """Whether the batch under way has no answer yet, and is still worth sending."""

@@ -24,12 +24,8 @@ WHERE = "SENTINEL get-master-addr-by-name mymaster"
 
 def failing(*errors):
     """Let the next transactions end with these errors; None lets one run."""
-    run, left = OrderedActor._run, iter(errors)
-
-    def fail(actor, request, reply):
-        return reply.fail(error) if (error := next(left, None)) else run(actor, request, reply)
-
-    return patch.object(OrderedActor, "_run", fail)
+    left = iter(errors)
+    return patch.object(OrderedActor, "_refusal_by_peers", lambda *_: next(left, None))
 
 
 @pytest.fixture

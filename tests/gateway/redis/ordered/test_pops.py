@@ -6,7 +6,9 @@ import trio
 from actors.testing import virtual
 from chaos.clients.redis.link import ErrorReply
 from chaos.simulated.watch import behaviour_of
+from cluster.core.ordered.leading.leader import _Term
 from cluster.errors import ConnectionLost
+from cluster.gateway.redis.ordered import OrderedAccess
 from cluster.services.ordered.actor import OrderedActor
 from tests.gateway.redis.ordered.kit import ask, counted, ordered
 from tests.gateway.redis.ports import say
@@ -113,6 +115,65 @@ async def test_a_client_that_has_left_gets_no_element(node):
             assert await next_one.receive() == ["q", "a"]
         assert await say(pusher, "LRANGE q 0 -1") == ["b"]
         assert counted(cluster, "blocked") == 0
+
+
+def delay_commands(monkeypatch, name, seconds):
+    def slowly(self, node, transaction, run=_Term._run):
+        yield from self._flows.sleep(seconds if transaction.commands[0][0] == name else 0.0)
+        return (yield from run(self, node, transaction))
+
+    monkeypatch.setattr(_Term, "_run", slowly)
+
+
+@pytest.mark.parametrize("has_slept", [False, True])
+@virtual()
+async def test_a_pop_takes_nothing_if_its_client_leaves_just_before_its_batch(
+    monkeypatch, has_slept
+):
+    delay_commands(monkeypatch, b"RPUSH", 0.21)
+    async with ordered(1, resp_redeliver="none") as (_, connect):
+        pusher = await connect("n1")
+        leaver = await connect("n1")
+        if has_slept:
+            await blocked(leaver, "BLPOP", "q", 0)
+        await blocked(pusher, "RPUSH", "q", "a")
+        if not has_slept:
+            await leaver.send(["BLPOP", "q", 0])
+        await trio.sleep(0.1)
+        await leaver.close()
+        assert await pusher.receive() == 1
+        await trio.sleep(1)
+        assert await say(pusher, "LRANGE q 0 -1") == ["a"]
+
+
+@pytest.mark.parametrize("behind", [[], [["PING"]]])
+@virtual()
+async def test_an_element_comes_back_if_its_client_leaves_during_the_commit(monkeypatch, behind):
+    delay_commands(monkeypatch, b"BLPOP", 0.2)
+    async with ordered(1, resp_redeliver="all") as (_, connect):
+        pusher = await connect("n1")
+        await say(pusher, "RPUSH q a")
+        leaver = await blocked(await connect("n1"), "BLPOP", "q", 0)
+        for words in behind:
+            await leaver.send(words)
+        await leaver.close()
+        assert await say(pusher, "LLEN q") == 0
+        await trio.sleep(12)
+        assert await say(pusher, "LRANGE q 0 -1") == ["a"]
+
+
+@virtual()
+async def test_no_pop_is_sent_until_the_port_answers_a_roll_call(monkeypatch):
+    async with ordered(1, resp_redeliver="none") as (_, connect):
+        leaver = await blocked(await connect("n1"), "BLPOP", "q", 0)
+        waiter = await blocked(await connect("n1"), "BLPOP", "q", 0)
+        with monkeypatch.context() as patches:
+            patches.setattr(OrderedAccess, "_check_clients", lambda *_: None)
+            await leaver.close()
+            await say(await connect("n1"), "RPUSH q a")
+            await trio.sleep(0.5)
+        with trio.fail_after(5):
+            assert await waiter.receive() == ["q", "a"]
 
 
 @virtual()

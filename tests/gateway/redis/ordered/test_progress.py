@@ -9,10 +9,7 @@ from chaos.runner.scenario import Scenario, run_simulated
 from cluster.core.ordered.databases import OrderedDatabases
 from cluster.core.ordered.leading.execution import Executor
 from cluster.core.ordered.leading.leader import _Term
-from cluster.core.ordered.transactions import LeaderProbe, Transaction, WakePops
-from cluster.errors import Unavailable
-from cluster.services.asking import ask
-from cluster.services.messages.ordered import RunTransaction
+from cluster.core.ordered.transactions import LeaderProbe, WakePops
 from tests.gateway.redis.ordered.kit import counted, ordered
 from tests.gateway.redis.ports import say
 
@@ -139,12 +136,14 @@ async def test_a_long_command_lets_others_wait_and_brings_back_no_pop(monkeypatc
         for at, link in enumerate(links):
             await link.send(["INCR", at] if at else ["APPEND", "slow", "x"])
             await trio.sleep(0.1)
-        left = RunTransaction(16, Transaction([[b"rpush", b"q", b"b"]]), is_there=lambda: False)
-        with pytest.raises(Unavailable, match="its client has left"):
-            await ask(cluster["n2"].node._wiring.node, "ordered", left, 30.0)
+        leaver = await connect("n2")
+        await leaver.send(["RPUSH", "q", "b"])
+        await trio.sleep(0.1)
+        await leaver.close()
         assert [await link.receive() for link in links] == [1] * 4
         await trio.sleep(3)
         assert await say(links[0], "LLEN q") == 0
+        assert counted(cluster, "failures_total", "unavailable") == 1
         assert counted(cluster, "takeovers_total") == 1
 
 
