@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 import attrs
+import trio
 
 from chaos.checkers.channels import Publication, Subscription
 from chaos.errors import ScenarioError
@@ -160,7 +161,7 @@ class RecordedCall:
         is_refused = isinstance(why, ClusterError) and why.executed is False
         is_certain = self.action is Action.GET or is_refused
         outcome = OperationOutcome.FAILED if is_certain else OperationOutcome.UNKNOWN
-        self._end(key, outcome, error=f"{type(why).__name__}: {why}")
+        self._end(key, outcome, error=_error_text(why))
 
     def ended_by(self, error: BaseException) -> None:
         """Record how the remaining operations ended, according to an error."""
@@ -179,6 +180,14 @@ class RecordedCall:
             self.recorder.sessions[self.client] = chain >> CHAIN_HALF_BITS
         number, now_s = self.open.pop(key), self.recorder.now_s()
         self.recorder.history.end(number, now_s, outcome, chain=chain, **fields)
+
+
+def _error_text(error: BaseException) -> str:
+    """Describe an error in words that are the same in each run of a seed."""
+    name = type(error).__name__
+    if isinstance(error, trio.Cancelled):  # its message may hold the memory address of a task
+        return f"{name}: the caller stopped waiting"
+    return f"{name}: {error}"
 
 
 def text_of(value: Any) -> str | None:

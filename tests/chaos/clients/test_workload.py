@@ -266,7 +266,7 @@ def test_an_operation_that_is_cancelled_is_unknown():
 
     [operation] = play(scenario).history.operations
     assert operation.outcome is OperationOutcome.UNKNOWN
-    assert operation.error.startswith("Cancelled")
+    assert operation.error == "Cancelled: the caller stopped waiting"
 
 
 def test_values_are_text_and_never_written_twice():
