@@ -65,7 +65,9 @@ def test_every_scenario_keeps_all_guarantees(name):
     run = run_simulated(load(name), seed=SEED, flows=False)
     assert run.error == ""
     assert not run.violations, told(run.violations)
-    assert run.outcomes["ok"] >= OPERATIONS_MIN
+    # Locks are judged by their holds, and leave no operations in the history.
+    outcomes = run.calls if name == "overload_of_locks" else run.outcomes
+    assert outcomes["ok"] >= OPERATIONS_MIN
     assert run.faults, "something was done to the cluster"
     assert run.verdict is Verdict.HELD
 

@@ -34,27 +34,41 @@ async def play_in_little_room(world):
     world.check_all()
 
 
+async def play_with_subscribers(world):
+    async with world.workload(clients=8, keys=12, rate=400, redis=True, subscribers=2):
+        await world.sleep(3)
+    await world.settle(timeout=15, idle_s=0)
+    world.check_all()
+
+
+SUBSCRIBERS = {"clients_run_out_of_memory"}
+"""Sites that only have an effect if nodes hold bytes for their clients."""
+
 LITTLE_ROOM = {"replicator_evicts_late"}
 """Sites that only have an effect if nodes have a memory limit."""
 
 ORDERED = {"ordered_small_pages"}
 """The site of ordered databases; see `tests.chaos.ordered`."""
 
-ORDINARY = [site for site in SITES if site not in LITTLE_ROOM | ORDERED]
+ORDINARY = [site for site in SITES if site not in LITTLE_ROOM | SUBSCRIBERS | ORDERED]
 GROUPS = [ORDINARY[at : at + TOGETHER] for at in range(0, len(ORDINARY), TOGETHER)]
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("sites", [*GROUPS, [*LITTLE_ROOM]], ids="+".join)
+@pytest.mark.parametrize("sites", [*GROUPS, [*LITTLE_ROOM], [*SUBSCRIBERS]], ids="+".join)
 def test_sites_misbehave_and_every_promise_holds(sites):
     for seed in range(SEEDS_MAX):  # some are drawn once in the life of a node or client
         buggify_sites = BuggifySites(seed, sites)
-        little = LITTLE_ROOM.issuperset(sites)
+        scenario = play
         options = {"virtual_nodes": 256, "sync_interval_s": 1.0}  # some need a comparison
-        if little:
+        if SUBSCRIBERS.issuperset(sites):
+            scenario = play_with_subscribers
+            options |= {"resp": "0.0.0.0:6379"}
+        if LITTLE_ROOM.issuperset(sites):
+            scenario = play_in_little_room
             options |= {"memory_max_bytes": 65_536, "value_max_bytes": 4096}
         run = run_simulated(
-            Scenario("sites", play_in_little_room if little else play),
+            Scenario("sites", scenario),
             seed=seed,
             nodes=3,
             options=options,

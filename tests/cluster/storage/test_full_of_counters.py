@@ -8,7 +8,8 @@ from tests.cluster.kit.memory_cluster import ONE, memory_cluster
 from tests.cluster.storage.test_memory import metric
 
 LIMIT = 120_000
-FITS = 600
+FITS = 700
+"""Nearly so many counters fill a node. The markers of evicted ones have a room of their own."""
 OPTIONS = {"memory_max_bytes": LIMIT, "value_max_bytes": 2_000, "virtual_nodes": 256}
 
 
