@@ -237,8 +237,11 @@ class Recovery:
     def on_bits(self, sender: NodeId, boot: BootId, message: WarmBits) -> list[WarmBitsHeard]:
         """Take a peer's announcement, and discard the records that the peer has gone on without.
 
+        The announcement names the partitions that the peer is recovering, and the boots it knows.
+
         Returns:
-            The confirmation to send, if `PeerNews.hear` allows one.
+            The confirmation to send. There is none for a message that is malformed or from an
+            earlier boot of the peer, or if this node does not believe all of those boots.
         """
         heard = self.peer_news.hear(sender, boot, message)
         if heard.is_new and self.disk is not None:

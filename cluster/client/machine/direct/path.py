@@ -311,14 +311,18 @@ class DirectQuorums:
                 self._continue_by_coordinator(round_)
 
     def _apply(self, round_: DirectRound, findings: AnswerFindings, now: float) -> None:
-        """Complete, restamp or hand over keys of a round, as its answers demand."""
+        """Complete, restamp or hand over keys of a round, as its answers demand.
+
+        Keys are `settled` if they have their outcome, are written `again` if their stamp was too
+        low, and are set `apart` if they need a coordinator.
+        """
         for piece, outcome in findings.settled:
             self._outcomes.settle(piece, outcome, round_.asked_per_key)
         for piece in findings.again:
             self._restamp(piece, findings.above, now)
         if findings.settled:
             if round_.waits_for and (round_.is_done or round_.is_over):
-                round_.stop_waiting()
+                round_.stop_waiting()  # no caller waits for stragglers, so they are not late
             self._choice.note_success()
         if findings.apart:
             self._hand_over(round_, findings.apart)
