@@ -40,6 +40,7 @@ class _DeliveredPop:
     """A pop that counts as confirmed at `due_at`, unless it needs more time.
 
     `ended_at` is when its client has gone on or left, and `check` the number of the next check.
+    `has_receipt` says that the Redis port has passed the element to a connected client.
     """
 
     tag: int
@@ -49,6 +50,7 @@ class _DeliveredPop:
     expected: TaskRecords
     ended_at: float = inf
     check: int = 0
+    has_receipt: bool = False
 
 
 class PopConfirmations:
@@ -86,8 +88,14 @@ class PopConfirmations:
             self._late.append(ticket)
             self._due_at = now
 
-    def undelivered(self, ticket: int) -> None:
-        """Never confirm a pop, since its client had left before the element reached the port."""
+    def on_receipt(self, ticket: int, *, is_delivered: bool) -> None:
+        """Take the word of the port on whether a client was still there to get an element."""
+        if not is_delivered:
+            self._never_confirm(ticket)
+        elif pop := self._delivered.get(ticket):
+            pop.has_receipt = True
+
+    def _never_confirm(self, ticket: int) -> None:
         self._open.pop(ticket, None)
         self._delivered.pop(ticket, None)
 
@@ -150,7 +158,7 @@ class PopConfirmations:
 
     def _confirm_ended(self) -> None:
         for ticket, pop in [*self._delivered.items()]:
-            if pop.ended_at < inf and self._is_safe(pop):
+            if pop.has_receipt and pop.ended_at < inf and self._is_safe(pop):
                 self.confirm(ticket)
         self._due_at = self._flows.now
 
@@ -160,6 +168,9 @@ class PopConfirmations:
         aged, renewed = list[int](), [each for each in self._late if each in delivered]
         for ticket in [*takewhile(lambda each: delivered[each].due_at <= now, delivered)]:
             pop = delivered.pop(ticket)
+            if not pop.has_receipt:  # the port has crashed with the element
+                self._never_confirm(ticket)
+                continue
             awaits_record = pop.ended_at == inf and (self._is_wary(pop) or now < pop.record_until)
             if pop.ended_at == inf and not awaits_record:
                 self._end(pop)

@@ -73,6 +73,7 @@ from cluster.services.messages.ordered import (
     EndedTransaction,
     FromPort,
     ListDatabases,
+    PopReceipt,
     RecordFailed,
     RunTransaction,
     TransactionsEnded,
@@ -202,12 +203,13 @@ class OrderedAccess:
         self.node.actor("ordered").tell_control(ClientsLeft(check.session_id, absentees))
 
     def _take_outcomes(self, transactions: Sequence[EndedTransaction]) -> None:
-        """Pass outcomes to their calls, and report the elements that no client is left to take."""
+        """Pass outcomes to their calls, and send a receipt for each pop that may be undone."""
         for ended in transactions:
             sent_at, calls = self._open.pop(ended.chain, _FORGOTTEN)
-            if ended.if_undelivered and not any(call.is_connected() for call in calls):
+            if ended.held_pop:
+                is_delivered = any(call.is_connected() for call in calls)
                 # The control lane keeps this ahead of a confirmation by the client's last commands.
-                self.node.actor("ordered").tell_control(ended.if_undelivered)
+                self.node.actor("ordered").tell_control(PopReceipt(*ended.held_pop, is_delivered))
             self._end_calls(calls, ended, sent_at)
 
     def _end_calls(

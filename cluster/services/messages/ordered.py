@@ -56,11 +56,15 @@ class FromPort:
 
 
 @attrs.frozen
-class PopUndelivered:
-    """The client of a pop that may be undone had left when its element reached the port."""
+class PopReceipt:
+    """The element of a pop that may be undone has reached the port.
+
+    It `is_delivered` if the client was still connected. Without a receipt, the element comes back.
+    """
 
     database: int
     ticket: int
+    is_delivered: bool
 
 
 @attrs.define  # made for every command
@@ -72,14 +76,14 @@ class EndedTransaction:
         outcome: the leader's outcome, or the error.
         ending: how it has ended, in the words of traces.
         blocked_s: how long a pop has waited for an element.
-        if_undelivered: what the port sends back if the client has left; None: nothing.
+        held_pop: the database and ticket of a pop that needs a `PopReceipt`; otherwise None.
     """
 
     chain: int
     outcome: TransactionOutcome | ClusterError
     ending: str = "refused"
     blocked_s: float = 0.0
-    if_undelivered: PopUndelivered | None = None
+    held_pop: tuple[int, int] | None = None
 
 
 @attrs.frozen

@@ -55,7 +55,7 @@ from cluster.services.messages.ordered import (
     GetQueues,
     ListDatabases,
     OrderedHeard,
-    PopUndelivered,
+    PopReceipt,
     ReadHead,
     ReadPages,
     RecordFailed,
@@ -161,7 +161,7 @@ class OrderedActor(Behaviour[Any]):
             RunTransaction: self._on_run,
             FromPort: self._on_port,
             ClientsLeft: self._on_clients_left,
-            PopUndelivered: self._on_undelivered,
+            PopReceipt: self._on_receipt,
             Replies: self._on_replies,
             OrderedHeard: self._on_heard,
             AbandonPop: lambda _, pop: self._confirmations(pop.database).abandon(pop.ticket),
@@ -302,15 +302,15 @@ class OrderedActor(Behaviour[Any]):
         )
         ended = EndedTransaction(run.chain, result, outcome.ending.word, blocked_s)
         if outcome.ending is Ending.HELD:
-            ended.if_undelivered = PopUndelivered(run.database, run.transaction.ticket)
+            ended.held_pop = (run.database, run.transaction.ticket)
         self._ended.append(ended)
 
     def _on_clients_left(self, _: Context[Any], left: ClientsLeft) -> None:
         if left.session_id == self._session_id:  # the ids of requests begin anew at a restart
             self._flows.on_reply(left.absentees)
 
-    def _on_undelivered(self, _: Context[Any], pop: PopUndelivered) -> None:
-        self._confirmations(pop.database).undelivered(pop.ticket)
+    def _on_receipt(self, _: Context[Any], pop: PopReceipt) -> None:
+        self._confirmations(pop.database).on_receipt(pop.ticket, is_delivered=pop.is_delivered)
 
     def _on_run(self, ctx: Context[Any], run: RunTransaction) -> None:
         reply = ctx.take_reply()

@@ -88,9 +88,12 @@ def no_relay_is_tried():
 
 @contextmanager
 def clients_never_leave():
+    def always_delivered(self, ticket, on_receipt=PopConfirmations.on_receipt, **_):
+        on_receipt(self, ticket, is_delivered=True)
+
     with (
         patch.object(PendingTransaction, "note_absence", lambda *_: None),
-        patch.object(PopConfirmations, "undelivered", lambda *_: None),
+        patch.object(PopConfirmations, "on_receipt", always_delivered),
     ):
         yield
 

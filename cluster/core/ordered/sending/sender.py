@@ -288,8 +288,13 @@ class DatabaseSender:
             return pending.needs_its_clients(self._flows.now) and not pending.is_abandoned
 
         front = [*islice(self._queue, BATCH_TRANSACTIONS_MAX)]
-        is_answered = yield from call_roll(self._flows, filter(is_in_doubt, front))
-        return {each for each in front if is_answered or not is_in_doubt(each)}
+        asked = [*filter(is_in_doubt, front)]
+        is_answered = yield from call_roll(self._flows, asked)
+        # A transaction that has become late meanwhile waits for the next roll call.
+        cleared = {each for each in front if not is_in_doubt(each)}
+        if is_answered:
+            cleared.update(asked)
+        return cleared
 
     def _take_from_queue(
         self, cleared: Container[PendingTransaction]

@@ -163,6 +163,40 @@ async def test_an_element_comes_back_if_its_client_leaves_during_the_commit(monk
 
 
 @virtual()
+async def test_an_element_comes_back_if_it_never_reaches_the_port(monkeypatch):
+    async with ordered(1, resp_redeliver="all") as (_, connect):
+        pusher = await connect("n1")
+        worker = await connect("n1")
+        await say(pusher, "RPUSH q a")
+        with monkeypatch.context() as patches:
+            patches.setattr(OrderedAccess, "_take_outcomes", lambda *_: None)
+            await blocked(worker, "BLPOP", "q", 0)
+        assert await say(pusher, "LLEN q") == 0
+        await trio.sleep(12)
+        assert await say(pusher, "LRANGE q 0 -1") == ["a"]
+
+
+@virtual()
+async def test_a_write_that_gets_late_during_a_roll_call_needs_its_client(monkeypatch):
+    delay_commands(monkeypatch, b"SET", 0.3)
+    async with ordered(1) as (_, connect):
+        first, waiter, leaver = [await connect("n1") for _ in range(3)]
+        await say(first, "GET count")
+        checks = []
+        with monkeypatch.context() as patches:
+            patches.setattr(OrderedAccess, "_check_clients", lambda *check: checks.append(check))
+            await blocked(first, "SET", "k", "v")
+            await blocked(waiter, "BLPOP", "q", 0)
+            await blocked(leaver, "INCR", "count")
+            await leaver.close()
+            await trio.sleep(0.6)
+        [check] = checks
+        OrderedAccess._check_clients(*check)
+        await first.receive()
+        assert await say(first, "GET count") is None
+
+
+@virtual()
 async def test_no_pop_is_sent_until_the_port_answers_a_roll_call(monkeypatch):
     async with ordered(1, resp_redeliver="none") as (_, connect):
         leaver = await blocked(await connect("n1"), "BLPOP", "q", 0)
