@@ -15,6 +15,7 @@ ROOT = Path(__file__).parents[2]
 PAGES = sorted([*ROOT.glob("[CR]*.md"), *(ROOT / "docs").rglob("*.md")])
 README = (ROOT / "README.md").read_text()
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+END_OF_COMMAND = re.compile(r" (?:2?>>?|\|\|?) ")
 TEST_COMMANDS = re.compile(r"^(?:python3\.11 .* && )?\.venv/bin/pytest .*$", re.MULTILINE)
 
 
@@ -77,7 +78,7 @@ def test_nothing_advises_to_install_this_package_by_its_name():
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_every_hypercache_command_is_one_that_the_program_takes(page):
     for line in shell_lines(page.read_text()):
-        command = line.rpartition(" && ")[2].partition(" > ")[0].partition(" | ")[0]
+        command = END_OF_COMMAND.split(line.rpartition(" && ")[2])[0]
         words = shlex.split(command, comments=True)
         if not words or Path(words[0]).name != "hypercache":
             continue

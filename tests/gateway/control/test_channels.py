@@ -188,7 +188,7 @@ async def test_many_publishers_at_once_lose_nothing():
 @virtual()
 async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
     async with listening_at_n3() as (cluster, _, listener):
-        say, own = await talker(cluster), listener.connection._listener
+        say, own = await talker(cluster), listener.connection.subscriptions._listener
         await listener("SUBSCRIBE news")
         mend = lose_messages_to_n3(cluster)
         assert await say("PUBLISH news lost") == 0
@@ -213,7 +213,7 @@ async def test_a_node_that_has_restarted_is_no_witness_that_nothing_was_missed()
         cluster.kill("n2")
         await cluster.start("n2", seeds=("n3",), bootstrap_expect=3)
         await trio.sleep(15)
-        assert listener.connection._listener.why_cut_off == publisher.NO_MAJORITY
+        assert listener.connection.subscriptions._listener.why_cut_off == publisher.NO_MAJORITY
 
 
 @pytest.mark.slow
@@ -239,7 +239,7 @@ async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told(
         cluster.network.faults.partition("n3", ["n1", "n2"])
         assert "may or may not" in await listener("PUBLISH other a")
         await trio.sleep(15)
-        assert listener.connection._listener.why_cut_off == publisher.NO_MAJORITY
+        assert listener.connection.subscriptions._listener.why_cut_off == publisher.NO_MAJORITY
     async with listening_at_n3() as (cluster, _, listener):
         await cluster.stop("n1")
         await cluster.stop("n2")
