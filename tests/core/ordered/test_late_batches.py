@@ -131,7 +131,13 @@ def test_a_pop_is_not_undone_because_its_commit_was_long(monkeypatch):
         redelivers_tasks=True,
     )  # fmt: skip
     node, both = world.nodes["n2"], (pop, Transaction([GET] * 250))
-    pending = [PendingTransaction(each, lambda x: ended.append(x.ending)) for each in both]
+
+    def end_as_the_port_does(outcome):
+        ended.append(outcome.ending)
+        if outcome.ending is Ending.HELD:
+            node.sender(16).confirmations.on_receipt(pop.ticket, is_delivered=True)
+
+    pending = [PendingTransaction(each, end_as_the_port_does) for each in both]
     world.at(node, lambda: [*map(node.sender(16).submit, pending)])
     world.run_for(10)
     assert not ended
