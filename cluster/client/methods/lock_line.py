@@ -24,6 +24,7 @@ import xxhash
 from cluster.client.methods.lease import Decide, Lease, is_reservation
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.core.messages.operations import AtomicKind
+from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, is_lease, lease_body
 from cluster.errors import ClusterError, Overloaded
 
@@ -49,7 +50,7 @@ VACATE_S: Final = 0.25
 _DROPPED_BITS: Final = 6
 _TIE_BITS: Final = 12
 """A number is a reading of the nodes' hybrid clock without its lowest bits, followed by random
-ones. It rises with the writes of the lock even while a wall clock stands still."""
+ones."""
 
 ReadValue: TypeAlias = Callable[[bytes, float], Awaitable[bytes | None]]
 
@@ -71,6 +72,17 @@ def place_key(lock_key: bytes, bytes_max: int) -> bytes:
     digest = xxhash.xxh3_64_hexdigest(lock_key).encode()
     text = lock_key[: room - len(digest)].decode(errors="ignore")  # no half of a character
     return text.encode() + digest + PLACE_SUFFIX
+
+
+def waiter_number(clock: int, held: bytes, tie: int) -> bytes:
+    """Return the number of a waiter that has found the lease `held` at this reading of the clock.
+
+    The hybrid clock may stand still after wall clocks were set back, and the stamp of a lease does
+    between its writes. Their mean rises whenever one of them does.
+    """
+    reading = (clock + hlc_of(held)) // 2
+    since = reading >> _DROPPED_BITS
+    return lease_body((since << _TIE_BITS | tie) % (1 << LEASE_OWNER_BITS))
 
 
 class LockLine:
@@ -121,7 +133,8 @@ class LockLine:
             return False
         if await lease.try_take():
             return True
-        self._draw_number()
+        if not self._number and lease.other is not None:
+            self._draw_number(lease.other)
         is_reserved = is_reservation(lease.other)
         marks = self._place is _Place.FIRST and waiting.left_s and self._is_unmarked(lease.other)
         if (is_reserved or marks) and not advances:
@@ -153,12 +166,10 @@ class LockLine:
         due_at = self._renews_at if self._place is _Place.FIRST else self._joins_at
         return self._place is _Place.BEHIND or self._driver.now() >= due_at
 
-    def _draw_number(self) -> None:
-        if not self._number:
-            since = self._driver.core.session.clock >> _DROPPED_BITS
-            tie = self._driver.rng.getrandbits(_TIE_BITS)
-            self._number = lease_body((since << _TIE_BITS | tie) % (1 << LEASE_OWNER_BITS))
-            self._joins_at = self._driver.now() + PATIENCE_S
+    def _draw_number(self, held: bytes) -> None:
+        tie = self._driver.rng.getrandbits(_TIE_BITS)
+        self._number = waiter_number(self._driver.core.session.clock, held, tie)
+        self._joins_at = self._driver.now() + PATIENCE_S
 
     async def _advance(self, waiting: Waiting) -> None:
         """Take or renew the first place, unless an earlier waiter has it.

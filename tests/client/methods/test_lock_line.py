@@ -12,6 +12,8 @@ from cluster.client.machine.in_flight.budget import RETRY_FLOOR_PER_S
 from cluster.client.methods import lease, lock_line
 from cluster.client.methods.lock_line import PLACE_S, place_key
 from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused
+from cluster.core.paxos.acceptor import STRIDE
+from cluster.core.storage.clock import ballot
 from cluster.core.storage.record import lease_body
 from cluster.errors import Contended, LockLost, Overloaded
 from tests.client.kit.fake_cluster import (
@@ -76,6 +78,17 @@ def refusal(message, code=FailureCode.OVERLOADED):
 
 def kinds(town):
     return Counter(AtomicKind(each.kind).name for each in town.requests(Atomic))
+
+
+@pytest.mark.parametrize(("passed_ms", "writes"), [(0, 1), (1, 0)])
+def test_a_later_waiter_has_a_higher_number_even_if_the_clock_stands_still(passed_ms, writes):
+    """Found by seed 6900005 of the swarm, in which all wall clocks are set back by a minute."""
+    clock = WALL_MS << 16
+    written = (WALL_MS - 5) << 16
+    earlier = lock_line.waiter_number(clock, ballot(written, 1), tie=4095)
+    held = ballot(written + writes * STRIDE, 1)
+    later = lock_line.waiter_number(clock + (passed_ms << 16), held, tie=0)
+    assert earlier < later
 
 
 # With a ttl of 3, each block of 1.01 s ends just after a renewal.
