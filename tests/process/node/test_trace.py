@@ -64,7 +64,8 @@ async def test_a_file_is_whole_after_an_ordered_stop(tmp_path):
         assert {each.actor for each in records if each.kind == "start"} == {
             each.actor for each in records if each.kind == "stop"
         }
-        assert records[-1].kind == "stop"
+        # The records of a call that happens to be slow stand later in the file than in time.
+        assert max(records, key=lambda each: each.seq).kind == "stop"
 
 
 async def test_a_file_that_cannot_be_made_is_one_clear_line(tmp_path):
