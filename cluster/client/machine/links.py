@@ -129,6 +129,8 @@ class ClientLink:
     """Whether it would have been closed as silent, had this client not been too busy to read it."""
     is_late: bool = False
     """Whether the node has not answered for so long that other nodes got its reads, too."""
+    late_at: float = -inf
+    """When the node last became late."""
     late_until: float = -inf
     """The part of `avoided_until` that is due to lateness."""
     lagging_until: float = -inf
@@ -180,6 +182,14 @@ class ClientLink:
     def is_steady(self, now: float) -> bool:
         """Whether the node is not silent, and avoided at most because it was late."""
         return not self.silent and self.avoided_until <= max(now, self.late_until)
+
+    def excuse_lateness(self) -> None:
+        """Forget that the node was late. It stays avoided if a refusal demands that for longer."""
+        if self.avoided_until <= self.late_until:
+            self.avoided_until = -inf
+        self.late_at = -inf
+        self.late_until = -inf
+        self.times_late = 0
 
 
 class Links:

@@ -92,6 +92,8 @@ class SilenceJudge:
             self._slow_nodes.answered(link, now)
         link.silent = False
         link.unanswered_since = now if link.outstanding else inf
+        if was_awaited:
+            self._slow_nodes.notice_slowdown(self._links.up.values(), now)
         return was_awaited
 
     def judge(self, now: float, planned_at: float) -> SilenceVerdict:

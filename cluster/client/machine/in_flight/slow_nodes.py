@@ -8,14 +8,17 @@ A late node *lags* once a request of several rounds could hardly end in time the
 its registers to other coordinators, too; see `coordinators`.
 
 The usual time is learnt from all nodes together. So in a busy cluster nodes do not count as late,
-and a single late node does not change the usual time.
+and a single late node does not change the usual time. That learning takes many answers. If most
+nodes answer late together, the whole cluster has slowed down, and there is no better node to ask.
+Then the time after which they became late is the usual time at once, and they are not asked last.
+A node that has not answered yet may hang, so it neither counts for this nor is excused by it.
 
 A node that refuses requests is asked last, too, if the reason is its own: it drains, is overloaded,
 or is cut off from other owners.
 """
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from math import inf
 from typing import Final
 
@@ -43,6 +46,9 @@ LEAST_S: Final = LATE_MIN_S / LATE_RATIO
 
 AVOID: Final = ExponentialBackoff(1.0, 8.0)
 """For how long a late node is asked last, depending on how often in a row it was late."""
+
+SLOWDOWN_WITHIN_S: Final = 1.0
+"""Late answers mean a slowdown if most nodes became late within this many seconds."""
 
 LAGS_AFTER_S: Final = 0.3
 LAGGING_S: Final = 10.0
@@ -75,6 +81,8 @@ class SlowNodes:
         """Answers that take no longer need not be reported to `answered`."""
         self.late_after_s = LATE_MIN_S
         """Seconds without an answer after which a node is late."""
+        self._slowed_at = -inf
+        """When a slowdown of the whole cluster was last noticed."""
 
     def answered(self, link: ClientLink, now: float) -> None:
         """Note that a node has answered.
@@ -88,9 +96,34 @@ class SlowNodes:
         link.is_late = link.is_overdue = False
         if silence_s > self.quick_s:
             self._usual.observe(silence_s)
-            usual_s = self._usual.value_s
-            self.late_after_s = LATE_RATIO * usual_s
-            self.quick_s = LEAST_S if usual_s <= LEAST_S else 0.0  # the usual time gets no lower
+            self._follow_usual_time()
+
+    def notice_slowdown(self, links: Collection[ClientLink], now: float) -> None:
+        """After a late answer, excuse the nodes that became late together with most others.
+
+        Args:
+            links: to all connected nodes.
+            now: seconds on the client's clock.
+        """
+        since = max(now - SLOWDOWN_WITHIN_S, self._slowed_at)  # so each slowdown counts once
+        answered_late = sum(link.late_at > since and not link.is_awaited for link in links)
+        if 2 * answered_late > len(links):
+            self._slowed_at = now
+            self._usual.raise_to(self.late_after_s)
+            self._follow_usual_time()
+        for link in links:
+            if self._was_late_by_slowdown(link) and not link.is_awaited:
+                link.excuse_lateness()
+
+    def _was_late_by_slowdown(self, link: ClientLink) -> bool:
+        """Whether a node last became late during the latest slowdown of the cluster."""
+        return self._slowed_at - SLOWDOWN_WITHIN_S < link.late_at <= self._slowed_at
+
+    def _follow_usual_time(self) -> None:
+        """Derive from the usual time which answers are quick, and which are late."""
+        usual_s = self._usual.value_s
+        self.late_after_s = LATE_RATIO * usual_s
+        self.quick_s = LEAST_S if usual_s <= LEAST_S else 0.0  # the usual time gets no lower
 
     def judge(self, link: ClientLink, now: float, *, was_busy: bool) -> tuple[WaitDecision, float]:
         """Decide what to do about a node that has not answered, and when to check again.
@@ -129,6 +162,7 @@ class SlowNodes:
     def mark_late(self, link: ClientLink, now: float) -> None:
         """Mark a node as late, so that other nodes are asked first for a while."""
         link.is_late = True
+        link.late_at = now
         link.late_until = max(link.late_until, now + AVOID.pause_s(link.times_late))
         link.times_late += 1
         link.avoided_until = max(link.avoided_until, link.late_until)

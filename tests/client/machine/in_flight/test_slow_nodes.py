@@ -1,5 +1,7 @@
 """Late nodes: another node gets the read, and the late one is the last choice for a while."""
 
+from math import inf
+
 import pytest
 
 from cluster.client.machine.in_flight.slow_nodes import (
@@ -7,6 +9,8 @@ from cluster.client.machine.in_flight.slow_nodes import (
     CLOSE_AFTER_S,
     LATE_MAX_S,
     LATE_MIN_S,
+    LATE_RATIO,
+    SLOWDOWN_WITHIN_S,
     SlowNodes,
 )
 from cluster.client.machine.links import ClientLink
@@ -160,3 +164,73 @@ def test_how_long_a_node_is_avoided_is_bounded():
     slow_nodes.answered(link, 0.01)
     slow_nodes.mark_late(link, 200.0)
     assert link.avoided_until == 200.0 + AVOID.first_s
+
+
+def late_links(slow_nodes, *late_at):
+    """Return a link for each time at which its node became late; None: it never did."""
+    links = [link_since(0.0) for _ in late_at]
+    for link, at in zip(links, late_at, strict=True):
+        if at is not None:
+            slow_nodes.mark_late(link, at)
+    return links
+
+
+def answer_late(slow_nodes, link, links, now):
+    link.unanswered_since = now - LATE_MAX_S
+    slow_nodes.answered(link, now)
+    slow_nodes.notice_slowdown(links, now)
+
+
+def test_nodes_that_became_late_together_are_asked_again_once_most_have_answered():
+    slow_nodes = SlowNodes()
+    links = late_links(slow_nodes, 10.0, 10.0, 10.1)
+    for link, healthy in zip(links, (0, 2, 3), strict=True):
+        answer_late(slow_nodes, link, links, 10.2)
+        assert [each for each in links if each.is_healthy(10.2)] == links[:healthy]
+    assert [link.times_late for link in links] == [0, 0, 0]
+
+
+@pytest.mark.parametrize("nodes", [3, 24])
+def test_a_slowdown_raises_the_usual_time_once_however_many_nodes_answer(nodes):
+    slow_nodes = SlowNodes()
+    links = late_links(slow_nodes, *[10.0] * nodes)
+    for link in links:
+        link.is_late = False
+        slow_nodes.notice_slowdown(links, 10.2)
+    assert slow_nodes.late_after_s == pytest.approx(LATE_RATIO * LATE_MIN_S)
+
+
+@pytest.mark.parametrize(
+    "late_at",
+    [(10.0, None, None), (10.0, 10.0, None, None), (10.0, 10.0 - SLOWDOWN_WITHIN_S, None)],
+    ids=["one of three", "half", "not together"],
+)
+def test_late_nodes_stay_avoided_unless_most_became_late_together(late_at):
+    slow_nodes = SlowNodes()
+    links = late_links(slow_nodes, *late_at)
+    for link in [each for each in links if each.is_late]:
+        answer_late(slow_nodes, link, links, 10.2)
+    assert not links[0].is_healthy(10.2)
+    assert slow_nodes.late_after_s < 2 * LATE_MIN_S
+
+
+def test_a_slowdown_does_not_excuse_a_node_that_drains():
+    slow_nodes = SlowNodes()
+    links = late_links(slow_nodes, 10.0, 10.0, 10.0)
+    links[0].avoided_until = inf
+    for link in links:
+        answer_late(slow_nodes, link, links, 10.2)
+    assert [link.is_healthy(10.2) for link in links] == [False, True, True]
+
+
+def test_after_a_slowdown_of_all_nodes_reads_go_to_their_first_owner_again():
+    world, key = late_world()
+    world.hold_replies = set(world.nodes)
+    world.get(key)
+    world.advance(0.2)  # by now all have been asked for it
+    world.hold_replies = set()
+    world.release()
+    assert all(link.is_healthy(world.now) for link in world.core._links.up.values())
+    before = asked(world)
+    assert world.get(key).done
+    assert asked(world) == before + 1
