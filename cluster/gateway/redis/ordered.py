@@ -226,8 +226,11 @@ class OrderedAccess:
             (sent_at + ended.blocked_s, "attempt", "Transaction", node, ended.chain, 0.0),
             (self.node.environment.now(), "answer", ended.ending, node, ended.chain, 0.0),
         ]
-        is_done = isinstance(outcome, TransactionOutcome) and outcome.ending is Ending.DONE
-        answers = outcome.answers if is_done else ()  # type: ignore[union-attr]
+        is_done = False
+        answers: Sequence[bytes] = ()
+        if isinstance(outcome, TransactionOutcome) and outcome.ending is Ending.DONE:
+            is_done = True
+            answers = outcome.answers
         self._count_reads(_commands_of(calls), answers)
         is_refused = isinstance(outcome, Unavailable)
         has_lost_one = is_refused and not all(call.is_connected() for call in calls)
