@@ -71,6 +71,8 @@ _NESTED: Final = (
 class _Ending(enum.Enum):
     """Why a driver takes no more calls."""
 
+    CLOSING = enum.auto()
+    """`close` has begun. It is still running, or was interrupted."""
     CLOSED = enum.auto()
     FORKED = enum.auto()
     """This is a forked process, and the session belongs to its parent."""
@@ -271,23 +273,34 @@ class ThreadsDriver:
         self.watch.start()
 
     def close(self) -> None:
-        """Fail all operations in flight, accept no more, and end the background threads."""
+        """Fail all operations in flight, accept no more, and end the background threads.
+
+        If this is interrupted, the next call does the rest, at the latest that of `abandon`.
+        """
         if self._holds_lock():
             raise WrongContext(_NESTED)
         with self._lock:
-            if self._ending is not None:
+            if self._ending is None:
+                self._end_session()
+            elif self._ending is _Ending.CLOSING:
+                self._turns.start_over()  # fails the operations that are still in flight
+            else:
                 return
-            self._begin_change()
-            self._ending = _Ending.CLOSED
-            self._turns.submit_all(self.core.submit)  # so that they fail with the others
-            self._turns.drop_leader()  # so that its thread is woken like the others
-            self._connections.close(_CLOSED)
             self._sockets.wake_waiter()
-            self._end_change()
             self._sockets.close()
             self._runnable.wake_all()
         self.watch.end()
         self._background.end()
+        self._ending = _Ending.CLOSED
+
+    def _end_session(self) -> None:
+        """Accept no more operations, fail those in flight, and say goodbye to the nodes."""
+        self._begin_change()
+        self._ending = _Ending.CLOSING
+        self._turns.submit_all(self.core.submit)  # so that they fail with the others
+        self._turns.drop_leader()  # so that its thread is woken like the others
+        self._connections.close(_CLOSED)
+        self._end_change()
 
     def abandon(self) -> None:
         """Close after the cache was garbage-collected, which may happen at any step."""
@@ -438,7 +451,7 @@ class ThreadsDriver:
             else:
                 events = self._sockets.wait(0.0 if operation.done else polls_until)
             with self._lock:
-                if self._ending is _Ending.CLOSED:
+                if self._ending is not None and self._ending is not _Ending.FORKED:
                     turns.start_over()  # fails what an interrupted `close` has left in flight
                     return
                 self._begin_change()

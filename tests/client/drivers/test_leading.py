@@ -77,8 +77,6 @@ def test_a_leader_returns_after_an_interrupted_close(monkeypatch, cache):
     before_once(monkeypatch, driver, "_lead", close_halfway)
     with pytest.raises(Timeout, match="whether this took effect is unknown"):
         cache.set("k", 2)
-    driver.watch.end()
-    driver._sockets.close()
 
 
 def test_a_leader_whose_signal_handler_forks_does_not_lead_in_the_child(monkeypatch, cache):

@@ -291,6 +291,27 @@ def test_wherever_a_call_is_interrupted_the_next_ones_work(town, cache, start):
     gc.collect()  # here, where their warnings are left out
 
 
+@pytest.mark.slow
+def test_wherever_close_is_interrupted_the_next_close_ends_sockets_and_threads(town):
+    for at in itertools.count(1, 3):
+        cache = connect(*town.addresses)
+        cache.set("k", at)
+        sockets = [each.sock for each in cache._driver._sockets._by_address.values()]
+        sys.settrace(Interrupter(at))
+        try:
+            cache.close()
+        except KeyboardInterrupt:
+            pass
+        else:
+            break
+        finally:
+            sys.settrace(None)
+        cache.close()
+        assert {each.fileno() for each in sockets} == {-1}, f"interrupted at step {at}"
+        wait_for(lambda driver=cache._driver: not driver.watch.is_running)
+    assert at > 30
+
+
 IN_DOUBT_S = 5.0
 """A client that does not know whether it has taken a lock waits this long before it releases it."""
 
