@@ -5,7 +5,9 @@ import pytest
 
 from cluster.core.ordered import flows, transactions
 from cluster.core.ordered.leading.checkpoints import CACHES_MAX
+from cluster.core.ordered.leading.leader import DatabaseLeader
 from cluster.core.ordered.parts import parts_of
+from cluster.core.ordered.sending import route
 from cluster.core.ordered.sending.pending import PendingTransaction
 from cluster.core.ordered.transactions import Ending, Transaction, TransactionBatch, TransactionKind
 from cluster.core.ordered.tree import PageCache
@@ -57,6 +59,30 @@ def test_a_write_that_its_node_has_read_as_absent_stays_so(monkeypatch, restarts
     assert answers_to(world, "n2", GET) == [None]
     let_n3_lead(world)
     world.deliver("n2", "n3", *held)
+    assert answers_to(world, "n3", GET) == [None]
+
+
+def test_a_write_that_was_left_out_of_a_copy_and_read_as_absent_stays_so(monkeypatch):
+    def take(leader, node, batch, real=DatabaseLeader.take):
+        if len(batch.transactions) < 2 or "ending" in write:
+            real(leader, node, batch)
+        else:
+            held.extend(parts_of(16, batch))
+
+    world = calm()
+    held = []
+    monkeypatch.setattr(DatabaseLeader, "take", take)
+    monkeypatch.setattr(route, "UNANSWERED_MAX", 100)
+    world.submit("n2", GET)  # the next two share the batch behind this one
+    write = world.submit("n2", INCR)
+    world.still_until["n1"] = world.now + 3
+    world.run_for(2)
+    world.submit("n2", GET)
+    world.run_for(3)
+    assert write["ending"] is Ending.UNKNOWN
+    assert answers_to(world, "n2", GET) == [None]
+    let_n3_lead(world)
+    world.deliver("n2", "n3", held[-1])
     assert answers_to(world, "n3", GET) == [None]
 
 

@@ -76,8 +76,9 @@ class SentBatch:
         """Return the message as it is sent now: if possible, bound to a term (0: none is known)."""
         assert message.number == self._number, "the message is that of this batch"
         assert self.answer is None, "an answered batch is not sent again"
-        if self._overdue:
-            message = attrs.evolve(message, transactions=self._still_wanted())
+        if len(self._in_time) < len(self._members):
+            # Only a commit keeps an earlier copy from executing what this one lacks.
+            message = attrs.evolve(message, transactions=self._still_wanted(), is_alone=False)
         if not (term and message.is_alone):
             self._has_unbound_copy = True
         return message if self._has_unbound_copy else attrs.evolve(message, term=term)

@@ -10,6 +10,7 @@ from actors.testing import virtual
 from cluster.errors import ConnectionLost
 from cluster.gateway.redis import ordered as port
 from tests.gateway.redis.ordered.kit import counted, ordered
+from tests.gateway.redis.ordered.test_pops import delay_commands
 from tests.gateway.redis.ordered.test_tasks import TASK, returned, taken
 from tests.gateway.redis.ports import say
 from tests.gateway.redis.talk import redis_cluster, services_of, talker
@@ -143,3 +144,28 @@ async def test_a_write_that_was_given_up_leaves_the_transaction_that_it_shares(i
             assert await waiter.receive() == 2
         assert counted(cluster, "overdue_total") == 1
         assert await own("GET k") == b"new"
+
+
+@pytest.mark.parametrize("command", ["SET k old", "BLPOP jobs 0"])
+@virtual()
+async def test_a_write_that_was_given_up_does_not_come_with_one_that_is_in_time(
+    monkeypatch, command
+):
+    async with followers(3) as (cluster, own, first, leaver, last):
+        with monkeypatch.context() as patches:
+            delay_commands(patches, b"APPEND", 2.5)
+            await first.send(["APPEND", "slow", "x"])  # the next two share the batch behind it
+            await trio.sleep(0.1)
+        await leaver.send(command.split())
+        await trio.sleep(2.3)
+        await last.send(["INCR", "n"])
+        await trio.sleep(0.05)
+        cut = cut_off(cluster, is_executed=False)
+        await trio.sleep(1)
+        await leaver.close()
+        assert await say(own, "SET k new") == "OK"
+        await trio.sleep(1.5)
+        cut.stop()
+        assert await last.receive() == 1
+        assert await say(own, "GET k") == "new"
+        assert await say(own, "LLEN jobs") == 3
