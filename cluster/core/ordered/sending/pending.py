@@ -42,6 +42,7 @@ class PendingTransaction:
         chain: its id in traces; 0: it has none.
         trace: the context of its span; empty: it has none.
         queued_at: when it has last entered the queue.
+        late_at: after this it needs its clients, even if a leader has postponed it meanwhile.
         blocked_s: how long a pop had waited by then.
         pop_state: only that of a blocking pop ever changes.
         confirms: the ticket of the pop whose task it records; 0: none.
@@ -59,6 +60,7 @@ class PendingTransaction:
     chain: int = 0
     trace: bytes = b""
     queued_at: float = 0.0
+    late_at: float = 0.0
     blocked_s: float = 0.0
     pop_state: PopState = PopState.ASKING
     confirms: int = 0
@@ -81,7 +83,7 @@ class PendingTransaction:
 
         A pop would lose its element. A late write may have been repeated on another connection.
         """
-        return self.transaction.kind in POPS or now > self.queued_at + LATE_START_S
+        return self.transaction.kind in POPS or now > self.late_at
 
     def is_awaited(self, now: float) -> bool:
         """Whether this is a write for whose outcome a client waits even beyond the deadline."""
@@ -116,6 +118,7 @@ class TransactionQueue:
         """Queue a transaction, and give it a new deadline."""
         assert pending.pop_state is not PopState.ASLEEP, "a pop is woken before it is queued"
         pending.queued_at = self._flows.now
+        pending.late_at = self._flows.now + LATE_START_S
         pending.deadline = self._flows.now + self._flows.limits.give_up_s
         self._waiting.append(pending)
         self._flows.nudge()

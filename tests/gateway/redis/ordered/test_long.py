@@ -136,3 +136,25 @@ async def test_the_first_line_says_whether_a_script_writes(database):
         assert await ask(link, "EVAL", "#!lua" + body, 1, "n") == 1
         assert "read-only" in (await ask(link, "EVAL", "#!lua flags=no-writes" + body, 1, "n")).text
         assert "write flag" in (await ask(link, "EVAL_RO", "#!lua\nreturn 1", 0)).text
+
+
+@pytest.mark.parametrize("leaves", [True, False])
+@virtual()
+async def test_a_write_that_was_postponed_behind_a_long_script_needs_its_client(
+    monkeypatch, leaves
+):
+    monkeypatch.setattr(flows, "PAUSE_S", 0.5)
+    async with ordered(1) as (_, connect):
+        first, scripter, writer = [await connect("n1") for _ in range(3)]
+        await say(first, "SET k 0")
+        await first.send(["EVAL", SPIN, 0])  # the next two share the batch behind this one
+        await trio.sleep(0.1)
+        await scripter.send(["EVAL", SPIN, 0])
+        await trio.sleep(0.1)
+        await writer.send(["INCR", "k"])
+        await first.receive()
+        await trio.sleep(1)
+        if leaves:
+            await writer.close()
+        await scripter.receive()
+        assert await say(first, "GET k") == ("0" if leaves else "1")
