@@ -1,0 +1,52 @@
+"""The replicator's exchange with the ring keeper, with stand-ins for the parts that use rings."""
+
+from types import SimpleNamespace
+from unittest.mock import Mock, call
+
+import pytest
+
+from cluster.services.messages.republish import Republish
+from cluster.services.messages.ring_keeper import RingChanged, RingHeard
+from cluster.services.replicator.messaging.ring_follower import RingFollower
+from tests.client.kit.fakes import ring_of
+
+RING = ring_of("n1", "n2", "n3")
+CTX = SimpleNamespace(message_id=4)
+
+
+def tell(parts, message, *, has_disk=True):
+    journal = parts.journal if has_disk else None
+    follower = RingFollower(
+        parts.coordinator, parts.mail, parts.digests, parts.recovering, parts.readiness, journal
+    )
+    follower.handlers[type(message)](CTX, message)
+
+
+@pytest.mark.parametrize("has_disk", [False, True])
+@pytest.mark.parametrize("confirmed", [False, True])
+def test_all_parts_have_a_new_ring_before_readiness_is_checked(has_disk, confirmed):
+    parts = Mock()
+    tell(parts, RingChanged(RING, (("n1", 5),), confirmed), has_disk=has_disk)
+    assert parts.mock_calls == [
+        *([call.journal.note_ring(RING)] if has_disk else []),
+        call.mail.set_view(RING),
+        call.coordinator.set_view(RING),
+        call.digests.set_view(RING),
+        call.recovering.enter_ring(CTX, RING, {"n1": 5}, confirmed=confirmed),
+        call.readiness.check(),
+    ]
+
+
+def test_a_restarted_ring_keeper_gets_the_current_ring_back():
+    parts, keeper = Mock(), Mock()
+    parts.coordinator.view = RING
+    parts.coordinator.context.settings.node_id = "n1"
+    tell(parts, Republish(keeper))
+    assert keeper.mock_calls == [call.tell_control(RingHeard("n1", list(RING.as_wire())), cause=4)]
+
+
+def test_a_node_without_a_ring_tells_the_ring_keeper_nothing():
+    parts, keeper = Mock(), Mock()
+    parts.coordinator.view = None
+    tell(parts, Republish(keeper))
+    assert keeper.mock_calls == []
