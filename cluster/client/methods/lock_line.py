@@ -10,6 +10,9 @@ on the lease alone, so a failure here can only change the order.
 4. The holder notices the new stamp. It does not delete its lease then, but replaces it by a
    reservation, which only the first waiter takes over (see `lease`).
 
+After wall clocks were set back, the nodes' hybrid clock stands still. A waiter that sees this marks
+the lease even if it is not the first. The lease's new stamp gives later waiters higher numbers.
+
 Clients up to release 0.3.0 ignore both the place and the mark, and wait for a reservation to end.
 """
 
@@ -26,6 +29,7 @@ from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, is_lease, lease_body
+from cluster.core.values import COUNTER_BITS
 from cluster.errors import ClusterError, Overloaded
 
 if TYPE_CHECKING:
@@ -36,6 +40,9 @@ PLACE_SUFFIX: Final = b":next:lock"
 
 PATIENCE_S: Final = 0.1
 """Seconds that a caller waits before it joins the line. Most waits are over by then."""
+
+STANDS_STILL_MS: Final = 50
+"""The nodes' clock stands still if it has advanced by less than this during `PATIENCE_S`."""
 
 PLACE_S: Final = 2.0
 """Time to live of the first place: so long a waiter that has crashed can hold up the others."""
@@ -102,6 +109,8 @@ class LockLine:
         self._key = key
         self._number = b""
         """The value of this waiter's place; empty until it has found the lock taken."""
+        self._drawn_at_clock = 0
+        """The reading of the nodes' clock from which the number was drawn."""
         self._place = _Place.UNKNOWN
         self._joins_at = inf
         self._renews_at = -inf
@@ -130,6 +139,8 @@ class LockLine:
         if advances:
             await self._advance(waiting)
         if self._place is _Place.BEHIND and not must_look:
+            if self._clock_stands_still and self._is_unmarked(lease.other):
+                await self._mark(lease, waiting)
             return False
         if await lease.try_take():
             return True
@@ -166,9 +177,16 @@ class LockLine:
         due_at = self._renews_at if self._place is _Place.FIRST else self._joins_at
         return self._place is _Place.BEHIND or self._driver.now() >= due_at
 
+    @property
+    def _clock_stands_still(self) -> bool:
+        """Whether the nodes' clock has hardly moved, although this waiter has joined the line."""
+        advanced_ms = (self._driver.core.session.clock - self._drawn_at_clock) >> COUNTER_BITS
+        return self._driver.now() >= self._joins_at and advanced_ms < STANDS_STILL_MS
+
     def _draw_number(self, held: bytes) -> None:
         tie = self._driver.rng.getrandbits(_TIE_BITS)
-        self._number = waiter_number(self._driver.core.session.clock, held, tie)
+        self._drawn_at_clock = self._driver.core.session.clock
+        self._number = waiter_number(self._drawn_at_clock, held, tie)
         self._joins_at = self._driver.now() + PATIENCE_S
 
     async def _advance(self, waiting: Waiting) -> None:

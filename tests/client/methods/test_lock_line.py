@@ -16,6 +16,7 @@ from cluster.core.paxos.acceptor import STRIDE
 from cluster.core.storage.clock import ballot
 from cluster.core.storage.record import lease_body
 from cluster.errors import Contended, LockLost, Overloaded
+from tests.chaos.kit.playing import play
 from tests.client.kit.fake_cluster import (
     NODES,
     PATIENCE_S,
@@ -89,6 +90,30 @@ def test_a_later_waiter_has_a_higher_number_even_if_the_clock_stands_still(passe
     held = ballot(written + writes * STRIDE, 1)
     later = lock_line.waiter_number(clock + (passed_ms << 16), held, tie=0)
     assert earlier < later
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2])
+def test_waiters_keep_their_order_between_two_renewals_after_clocks_were_set_back(seed):
+    order = []
+
+    async def take(world, number):
+        async with world.cache() as cache, cache.lock("job", ttl=30, timeout=60):
+            order.append(number)
+            await trio.sleep(1 if number else 8)
+
+    async def scenario(world):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(take, world, 0)
+            await trio.sleep(0.7)
+            for node in world.nodes:
+                world.jump(node, -60_000)
+            for number in range(1, 7):
+                nursery.start_soon(take, world, number)
+                await trio.sleep(0.7)
+
+    play(scenario, seed=seed, flows=False)
+    assert order == [*range(7)]
 
 
 # With a ttl of 3, each block of 1.01 s ends just after a renewal.
