@@ -87,6 +87,16 @@ async def deaf_nodes(world):
             deaf.stop()
 
 
+async def frozen_ports(world):
+    """One Redis port after the other answers no roll call, and sends its receipts too late."""
+    async with world.transactions(**LOAD, workers=2):
+        for node in world.nodes:
+            await world.sleep(1)
+            frozen = world.freeze_actor(node, "resp")
+            await world.sleep(6)
+            frozen.stop()
+
+
 async def failing_commits(world):
     """Pages are written and removed, but commits take long or fail."""
     async with world.transactions(**LOAD):
@@ -171,6 +181,7 @@ def test_the_checkers_find(bug, faults, violated, seeds):
         rivals_that_read,
         lost_answers,
         deaf_nodes,
+        frozen_ports,
         failing_commits,
         power_cut,
         full_memory,
