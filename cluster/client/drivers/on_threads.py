@@ -71,9 +71,9 @@ _NESTED: Final = (
 class _Ending(enum.Enum):
     """Why a driver takes no more calls."""
 
-    CLOSING = enum.auto()
-    """`close` has begun. It is still running, or was interrupted."""
     CLOSED = enum.auto()
+    HALF_CLOSED = enum.auto()
+    """`close` was interrupted, so sockets and threads may be left."""
     FORKED = enum.auto()
     """This is a forked process, and the session belongs to its parent."""
 
@@ -279,11 +279,22 @@ class ThreadsDriver:
         """
         if self._holds_lock():
             raise WrongContext(_NESTED)
+        try:
+            self._close()
+        except BaseException:
+            if self._ending is _Ending.CLOSED:
+                self._ending = _Ending.HALF_CLOSED
+            raise
+
+    def _close(self) -> None:
+        """Do what is left of closing. Nothing is, if another call is closing or has closed."""
         with self._lock:
             if self._ending is None:
                 self._end_session()
-            elif self._ending is _Ending.CLOSING:
-                self._turns.start_over()  # fails the operations that are still in flight
+            elif self._ending is _Ending.HALF_CLOSED:
+                self._ending = _Ending.CLOSED
+                self._turns.submit_all(lambda _: None)  # the machine may be broken
+                self._turns.start_over()  # fails them with those that were in flight
             else:
                 return
             self._sockets.wake_waiter()
@@ -291,12 +302,11 @@ class ThreadsDriver:
             self._runnable.wake_all()
         self.watch.end()
         self._background.end()
-        self._ending = _Ending.CLOSED
 
     def _end_session(self) -> None:
-        """Accept no more operations, fail those in flight, and say goodbye to the nodes."""
+        """Accept no more operations, fail those in flight, and hang up on the nodes."""
         self._begin_change()
-        self._ending = _Ending.CLOSING
+        self._ending = _Ending.CLOSED
         self._turns.submit_all(self.core.submit)  # so that they fail with the others
         self._turns.drop_leader()  # so that its thread is woken like the others
         self._connections.close(_CLOSED)

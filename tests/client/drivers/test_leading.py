@@ -79,6 +79,22 @@ def test_a_leader_returns_after_an_interrupted_close(monkeypatch, cache):
         cache.set("k", 2)
 
 
+def test_a_signal_handler_that_closes_during_close_returns_at_once(monkeypatch, cache):
+    """If it ended the threads, too, it would wait for locks that its own thread holds."""
+    ends = []
+    end = cache._driver.watch.end
+
+    def end_with_a_signal():
+        ends.append(len(ends))
+        if len(ends) == 1:
+            cache.close()
+        end()
+
+    monkeypatch.setattr(cache._driver.watch, "end", end_with_a_signal)
+    cache.close()
+    assert ends == [0]
+
+
 def test_a_leader_whose_signal_handler_forks_does_not_lead_in_the_child(monkeypatch, cache):
     driver = cache._driver
 
