@@ -25,7 +25,7 @@ from cluster.client.machine.in_flight.answers import REPLY_TYPES, Answers
 from cluster.client.machine.in_flight.bundles import BYTES_MAX, FRAME_SHARE
 from cluster.client.machine.in_flight.operations import IN_FLIGHT_MAX, OperationsInFlight
 from cluster.client.machine.in_flight.refusals import RefusedKey
-from cluster.client.machine.in_flight.slow_nodes import SlowNodes, avoided_until
+from cluster.client.machine.in_flight.slow_nodes import SlowNodes, refusing_until
 from cluster.client.machine.links import ClientLink, Links, LinkState, NotAccepted
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.output import Actions, Flush
@@ -497,9 +497,9 @@ class ClientCore:
 
     def _handle_refusals(self, link: ClientLink, refusals: list[RefusedKey], now: float) -> None:
         """Avoid a node for a while if its refusals show that it cannot serve requests."""
-        until = avoided_until(link, refusals, now)
-        if until != link.avoided_until:
-            link.avoided_until = until
+        avoided_until = link.avoided_until
+        link.refusing_until = refusing_until(link, refusals, now)
+        if link.avoided_until != avoided_until:
             self._reroute(now)
 
     def _handle_contention(self, keys: Sequence[bytes], now: float) -> None:

@@ -107,9 +107,9 @@ class ClientLink:
     cluster: str = ""
     node_id: str = ""
     boot: int = 0
-    avoided_until: float = -inf
-    """Until when other nodes are asked first, because this one drains, is overloaded, is late or
-    cannot reach other owners.
+    refusing_until: float = -inf
+    """Until when other nodes are asked first, because this one drains, is overloaded or cannot
+    reach other owners.
     """
     heard_at: float = -inf
     """When the last frame of the node arrived."""
@@ -132,7 +132,7 @@ class ClientLink:
     late_at: float = -inf
     """When the node last became late."""
     late_until: float = -inf
-    """The part of `avoided_until` that is due to lateness."""
+    """Until when other nodes are asked first, because this one was late."""
     lagging_until: float = -inf
     lag_s: float = 0.0
     """The node's longest time without an answer while it lags, which it does until then."""
@@ -166,6 +166,11 @@ class ClientLink:
         """Whether the node is taking too long to answer."""
         return self.is_late or self.silent
 
+    @property
+    def avoided_until(self) -> float:
+        """Until when other nodes are asked first, for any reason."""
+        return max(self.refusing_until, self.late_until)
+
     def is_healthy(self, now: float) -> bool:
         """Whether the node can be asked first: it is neither silent nor avoided."""
         return not self.silent and self.avoided_until <= now
@@ -184,9 +189,7 @@ class ClientLink:
         return not self.silent and self.avoided_until <= max(now, self.late_until)
 
     def excuse_lateness(self) -> None:
-        """Forget that the node was late. It stays avoided if a refusal demands that for longer."""
-        if self.avoided_until <= self.late_until:
-            self.avoided_until = -inf
+        """Forget that the node was late. It stays avoided for as long as its refusals demand."""
         self.late_at = -inf
         self.late_until = -inf
         self.times_late = 0

@@ -165,12 +165,11 @@ class SlowNodes:
         link.late_at = now
         link.late_until = max(link.late_until, now + AVOID.pause_s(link.times_late))
         link.times_late += 1
-        link.avoided_until = max(link.avoided_until, link.late_until)
 
 
-def avoided_until(link: ClientLink, refusals: Iterable[RefusedKey], now: float) -> float:
+def refusing_until(link: ClientLink, refusals: Iterable[RefusedKey], now: float) -> float:
     """Return until when a node that refused requests is asked last, on the client's clock."""
-    until = link.avoided_until
+    until = link.refusing_until
     for refusal in refusals:
         if refusal.code is FailureCode.DRAINING:
             until = inf

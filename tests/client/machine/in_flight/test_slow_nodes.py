@@ -214,10 +214,11 @@ def test_late_nodes_stay_avoided_unless_most_became_late_together(late_at):
     assert slow_nodes.late_after_s < 2 * LATE_MIN_S
 
 
-def test_a_slowdown_does_not_excuse_a_node_that_drains():
+@pytest.mark.parametrize("until", [10.5, inf], ids=["overloaded", "draining"])
+def test_a_slowdown_does_not_excuse_a_node_that_refuses(until):
     slow_nodes = SlowNodes()
     links = late_links(slow_nodes, 10.0, 10.0, 10.0)
-    links[0].avoided_until = inf
+    links[0].refusing_until = until
     for link in links:
         answer_late(slow_nodes, link, links, 10.2)
     assert [link.is_healthy(10.2) for link in links] == [False, True, True]
