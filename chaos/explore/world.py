@@ -30,6 +30,7 @@ from chaos.explore.network import Network, Signal
 from chaos.explore.node import NodeHost
 from chaos.explore.schedule import ScheduleError, Setup, Step, parse_steps
 from cluster.core.messages.operations import FailureCode, Origin
+from cluster.core.requests.replica import ROOM_BYTES_MAX
 from cluster.core.ring import decisions
 from cluster.core.ring.placement import limits
 from cluster.core.ring.ring import RingView
@@ -297,8 +298,7 @@ class World:
             if node.refusal is FailureCode.OVERLOADED:
                 vars(node.dispatcher.replica)["refusal"] = lambda **_: FailureCode.OVERLOADED
             if not node.context.settings.memory_max:
-                limit = _NoRoom(node.table, 1, evicts=False) if code == "FULL" else None
-                vars(node.context)["memory_limit"] = limit
+                _set_fullness(node, is_full=node.refusal is FailureCode.FULL)
 
     def do_clock(self, name: str, ms: str) -> None:
         """Let the wall clock of a node jump, so that it is this far ahead of the true time."""
@@ -462,6 +462,14 @@ class _NoRoom(MemoryLimit):
         del origin
         held = self._table.get_many(keys)
         return all(record <= (copy or b"") for record, copy in zip(records, held, strict=True))
+
+
+def _set_fullness(node: NodeHost, *, is_full: bool) -> None:
+    """Fill a node without `memory_max`, or give it room. As a real one, it keeps a limit then."""
+    if is_full:
+        node.context.memory_limit = _NoRoom(node.table, 1, evicts=False)
+    elif node.context.memory_limit is not None:
+        node.context.memory_limit = MemoryLimit(node.table, ROOM_BYTES_MAX, evicts=False)
 
 
 @contextlib.contextmanager
