@@ -405,11 +405,11 @@ class Proposal:
             before = {step for step, _ in known}
             steps = [step for step in steps if step not in before]
         record, results = execute_steps(steps, held or None, ballot, wall_ms)
-        if record is None and self._must_seal(held, wall_ms):
-            record = seal(ballot, rec.expiry_of(held))
-            for _, result in results:
-                if result.record is held:
-                    result.record = record
+        # A value can be expired when it is written, so later steps may also find that one expired.
+        is_read_last = record is None or not results[-1][1].stamp
+        if is_read_last and self._must_seal(record or held, wall_ms):
+            record = seal(ballot, rec.expiry_of(record or held))
+            _show_seal(results, record)
         return record, [*known, *results] if known else results
 
     def _must_seal(self, held: bytes, wall_ms: int) -> bool:
@@ -417,6 +417,15 @@ class Proposal:
         if not held or is_watermark(held) or not is_unsealed(held, wall_ms):
             return False
         return is_ballot(held) or any(step.act is not Act.GET for step in self.steps)
+
+
+def _show_seal(results: Results, sealed: bytes) -> None:
+    """Put a seal into the results of the steps after the last write: they found no value."""
+    for step, result in reversed(results):
+        if result.stamp:
+            return
+        if step.act is not Act.COMMAND:  # its record holds the answers of the commands
+            result.record = sealed
 
 
 def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) -> Results:

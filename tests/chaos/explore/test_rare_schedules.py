@@ -35,6 +35,13 @@ SCHEDULES = {
         "nodes=4 ring=1234 parts=eviction memory_max=100000: hold c3 n3; set c3 x Q; hold n2 n4 "
         "1; hold n2 n3; set n2 x; evict n2; drop n2; get n2 x L; ring n1 134"
     ),
+    "a full node gets room while it asks others for theirs": (
+        "refuse n1 FULL; refuse n3 OVERLOADED; hold n3 n1; set n1 xy Q"
+    ),
+    "a release seals the renewal that has expired in the queue before it": (
+        "skew=70,0,140 parts=expiry,purging tombstone_ttl_ms=60000: delete n2 x L; add n3 x; hold "
+        "n3 n1 0; renew n3 x; ttl 50; renew n3 x; release n3 x; wait 55; get n1 x Q"
+    ),
 }
 
 

@@ -3,11 +3,16 @@
 import pytest
 
 from cluster.core.messages.operations import Expire
+from cluster.core.paxos.atomic import Act, AtomicStep
+from cluster.core.paxos.proposal import Proposal
+from cluster.core.storage.clock import ballot
 from cluster.core.storage.record import value_of
+from cluster.core.storage.sealing import is_seal
 from cluster.core.values import Level
 from tests.core.paxos.world import RegisterCluster
 
 KEY = b"key"
+NOW_MS = 1_000_000
 
 
 def expiring(level):
@@ -48,6 +53,19 @@ def test_reads_seal_a_register_once_and_an_ordinary_key_never(level, prepares):
     assert read(cluster, "n2", Level.LINEARIZABLE) == read(cluster, "n3") == b""
     assert cluster.held(KEY) == held
     assert cluster.nodes["n2"].coordinator.counters.register_prepares == prepares
+
+
+@pytest.mark.parametrize("act", [Act.GET, Act.REMOVE, Act.REPLACE, Act.TOUCH])
+@pytest.mark.parametrize(("expiry_ms", "is_sealed"), [(NOW_MS - 1, True), (NOW_MS + 1, False)])
+def test_a_step_that_finds_the_write_before_it_expired_seals_that(act, expiry_ms, is_sealed):
+    write = AtomicStep(None, 0, Act.SET, b"\1value", expiry_ms=expiry_ms)
+    after = AtomicStep(None, 0, act, b"\1other", condition=b"\1no such value")
+    proposal = Proposal(KEY, ("n1", "n2", "n3"), 2, [write, after])
+    assert proposal.propose(ballot(NOW_MS << 16, 1), b"", b"", NOW_MS)
+    assert is_seal(proposal.record) == is_sealed
+    (_, written), (_, found) = proposal.results
+    assert written.stamp
+    assert is_seal(found.record) == is_sealed
 
 
 def test_a_slow_read_does_not_take_a_prolonged_value_for_expired():
