@@ -395,9 +395,9 @@ async def test_messages_of_channels_stand_between_answers():
         reader.feed(b"".join(sent))
         while (answer := reader.gets()) is not False:
             found.append(answer)
-        assert [each for each in found if not isinstance(each, hiredis.PushNotification)] == [
-            values
-        ] * 5
+        # hiredis 3.1 has no class for messages of channels, so their words tell them apart.
+        answers = [each for each in found if each[0] not in (b"subscribe", b"message")]
+        assert answers == [values] * 5
         assert len(found) == 26
 
 
