@@ -102,7 +102,8 @@ def page_data(run: Run) -> dict[str, Any]:
 
 def _calls(trace_dir: str) -> dict[str, list[dict[str, Any]]]:
     """Return the slowest and the last failed calls, with their trees."""
-    source = files_as_source(sorted(Path(trace_dir).glob("*.trace")) if trace_dir else (), [])
+    has_traces = trace_dir and Path(trace_dir).is_dir()
+    source = files_as_source(sorted(Path(trace_dir).glob("*.trace")) if has_traces else (), [])
     lists = {
         sort: listed_calls(source, CALLS_MAX, failed=sort == "failed")
         for sort in ("slow", "failed")
