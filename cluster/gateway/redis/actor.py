@@ -373,8 +373,12 @@ class RedisActor(Behaviour[Any]):
             RUNNING.set(connection.call)
             try:
                 problem = await self._answer(connection, pipeline)
-            except OverrunError:
+            except OverrunError as overrun:
                 problem = f"ERR {self._why_overrun()}"
+                _drop_tracebacks(overrun)
+            except (trio.BrokenResourceError, trio.ClosedResourceError) as lost:
+                _drop_tracebacks(lost)
+                raise
             finally:
                 self._lone.forget(stream)
                 connection.call.fail("lost")  # if one is running
@@ -578,6 +582,18 @@ class RedisActor(Behaviour[Any]):
             if keeping.cancelled_caught:
                 return "TRYAGAIN a large command took long, and others needed the room"
         return problem
+
+
+def _drop_tracebacks(error: BaseException) -> None:
+    """Free the answers that the tracebacks of an error and of its causes refer to.
+
+    The node's budget counts them as free by now. But the error of a connection ends up in a cycle,
+    and a collection may come only after other clients have taken that room again.
+    """
+    link: BaseException | None = error
+    while link is not None:
+        link.__traceback__ = None
+        link = link.__context__
 
 
 async def _close_after(seconds: float, stream: RespStream) -> None:
