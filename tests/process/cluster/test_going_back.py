@@ -7,7 +7,6 @@ from pathlib import Path
 
 import attrs
 import pytest
-import redis
 import trio
 
 from cluster.client import connect
@@ -77,7 +76,6 @@ class Machines:
         assert re.search(r" [1-9][\d,]* records loaded", node.log_path.read_text()[logged:])
         endings = {each.suffix for each in (self.folder / f"{node.id}-data").iterdir()}
         assert endings.isdisjoint({".old", ".damaged"})
-        assert knows_hyperloglogs(node) == (source == ROOT), "the wrong release runs"
 
     async def change_one_by_one(self, source, cluster, users):
         first, second, _ = cluster.nodes
@@ -96,15 +94,6 @@ def machines(tmp_path):
     return Machines(tmp_path)
 
 
-def knows_hyperloglogs(node):
-    with redis_at(node) as client:
-        try:
-            client.pfcount("absent")
-        except redis.ResponseError:
-            return False
-    return True
-
-
 def hyperloglogs_at(node):
     texts = []
     for database in every_kind.DATABASES:
@@ -114,7 +103,7 @@ def hyperloglogs_at(node):
 
 
 async def store_everything(node):
-    """Store every kind, also those that the last release never writes. Returns the HyperLogLogs."""
+    """Store every kind of data. Returns the HyperLogLogs."""
     await run_every_kind("store", THIS_PYTHON, node)
     async with connect(node.ws, timeout=PATIENCE_S) as cache:
         assert (await begin_miss(cache, "claimed")).has_claimed  # as by a loader that has crashed
@@ -196,7 +185,7 @@ def test_the_last_release_opens_the_directory_of_a_shared_node(machines):
         subprocess.run([*python, "-c", SHARED_NODE_USER, *arguments], check=True)
 
     run(THIS_PYTHON, "store", "resp", "resp_ordered")
-    run(python_with(machines.earlier), "check", "resp")
+    run(python_with(machines.earlier), "check", "resp", "resp_ordered")
 
 
 @pytest.mark.nightly

@@ -27,7 +27,8 @@ ROOT = Path(__file__).parents[3]
 FIRST_RELEASE = "a095549"
 RELEASE_WITH_DISKS = "35fed48b"
 RELEASE_WITH_QUEUES = "2d5185de"
-LAST_RELEASE = "09a92d19"
+RELEASE_WITH_TYPES = "09a92d19"
+LAST_RELEASE = "d251ea40"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
 QUEUE_DATABASE = 19
@@ -242,6 +243,7 @@ async def assert_this_release_imports(backup, node):
     [
         pytest.param(RELEASE_WITH_DISKS, marks=pytest.mark.nightly),
         pytest.param(RELEASE_WITH_QUEUES, marks=pytest.mark.nightly),
+        pytest.param(RELEASE_WITH_TYPES, marks=pytest.mark.nightly),
         LAST_RELEASE,
     ],
 )
@@ -259,7 +261,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
             client.hset("saved", "field", "value")
             client.expire("saved", 86_400)
         await trio.run_process([*earlier, "-m", "cluster", "export", backup, "--target", first.ws])
-        if release == LAST_RELEASE:
+        if release in (RELEASE_WITH_TYPES, LAST_RELEASE):
             await run_every_kind("store", earlier, first)
 
         with Users(cluster, earlier) as users:
@@ -296,7 +298,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
         assert not list(tmp_path.glob("*-data/*.old")), "a node has set its records aside"
         if release != RELEASE_WITH_DISKS:
             users.queue.assert_all_tasks_are_there_once(first)
-        if release == LAST_RELEASE:
+        if release in (RELEASE_WITH_TYPES, LAST_RELEASE):
             await run_every_kind("check", python_with(ROOT), first)
 
         await assert_this_release_imports(backup, first)
