@@ -83,6 +83,7 @@ SITES: Final = (
     "ordered_small_pages",
     "clients_run_out_of_memory",
     "container_is_full",
+    "tender_voids_hastily",
 )
 """All buggify sites of the product: every name that `Environment.buggify` is called with."""
 

@@ -15,6 +15,7 @@ from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.config.redis_ports import PortKind
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import BootRows, KnownBoots
+from cluster.core.ring.absence import AbsenceWatch
 from cluster.core.values import Level
 from cluster.environment import Environment
 from cluster.gateway.access.client_slots import ClientSlots
@@ -47,6 +48,7 @@ from cluster.process.descriptors import ConnectionBudget
 from cluster.services.asking import ask
 from cluster.services.history.history_keeper import HistoryKeeper
 from cluster.services.messages.peers import GetMembers, Members
+from cluster.services.ring.absence_requests import AbsenceRequests
 from cluster.services.ring.automation import RING_TENDER, RingAutomation
 from cluster.services.ring.ring_keeper import FIRST_STARTUP_WAIT_S
 
@@ -102,8 +104,7 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: BootRows) -> Supe
         specs.append(ChildSpec("resp", lambda: _resp(wiring, gateway, channels)))
     if gateway.faults is not None:
         specs.append(ChildSpec(LAG_INJECTOR, lambda: _lag_injector(wiring, gateway.faults)))
-    if wiring.config.join or wiring.config.remove_dead_after_s is not None:
-        specs.append(ChildSpec(RING_TENDER, lambda: _ring_tender(wiring)))
+    specs.append(ChildSpec(RING_TENDER, lambda: _ring_tender(wiring)))
     return SupervisorSpec("", tuple(specs))
 
 
@@ -116,11 +117,14 @@ def _lag_injector(wiring: Wiring, faults: NodeFaults | None) -> LagInjector:
 
 
 def _ring_tender(wiring: Wiring) -> RingAutomation:
+    config = wiring.config
+    watch = AbsenceWatch(config.tombstone_max_bytes, has_memory_limit=bool(config.memory_max_bytes))
     return RingAutomation(
         wiring.node,
         _control(wiring).answer,
-        joins=wiring.config.join,
-        remove_after_s=wiring.config.remove_dead_after_s,
+        AbsenceRequests(wiring.node, watch, has_detector=config.membership == "swim"),
+        joins=config.join,
+        remove_after_s=config.remove_dead_after_s,
     )
 
 

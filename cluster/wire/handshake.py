@@ -68,6 +68,8 @@ class Hello:
             up to release 0.3.0.
         sought: id of that member; empty if the node knows of none at this address.
         is_to_seed: whether a node dials one of its seeds.
+        knows_void: whether a node purges and recovers without the copies of void members; false up
+            to release 0.4.0.
     """
 
     version_min: int
@@ -90,6 +92,7 @@ class Hello:
     roots: list[int] = attrs.field(factory=list)
     sought: str = ""
     is_to_seed: bool = False
+    knows_void: bool = False
 
     def introduced(self, by: Introduction) -> "Hello":
         """Return the `Hello` of a node for one address."""
@@ -261,6 +264,7 @@ class LocalNode:
             journal_end_ms=self.journal_end_ms,
             has_ordered=True,
             tag_max=PEER_TAG_MAX,
+            knows_void=True,
         )
 
 

@@ -454,12 +454,12 @@ class TombstoneGc:
             self._retired_gc.note_retired(partition, given_up, others, self._wall_ms)
 
     def _others(self, partition: int) -> list[NodeId] | None:
-        """Return the other owners of a partition.
+        """Return the other owners of a partition, without the placeholders of void members.
 
         None if this node is no owner, or if the partition is about to get other owners.
         """
         assert self._view is not None, "no work is done without a ring"
-        owners = self._view.rows[partition]
+        owners = self._view.holders[partition]
         if self._node_id not in owners or self._view.moves(partition):
             return None
         return [owner for owner in owners if owner != self._node_id]

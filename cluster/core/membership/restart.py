@@ -74,7 +74,8 @@ def _missing(
         return [ONLY_COPY]
     found = [TWO_COPIES] if copies - 1 < view.quorum_size else []
     spare = copies - 1 - view.quorum_size  # other owners that may be missing
-    unfit = {each.id for each in view.members if each.id not in reachable or each.id in warming}
+    names = {each.owner_id: each.id for each in view.members}
+    unfit = {owner for owner in names if owner not in reachable or owner in warming}
     unfit.discard(node)
     if len(unfit) <= spare:
         return found  # the usual case, which keeps this check cheap
@@ -82,7 +83,7 @@ def _missing(
     for owners in view.table.group_sets:
         lacking = unfit.intersection(owners)
         if len(lacking) > spare and node in owners:
-            needed |= lacking
+            needed.update(names[owner] for owner in lacking)
     if away := needed - reachable:
         found.append(f"{_listed(away)} cannot be reached")
     if recovering := needed & reachable:

@@ -216,7 +216,7 @@ class VotingCopies:
         """
         if not self.refusing_bits or self._view is None:
             return False
-        rows = self._view.table.rows
+        rows = self._view.holders
         opened = sum(1 << each for each in bits_of(self.refusing_bits) if node in rows[each])
         self.refusing_bits &= ~opened
         return opened != 0
@@ -268,7 +268,7 @@ class VotingCopies:
         """
         if self._view is None or not self.confirmed:
             return None
-        row = self._view.table.rows[partition]
+        row = self._view.holders[partition]
         others = [node for node in row if node != self._node_id]
         valid = {n: heard[n] for n in others if n in heard and is_current(n, heard[n].boot)}
         how = self._complete_copy(partition, others, valid)
@@ -327,7 +327,7 @@ class VotingCopies:
         """The current owners from which a copy for the target table is pulled."""
         assert self._view is not None, "only then there are owners"
         without = (self._node_id, *self._view.removed)
-        return [node for node in self._view.table.rows[partition] if node not in without]
+        return [node for node in self._view.holders[partition] if node not in without]
 
     @property
     def lost_sources(self) -> frozenset[NodeId]:

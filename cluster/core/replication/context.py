@@ -416,10 +416,12 @@ class CoordinatorContext:
         """Report completed writes that an owner has not acked.
 
         If this node itself has missed them, its copies are compared instead: a node keeps no hints
-        for itself.
+        for itself. The placeholder of a void member gets none either.
         """
         if node == self.settings.node_id:
             self.effects.doubtful.extend(keys)
+            return
+        if self.routes.view is not None and node in self.routes.view.placeholders:
             return
         found = self.effects.missed.setdefault(node, UnackedWrites())
         found.keys.extend(keys)

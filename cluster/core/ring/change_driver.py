@@ -92,7 +92,8 @@ class ChangeDriver:
 
         `NOT_REPORTED` stands for a member that has not reported.
         """
-        return {} if self._ring is None else {m.id: self._left(m.id) for m in self._ring.target}
+        target = () if self._ring is None else self._ring.target
+        return {each.id: 0 if each.is_void else self._left(each.id) for each in target}
 
     def _left(self, node: NodeId) -> int:
         boot, unsynced = self._told.get(node, (0, NOT_REPORTED))
@@ -109,7 +110,7 @@ class ChangeDriver:
         ring, unsynced = self._ring, self.unsynced()
         if ring is None or not any(unsynced.values()):
             return ()
-        needed = {each.id for each in ring.members}.difference(ring.removed)
+        needed = {each.owner_id for each in ring.members}.difference(ring.removed)
         needed.update(node for node, left in unsynced.items() if left)
         return tuple(sorted(node for node in needed if not self._is_there(node)))
 
@@ -134,7 +135,9 @@ class ChangeDriver:
         return self._deputy(ring) if self._is_gone(self.asked, now) else self.asked
 
     def _deputy(self, ring: RingSpec) -> NodeId:
-        return min((each.id for each in ring.members if self._is_there(each.id)), default="")
+        # A void member of an earlier release does not know that it is a member.
+        holders = (each.id for each in ring.members if not each.is_void)
+        return min(filter(self._is_there, holders), default="")
 
     def next_ring(self, now: float) -> RingSpec | None:
         """The ring that ends the change, if it is time for this node to propose it; else None."""

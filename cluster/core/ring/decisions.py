@@ -28,7 +28,8 @@ def begin(
     Args:
         ring: a stable ring.
         target: all members after the change.
-        removed: members that are considered dead; the change does not wait for their copies.
+        removed: members that are considered dead; the change does not wait for their copies, nor
+            for those of void members.
         loss: whether the loss of records that only they hold is accepted.
 
     Raises:
@@ -36,12 +37,15 @@ def begin(
     """
     if ring.is_changing:
         raise InvalidRingError(f"the ring of epoch {ring.epoch} is changing already")
+    void = ring.void
+    dead = [each for each in removed if each not in void]
+    placeholders = [each.owner_id for each in ring.members if each.is_void]
     return attrs.evolve(
         ring,
         epoch=ring.epoch + 1,
         founded=ring.lineage,
         target=tuple(target),
-        removed=tuple(removed),
+        removed=(*dead, *placeholders),
         loss=loss,
     )
 

@@ -108,10 +108,19 @@ def change_text(ring: RingSpec) -> str:
     after = {each.id: each for each in ring.target}
     gone = sorted(before.keys() - after.keys())
     told = [f"{each} joins" for each in sorted(after.keys() - before.keys())]
-    told += [f"{each} {'is removed' if each in ring.removed else 'leaves'}" for each in gone]
+    staying = sorted(after.keys() & before.keys())
+    told += [
+        f"{each} {'is removed' if before[each].owner_id in ring.removed else 'leaves'}"
+        for each in gone
+    ]
+    told += [
+        f"the copies of {each} become void" if after[each].is_void else f"{each} gets copies again"
+        for each in staying
+        if after[each].is_void != before[each].is_void
+    ]
     told += [
         f"{each} gets weight {after[each].weight:g}"
-        for each in sorted(after.keys() & before.keys())
+        for each in staying
         if after[each].weight != before[each].weight
     ]
     return ", ".join(told) or "members stay, and own other parts"
@@ -157,7 +166,7 @@ def planning(
     lost = _lost_partitions(changing)
     if lost and not accept_data_loss:
         raise ChangeRefusedError(
-            f"writes may be lost that only {listed(changing.removed)} had, in {lost} of "
+            f"writes may be lost that only {listed(target.removed)} had, in {lost} of "
             f"{changing.virtual_nodes} partitions: start the dead again under their names (then "
             "remove them one by one), or take what is left: --accept-data-loss"
         )
@@ -204,6 +213,8 @@ def _check_target(ring: RingSpec, target: RingTarget, reports: Reports) -> None:
                 "it: start it again"
                 + (", or remove it in the same change" if each.id in away else "")
             )
+        if each.is_void:
+            raise NotNowError(f"{each.id} has just returned: wait until it has its copies again")
         if unfit := reports[each.id].unfit:
             raise ChangeRefusedError(f"{each.id} cannot own a part of this ring: {unfit}")
 
@@ -218,11 +229,10 @@ def _lost_partitions(changing: RingView) -> int:
     removed = set(changing.removed)
     if not removed:
         return 0
-    groups = Counter(changing.table.groups)
     return sum(
-        groups[number]
-        for number, owners in enumerate(changing.table.group_sets)
-        if len(removed.intersection(owners)) >= quorum(len(owners))
+        partitions
+        for holders, partitions in Counter(changing.holders).items()
+        if len(removed.intersection(holders)) >= quorum(len(holders))
     )
 
 

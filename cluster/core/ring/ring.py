@@ -53,6 +53,13 @@ class RingView(RingSpec):
     """Per partition, its owners in either table: those of `table` in their order, then the
     others."""
 
+    placeholders: frozenset[NodeId] = attrs.field(init=False, eq=False, repr=False)
+    """The owners in either table that stand for void members. Quorums count them as unreachable."""
+
+    holders: Sequence[tuple[NodeId, ...]] = attrs.field(init=False, eq=False, repr=False)
+    """Per partition, its current owners without placeholders. Recovery and purging need no other
+    copies: a placeholder has no records, and has acknowledged none."""
+
     groups: tuple[int, ...] = attrs.field(init=False, eq=False, repr=False)
     """Per partition, its group."""
 
@@ -74,10 +81,15 @@ class RingView(RingSpec):
             owner_sets = tuple((owners, owners) for owners in table.group_sets)
         else:
             rows, groups, owner_sets = run_all(_joining(table, target))
+        placeholders = frozenset(
+            each.owner_id for each in (*self.members, *self.target) if each.is_void
+        )
         for name, value in {
             "table": table,
             "target_table": target,
             "rows": rows,
+            "placeholders": placeholders,
+            "holders": _without(placeholders, table.rows),
             "groups": groups,
             "owner_sets": owner_sets,
             "shift": partition_shift(self.virtual_nodes),
@@ -141,7 +153,17 @@ def _told(spec: RingSpec) -> dict[str, Any]:
 
 
 def _placed(member: RingMember) -> Member:
-    return Member(member.id, member.weight, member.zone, member.placement_id)
+    return Member(member.owner_id, member.weight, member.zone, member.placement_id)
+
+
+def _without(
+    owners: frozenset[NodeId], rows: Sequence[tuple[NodeId, ...]]
+) -> Sequence[tuple[NodeId, ...]]:
+    """Leave these owners out of the rows of a table."""
+    if not owners:
+        return rows
+    shorter = {row: tuple(each for each in row if each not in owners) for row in set(rows)}
+    return [shorter[row] for row in rows]
 
 
 def _joining(table: Table, target: Table) -> Steps[_Joined]:

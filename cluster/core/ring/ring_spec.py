@@ -5,6 +5,10 @@ follow from it, see `ring`.
 
 A ring is *stable*, or it is *changing*: then it has a target, the members that take over once every
 copy is where it belongs. Three decisions lead from one epoch to the next, see `decisions`.
+
+A member is *void* while the others go on without its copies, see `absence`. The tables then name a
+placeholder where they named the member. On the wire the placeholder is a member that has replaced
+it, so that earlier releases compute the same owners and the same digest.
 """
 
 import re
@@ -20,7 +24,7 @@ from cluster.core.ring.placement.limits import (
     WEIGHT_MIN,
     check_place,
 )
-from cluster.core.values import CoreError, NodeId, check_node_id
+from cluster.core.values import NODE_ID_CHARS_MAX, CoreError, NodeId, check_node_id
 
 FIRST_EPOCH: Final = 1
 EPOCH_MAX: Final = (1 << 63) - 1
@@ -33,6 +37,11 @@ UNKNOWN_ADDRESS: Final = "unknown.invalid:1"
 """The address of a member that a node has not found since it has moved. It is never dialled. For
 earlier releases it is well-formed, and leads nowhere (RFC 6761)."""
 
+VOID_PREFIX: Final = "void:"
+"""Begins the id of the placeholder of a void member; the member's id follows."""
+VOID_ID_CHARS_MAX: Final = NODE_ID_CHARS_MAX - len(VOID_PREFIX)
+"""Longest id of a member that can be void."""
+
 _ADDRESS: Final = re.compile(
     r"(\[[0-9A-Fa-f:.]+(?:%[A-Za-z0-9_.-]+)?\]|[A-Za-z0-9._-]+):([0-9]{1,5})"
 )
@@ -41,7 +50,8 @@ _ZONE: Final = re.compile(rf"[A-Za-z0-9._:-]{{0,{ZONE_CHARS_MAX}}}")
 Phase: TypeAlias = Literal["stable"]
 
 MemberWire: TypeAlias = tuple[Any, ...]
-"""Id, address, weight, zone; and the placement id, if it differs from the id."""
+"""Id, address, weight, zone; and the placement id, if it differs from the id. A void member has the
+id of its placeholder and `UNKNOWN_ADDRESS` there, and its own address as a sixth field."""
 
 RingWire: TypeAlias = tuple[Any, ...]
 """Epoch, phase, virtual nodes, replication factor, members. A ring that came from another one by
@@ -91,8 +101,12 @@ class RingMember:
     """The name that placement uses for it: its id, unless it has replaced another member, whose
     placement id it keeps, or another member has that placement id."""
 
+    is_void: bool = attrs.field(default=False, kw_only=True)
+    """Whether it holds no copies for now. It still votes on the ring, and nodes dial it."""
+
     def __attrs_post_init__(self) -> None:
         check_node_id(self.id)
+        check_node_id(self.owner_id)
         if self.placement_id:
             check_node_id(self.placement_id)
         else:
@@ -112,15 +126,30 @@ class RingMember:
                 f"or '-', unlike {self.zone!r:.80}"
             )
 
+    @property
+    def owner_id(self) -> NodeId:
+        """Its name in the tables of owners: its id, or that of its placeholder while it is void."""
+        return VOID_PREFIX + self.id if self.is_void else self.id
+
     def as_wire(self) -> MemberWire:
         """Describe the member by a tuple of strings and numbers."""
+        if self.is_void:
+            placeholder = (self.owner_id, UNKNOWN_ADDRESS, self.weight, self.zone)
+            return (*placeholder, self.placement_id, self.address)
         row = (self.id, self.address, self.weight, self.zone)
         return row if self.placement_id == self.id else (*row, self.placement_id)
 
     @classmethod
     def from_wire(cls, wire: Any) -> "RingMember":
         """Read the result of `as_wire`; further fields are ignored."""
-        return cls(*_fields(wire, 4, 5, "a ring member"))
+        name, address, weight, zone, *more = _fields(wire, 4, 6, "a ring member")
+        is_placeholder = type(name) is str and name.startswith(VOID_PREFIX)
+        if not (is_placeholder and address == UNKNOWN_ADDRESS and more):
+            return cls(name, address, weight, zone, *more[:1])
+        # A node of an earlier release passes the ring on without the sixth field.
+        placement_id, address = (*more, UNKNOWN_ADDRESS)[:2]
+        name = name.removeprefix(VOID_PREFIX)
+        return cls(name, address, weight, zone, placement_id, is_void=True)
 
 
 def _by_id(members: Iterable[RingMember]) -> tuple[RingMember, ...]:
@@ -169,7 +198,7 @@ class RingSpec:
     of their table is `epoch`."""
 
     removed: tuple[NodeId, ...] = attrs.field(default=(), converter=_sorted, kw_only=True)
-    """Members that are considered dead, so that the change does not wait for their copies."""
+    """Owners whose copies the change does not wait for: dead members, and placeholders."""
 
     loss: bool = attrs.field(default=False, kw_only=True)
     """Whether the loss of records that only `removed` members hold was accepted."""
@@ -194,6 +223,11 @@ class RingSpec:
     def lineage(self) -> int:
         """Digest of the bootstrapped ring: rings of different lineages share no data."""
         return self.founded or self.digest
+
+    @property
+    def void(self) -> frozenset[NodeId]:
+        """The ids of the current members that are void."""
+        return frozenset(each.id for each in self.members if each.is_void)
 
     def member(self, node_id: NodeId) -> RingMember | None:
         """Find a current or target member by its id; None if there is none."""
@@ -281,6 +315,8 @@ def _check(view: RingSpec) -> None:
             raise InvalidRingError(f"no ring: {error}") from error
         if len({member.placement_id for member in members}) < len(members):
             raise InvalidRingError("two members have the same placement id")
+        if len({member.owner_id for member in members}) < len(members):
+            raise InvalidRingError("a member has the id of the placeholder of another one")
     _check_descent(view)
 
 
@@ -295,7 +331,7 @@ def _check_descent(view: RingSpec) -> None:
         raise InvalidRingError("a ring that was founded is stable")
     if view.target and view.table_number == view.epoch:
         raise InvalidRingError("the table in force is older than its target")
-    ids = {member.id for member in view.members}
+    ids = {member.owner_id for member in view.members}
     if not ids.issuperset(view.removed):
         raise InvalidRingError(f"not removed, as they are no members: {view.removed!r:.80}")
 
@@ -306,13 +342,17 @@ def _digest_of(view: RingSpec) -> int:
         f"{PLACEMENT_VERSION} {view.epoch} {view.phase} "
         f"{view.virtual_nodes} {view.replication_factor}"
     )
-    lines = [head, *map(_line_of, view.members)]
+    lines = [head, *_lines_of(view.members)]
     if view.founded:
         lines.append(f"from {view.founded} table {view.table_number} loss {view.loss:d}")
-        lines += [*map(_line_of, view.target), *("removed " + each for each in view.removed)]
+        lines += [*_lines_of(view.target), *("removed " + each for each in view.removed)]
     return xxhash.xxh3_64_intdigest("\n".join(lines).encode())
 
 
+def _lines_of(members: Iterable[RingMember]) -> list[str]:
+    return [_line_of(each) for each in sorted(members, key=lambda member: member.owner_id)]
+
+
 def _line_of(member: RingMember) -> str:
-    placement_id = "" if member.placement_id == member.id else f" {member.placement_id}"
-    return f"{member.id} {member.weight.hex()} {member.zone}{placement_id}"
+    placement_id = "" if member.placement_id == member.owner_id else f" {member.placement_id}"
+    return f"{member.owner_id} {member.weight.hex()} {member.zone}{placement_id}"

@@ -24,3 +24,12 @@ def waiting_advice(nodes: Sequence[NodeId]) -> str:
         f"start {them} again, or cancel the ring change (hypercache cancel) and then replace or "
         f"remove {them}"
     )
+
+
+def void_text(member: NodeId) -> str:
+    """Say for people what it means that a member is void."""
+    return (
+        f"the copies of {member} are void, so that markers of deleted keys can be purged while it "
+        "is away: its memory and disk no longer help if another node is lost, and it pulls all "
+        "records again when it returns"
+    )

@@ -155,7 +155,7 @@ class CopyJudge:
 
     def _note_loss(self, view: RingView, partition: int, present: Sequence[PresentOwner]) -> None:
         """Add a partition to `loss`, with the span of time whose writes it may lack."""
-        since_ms = doubt_since_ms(present, len(view.table.rows[partition]))
+        since_ms = doubt_since_ms(present, len(view.holders[partition]))
         now_ms = self._context.wall_ms
         # The doubt is dated by other clocks or earlier boots, so it may seem to begin after now.
         loss = PossibleLoss(1, min(since_ms, now_ms), max(since_ms, now_ms))

@@ -228,7 +228,7 @@ class DiskRecovery:
         if fence is not None and self.copies.superseded_at(fence) >> partition & 1:
             return False  # it is discarded once that is announced
         assert self._routes.view is not None, "partitions are of a ring"
-        owners = len(self._routes.view.table.rows[partition])
+        owners = len(self._routes.view.holders[partition])
         doubtful = [each for each in present.values() if may_have_forgotten(each)]
         if len(doubtful) + owners - len(present) < quorum(owners):
             return True
@@ -248,7 +248,7 @@ class DiskRecovery:
         if not self.copies.has_waited:
             return None
         there = {n: each for n, each in present.items() if n == self._own or self._is_present(n)}
-        absent = [node for node in self._routes.view.table.rows[partition] if node not in there]
+        absent = [node for node in self._routes.view.holders[partition] if node not in there]
         verdict = decide(there, absent)
         if not isinstance(verdict, MustWait):
             return VotingRule.LOSS if verdict.is_lossy else VotingRule.EVERYONE, verdict.supersedes

@@ -191,7 +191,7 @@ class LoadedCopies:
         """
         if self._view is None or not self.loaded >> partition & 1:
             return False
-        row, heard = self._view.table.rows[partition], self._lacking_at
+        row, heard = self._view.holders[partition], self._lacking_at
         others = [node for node in row if node != self._node_id]
         if all(node in heard or node in gone for node in others):
             return False

@@ -242,6 +242,8 @@ class ControlAccess:
         if ring.conflict and ring.yields:
             advice = "start this node again with --seed of the other one"
             return f"the ring is in conflict: {ring.conflict}; {advice}"
+        if self._node.node_id in ring.view.void:
+            return "its copies are void after a long absence: it pulls them again from the others"
         if voting.warming:
             found = [f"recovering {voting.warming} of {voting.owned} partitions"]
             if not ring.confirmed:  # most members have restarted, so that each of them is needed

@@ -36,7 +36,7 @@ def ring_body(status: RingStatus, key: bytes | None) -> dict[str, Any]:
         body["conflict"] = status.conflict
     if key is not None:
         body["partition"] = None if view is None else view.partition_of(key)
-        body["owners"] = [] if view is None else list(view.owners_of(key))
+        body["owners"] = [] if view is None else [_names(view)[e] for e in view.owners_of(key)]
     return body
 
 
@@ -50,7 +50,8 @@ def partitions_body(status: RingStatus) -> dict[str, Any]:
     if view is None:
         return {**body, "members": [], "owners": [], "target": None}
     zones = {each.id: each.zone for each in (*view.members, *view.target)}
-    places = {name: at for at, name in enumerate(zones)}
+    positions = {name: at for at, name in enumerate(zones)}
+    places = {owner: positions[name] for owner, name in _names(view).items()}
 
     def numbered(table: Table) -> list[list[int]]:
         rows = {row: [places[name] for name in row] for row in dict.fromkeys(table.rows)}
@@ -64,13 +65,18 @@ def partitions_body(status: RingStatus) -> dict[str, Any]:
     }
 
 
+def _names(view: RingView) -> dict[str, str]:
+    """The id of the member behind each owner: users see void members, not their placeholders."""
+    return {each.owner_id: each.id for each in (*view.members, *view.target)}
+
+
 def _change_body(view: RingView, status: RingStatus) -> dict[str, Any]:
     """The ring change and its progress: `change` in the body of `ring`."""
     moving: Counter[str] = Counter()
     for group, partitions in Counter(view.groups).items():
         current, target = view.owner_sets[group]
         if current != target:
-            moving.update(dict.fromkeys(target, partitions))
+            moving.update({each: partitions for each in target if each not in view.placeholders})
     left = {
         each.id: moving[each.id]
         if status.unsynced.get(each.id, -1) < 0
@@ -78,11 +84,12 @@ def _change_body(view: RingView, status: RingStatus) -> dict[str, Any]:
         for each in view.target
     }
     before, after = ({each.id for each in members} for members in (view.members, view.target))
+    removed = {_names(view)[each] for each in view.removed} - after
     return {
         "text": change_text(view),
         "join": sorted(after - before),
-        "leave": sorted(before - after - {*view.removed}),
-        "remove": list(view.removed),
+        "leave": sorted(before - after - removed),
+        "remove": sorted(removed),
         "driver": status.driver,
         "waits_for": list(status.waits_for),
         "waits_for_disks": list(status.waits_for_disks),
@@ -115,7 +122,7 @@ def plan_body(plan: RingPlan, *, committed: bool) -> dict[str, Any]:
 def _shares(view: RingView | None) -> list[dict[str, Any]]:
     if view is None:
         return []
-    copies = {member.id: 0 for member in view.members}
+    copies = {member.owner_id: 0 for member in view.members}
     primaries = dict(copies)
     for owners, partitions in Counter(view.table.rows).items():  # many partitions share owners
         primaries[owners[0]] += partitions
@@ -124,9 +131,10 @@ def _shares(view: RingView | None) -> list[dict[str, Any]]:
     return [
         {
             "id": each.id,
-            "copies": copies[each.id],
-            "primaries": primaries[each.id],
+            "copies": copies[each.owner_id],
+            "primaries": primaries[each.owner_id],
             "weight": each.weight,
+            "void": each.is_void,
         }
         for each in view.members
     ]

@@ -558,6 +558,7 @@ class FrontDoor(Behaviour[Any]):
             keeps_hints=hello.keeps_hints,
             has_ordered=hello.has_ordered,
             tag_max=hello.tag_max,
+            knows_void=hello.knows_void,
         )
         self._peer_sessions[number] = up
         self._node.actor("peers").tell_control(up)

@@ -146,7 +146,7 @@ class Peers(Behaviour[Any]):
         """The addresses behind the names of seeds; they may be known before this node listens."""
         self._dial_failures: Final = DialFailures(node.log)
         self._linked: dict[str, tuple[int, Ref[Any] | None, int]] = {}
-        self._supports: dict[str, tuple[bool, bool, bool, int]] = {}
+        self._supports: dict[str, tuple[bool, bool, bool, int, bool]] = {}
         """By connected peer: what its release supports, as the last fields of `PeerUp`."""
 
     async def started(self, ctx: Context[Any]) -> None:
@@ -255,8 +255,13 @@ class Peers(Behaviour[Any]):
         if not message.up:
             await self._do(ctx, members.session_ended(message.node_id, message.boot))
             return
-        supports = message.changes_ring, message.keeps_hints, message.has_ordered, message.tag_max
-        self._supports[message.node_id] = supports
+        self._supports[message.node_id] = (
+            message.changes_ring,
+            message.keeps_hints,
+            message.has_ordered,
+            message.tag_max,
+            message.knows_void,
+        )
         await self._do(ctx, members.accepted(message.node_id, message.boot, message.address))
         if message.address in self._dial_failures and message.address in self._links:
             self._links[message.address].tell_control(DialNow(), cause=ctx.message_id)

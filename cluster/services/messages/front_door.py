@@ -32,6 +32,8 @@ class PeerConnection:
     """Whether it knows ordered databases."""
     tag_max: int = 0
     """See `Hello`."""
+    knows_void: bool = True
+    """Whether it purges and recovers without the copies of void members."""
 
 
 @attrs.frozen

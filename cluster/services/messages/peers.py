@@ -27,6 +27,8 @@ class PeerUp:
     """Whether it knows ordered databases."""
     tag_max: int = 0
     """See `Hello`."""
+    knows_void: bool = True
+    """Whether it purges and recovers without the copies of void members."""
 
 
 @attrs.frozen

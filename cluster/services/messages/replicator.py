@@ -397,5 +397,10 @@ class AcknowledgeLoss(Request[PossibleLoss | None]):
 
 
 @attrs.frozen
+class GetMarkerBytes(Request[int]):
+    """Asks `replicator` for the memory of its tombstones, expiry markers and retired registers."""
+
+
+@attrs.frozen
 class GetRecovery(Request[RecoveryStatus]):
     """Asks `replicator` how many partitions are recovering."""

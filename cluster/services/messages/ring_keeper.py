@@ -162,6 +162,9 @@ class ChangeRing(Request[ChangeAnswer]):
 class CancelChange(Request[ChangeAnswer]):
     """Asks `ring_keeper` to cancel the ring change under way and keep the previous members."""
 
+    epoch: int = 0
+    """Epoch of the change that is meant; with any other ring, it is refused. 0: any change."""
+
 
 @attrs.frozen
 class WaitRingHeard(Request[None]):

@@ -28,6 +28,7 @@ from cluster.services.messages.replicator import (
     ComparedEqual,
     DigestQuestion,
     GetDigests,
+    GetMarkerBytes,
     GetRootSums,
 )
 from cluster.services.node_context import NodeContext
@@ -185,6 +186,7 @@ class DigestAnswers:
             ComparedEqual: self._on_compared,
             DigestQuestion: self._on_own_question,
             GetDigests: self._on_get_digests,
+            GetMarkerBytes: self._on_get_marker_bytes,
             GetRootSums: self._on_get_root_sums,
         }
 
@@ -267,6 +269,9 @@ class DigestAnswers:
         self._purge_is_set = more or not self.purge.idle
         if self._purge_is_set:
             ctx.set_timer("purge", 0.0 if more else self._purge_interval_s(), _PURGE)
+
+    def _on_get_marker_bytes(self, ctx: Context[Any], _: GetMarkerBytes) -> None:
+        ctx.reply(self._table.marker_bytes)
 
     def _on_hints(self, _: Context[Any], hints: HintsHeld) -> None:
         self._hints = hints

@@ -345,6 +345,8 @@ class RingAgreement:
         if self._pending_change is not None:
             return "another change is being decided here"
         members = [member.id for member in ring.members]
+        if isinstance(message, CancelChange) and message.epoch not in (0, ring.epoch):
+            return f"the change of epoch {message.epoch} has ended"
         if isinstance(message, ChangeRing):
             if message.epoch != ring.epoch:
                 return (
@@ -356,16 +358,22 @@ class RingAgreement:
                     f"the disk of {self._node.node_id} cannot take the change "
                     f"({self._disk_failure}): {DISK_ADVICE}, or ask another node"
                 )
-            earlier = [
-                node
-                for node in sorted({*members, *(each.id for each in message.target)})
-                if node in self._links and not self._links[node].changes_ring
-            ]
-            if earlier:
-                return f"{', '.join(earlier)}: of a release in which rings do not change"
+            if too_old := self._too_old(ring, message):
+                return too_old
         there = [node for node in members if node in self._links or node == self._node.node_id]
         if len(there) < quorum(len(members)):
             return f"{len(there)} of {len(members)} members can be reached, which is no majority"
+        return ""
+
+    def _too_old(self, ring: RingSpec, change: ChangeRing) -> str:
+        """Name the reachable nodes whose release cannot follow a change; empty if all can."""
+        nodes = sorted({each.id for each in (*ring.members, *change.target)})
+        peers = [self._links[node] for node in nodes if node in self._links]
+        if earlier := [each.node_id for each in peers if not each.changes_ring]:
+            return f"{', '.join(earlier)}: of a release in which rings do not change"
+        earlier = [each.node_id for each in peers if not each.knows_void]
+        if earlier and any(each.is_void for each in change.target):
+            return f"{', '.join(earlier)}: of a release that waits for every owner; upgrade it"
         return ""
 
     def _accept_change(self, ring: RingSpec) -> None:

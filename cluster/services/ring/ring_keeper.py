@@ -18,6 +18,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_consensus import RingConsensus
 from cluster.core.ring.ring_spec import RingMember, RingSpec
 from cluster.core.ring.ring_tracker import RingOutput, RingTracker
+from cluster.core.ring.waiting import void_text
 from cluster.core.values import CoreError
 from cluster.services.background_work import run_in_slices
 from cluster.services.decisions import record_decision
@@ -160,6 +161,8 @@ class RingKeeper(Behaviour[Any]):
         that, the last one of each type and sender."""
         self._placed: Final[dict[int, None]] = {}
         """Digests of large rings whose owners are computed."""
+        self._void = frozenset[str]()
+        """The void members in the ring that was published last."""
         self._confirmed = False
         """The value of `confirmed` that was published last."""
         self._has_waited = False
@@ -438,6 +441,8 @@ class RingKeeper(Behaviour[Any]):
         text = f"ring of epoch {view.epoch}, digest {view.digest:016x}: {members}"
         if view.is_changing:
             text += f"; changing to {', '.join(member.id for member in view.target)}"
+        if view.void:
+            text += f"; void: {', '.join(sorted(view.void))}"
         if not state.owns:
             text += (
                 "; this node coordinates and owns nothing, until it joins the ring: "
@@ -446,6 +451,7 @@ class RingKeeper(Behaviour[Any]):
         self._node.log("info", text)
         self._node.happened("ring", "", text)
         self._record(ctx, view)
+        self._report_void(ctx, view)
         if not view.founded and self._expected not in (0, len(view.members)):
             self._node.log(
                 "warning",
@@ -470,8 +476,23 @@ class RingKeeper(Behaviour[Any]):
             record_decision(trace, ctx, f"{adopts}, a change that adds", added)
         if removed := [each for each in members if each not in target]:
             record_decision(trace, ctx, f"{adopts}, a change that removes", removed)
-        if not (added or removed):
+        void_after = {each.id for each in view.target if each.is_void}
+        if voided := sorted(void_after - view.void):
+            record_decision(trace, ctx, f"{adopts}, a change that voids the copies of", voided)
+        if returned := sorted(view.void.intersection(target) - void_after):
+            record_decision(trace, ctx, f"{adopts}, a change that gives copies back to", returned)
+        if not (added or removed or voided or returned):
             record_decision(trace, ctx, f"{adopts}, a change that moves copies among", members)
+
+    def _report_void(self, ctx: Context[Any], view: RingView) -> None:
+        """Say once for each member that has become void what that costs."""
+        for member in sorted(view.void - self._void):
+            text = void_text(member)
+            self._node.log("warning", text, peer=member)
+            self._node.happened("ring", member, text)
+            what = "no longer counts on the memory or disk of"
+            record_decision(self._node.trace, ctx, what, [member])
+        self._void = view.void
 
     def _tell_ring(self, ctx: Context[Any], state: RingTracker) -> None:
         """Publish the current ring in this node, and whether the node is confirmed."""

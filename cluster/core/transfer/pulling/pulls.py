@@ -148,7 +148,7 @@ class Pulls:
             self._digests.expect(set(partitions).intersection(held))
         self._wanted.replace(view, partitions, moves)
         self._digests.keep_to(self._wanted)
-        self._pace.is_owner = any(each.id == self._node_id for each in view.members)
+        self._pace.is_owner = any(each.owner_id == self._node_id for each in view.members)
         owned = self._wanted.by_source()
         self._fill_queues(owned)
         if starts_over and self._pace.is_gentle:

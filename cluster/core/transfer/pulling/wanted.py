@@ -76,7 +76,7 @@ class WantedPartitions:
     def replace(self, view: RingView, urgent: Sequence[int], moves: Sequence[int]) -> None:
         """Want exactly these partitions. Those that were wanted before keep their answers."""
         assert view.epoch == self.epoch, "answers of one ring do not count in another"
-        rows = view.table.rows
+        rows = view.holders
         # Many partitions have the same owners, so each distinct row is filtered only once.
         others = {row: tuple(node for node in row if node != self._node_id) for row in set(rows)}
         self.urgent = dict.fromkeys(urgent)

@@ -22,6 +22,9 @@ class Readiness:
         """Report once that a quorum is reachable for every key and no local copy is missing."""
         if self._has_reported or self._voting.recovering_bits:
             return
+        view = self._coordinator.view
+        if view is not None and self._coordinator.context.settings.node_id in view.void:
+            return
         if self._coordinator.serving:
             self._has_reported = True
             self._on_serving()
