@@ -174,7 +174,7 @@ class _Memory(Extension):
 
     @property
     def has_markers(self) -> bool:
-        return bool(self.table.ended or self.table.tombstones)
+        return bool(self.table.gone > self.table.gone_registers or self.table.tombstones)
 
     def evict(self) -> None:
         self._limit.wanted = 1

@@ -6,17 +6,16 @@ written to all owners like any other write: an eviction marker for each key, in 
 the marker's stamp.
 
 **How much.** Eviction begins a twentieth below the limit. It continues until another fortieth is
-free, or as much as waiting writes need (`backlog`). A marker takes nearly as much memory as a small
-value did. It is kept for 5 s, and all markers together take a twentieth of the limit at most. Then
-it is dropped, and a watermark stands for it (`watermarks`). So every eviction makes room at once,
-even while an owner is unreachable and the owners cannot agree on anything.
+free, or as much as waiting writes need (`backlog`).
 
-**Tombstones go first.** If markers take more memory than the table leaves uncounted, a node that
-needs room drops those of ordinary keys before it evicts a value. It tells no other owner: the
-watermark refuses every record that the tombstone would have refused.
+**Markers go first.** A marker takes nearly as much memory as a small value did. If a node needs
+room and markers take some of it, the node drops those of ordinary keys before it evicts a value,
+whether the keys were evicted, deleted or have expired. A watermark stands for them (`watermarks`).
+That needs no other owner, so evictions make room even while one is unreachable. But a watermark
+also evicts the older records that the node has missed. So a node that needs no room drops nothing.
 
 All owners notice the need at about the same time, so each one evicts its share. A node that has
-fewer records left than its share lets others begin. Otherwise the quickest node would evict all
+fewer values left than its share lets others begin. Otherwise the quickest node would evict all
 records that it decides for.
 
 Owners may have different limits. If a node stays a twentieth above its limit although it has
@@ -61,11 +60,9 @@ begins, and above the third it also evicts in partitions that other owners decid
 MARKERS_SHARE: Final = 20
 """Markers may take this part of the limit: one twentieth."""
 
-MARKER_KEPT_MS: Final = 5_000
-MARKER_KEPT_LEAST_MS: Final = 500
-"""Longest and shortest time for which an eviction marker is kept if there is room: older writes
-from other nodes may arrive that late. Markers are dropped in passes that are far apart, since a
-pull of the partition has to begin again after each (`source`)."""
+MARKER_KEPT_MS: Final = 500
+"""A marker is kept until its stamp is this old, unless clients have to wait for room: older writes
+from other nodes may arrive that late."""
 
 WANTED_SHARE: Final = 2
 """At most this part of the limit is freed for writes that wait: one half."""
@@ -81,7 +78,7 @@ VICTIMS_WANTED_MAX: Final = 32
 """Records that one slice evicts, 25 us each; the second number applies while writes wait."""
 
 TURN_SHARE: Final = 0.95
-"""A node that has less than this part of its share of the records lets other nodes begin."""
+"""A node that has less than this part of its share of the values lets other nodes begin."""
 
 PATIENCE_MS: Final = 2_000
 """How long a node waits for others to evict before it begins, or evicts in their partitions."""
@@ -101,11 +98,6 @@ def deciding_owner(
 ) -> NodeId | None:
     """The owner that decides for a partition, as `node` sees it: the first that is reachable."""
     return next((each for each in owners if each == node or is_reachable(each)), None)
-
-
-def _is_young(marker_ms: int, wall_ms: int, kept_ms: int) -> bool:
-    """Whether a marker is still kept. One far ahead is from before the clock was set back."""
-    return wall_ms - kept_ms < marker_ms <= wall_ms + MARKER_KEPT_MS
 
 
 class Evictor:
@@ -149,10 +141,7 @@ class Evictor:
         self._markers_max: Final = memory_limit.bytes_max // MARKERS_SHARE // MARKER_BYTES
         self.forgotten = 0
         """How many markers were dropped."""
-        self._put_off: dict[int, dict[bytes, int]] = {}
-        """By partition that has no watermarks yet: keys and expiries of markers to drop later."""
         self._next_partition = 0
-        self._lets_go = False
         self._quota = 0
         """Bytes that this node still has to evict, as its share of the excess that it found."""
         self._rest_until_ms = 0
@@ -174,17 +163,11 @@ class Evictor:
         """The latest evictions; see `watermarks.EvictionLog`."""
         return self._table.evictions.recent
 
-    @property
-    def has_old_markers(self) -> bool:
-        """Whether `free_markers` will find markers within `MARKER_KEPT_MS` from now."""
-        return bool(self._table.ended or self._put_off)
-
     def is_due(self) -> bool:
         """Whether `step` may have something to do now; a cheap check."""
         memory_limit = self._memory_limit
         table = self._table
         wants = self._quota or memory_limit.wanted or memory_limit.missing or table.queued_markers
-        wants = wants or self._lets_go or len(table.ended) > self._markers_max
         held = memory_limit.held_bytes
         if held <= memory_limit.bytes_max:
             memory_limit.has_victims = True
@@ -232,7 +215,7 @@ class Evictor:
             self._quota = 0
         if held > memory_limit.bytes_max:
             memory_limit.has_victims = bool(found or self._draw.some(self._own + self._others, 1))
-        if not found and not self._lets_go:
+        if not found:
             self._rest_until_ms = wall_ms + self._pause_ms
         return found
 
@@ -251,83 +234,53 @@ class Evictor:
     # ------------------------------------------------------------------ how much
 
     def free_markers(self) -> bool:
-        """Drop markers that are old, or that take too much memory.
-
-        Markers of evicted records are found in the order of the evictions. Markers of expired
-        records and tombstones are searched for, partition by partition, if room is needed.
+        """Replace some markers by watermarks, partition by partition, if their room is needed.
 
         Returns:
             Whether the search will make more room in a moment, so that no value is to be evicted.
         """
-        wall_ms = self._context.wall_ms
-        table, count, most = self._table, 0, self._markers_max
-        for pulled in [each for each in self._put_off if not table.watermarks.lacking >> each & 1]:
-            table.ended.extendleft(self._put_off.pop(pulled).items())
-        if table.ended and (
-            len(table.ended) > most or not _is_young(table.ended[0][1], wall_ms, MARKER_KEPT_MS)
-        ):
-            self._lets_go = True
-        while self._lets_go and count < MARKERS_FREED_MAX:
-            if not table.ended or (
-                len(table.ended) <= most
-                and _is_young(table.ended[0][1], wall_ms, MARKER_KEPT_LEAST_MS)
-            ):
-                self._lets_go = False
-                break
-            key, _ = table.ended.popleft()
-            count += self._drop_marker(key, table.get(key))
-        self.forgotten += count
-        return self._search_markers(MARKERS_FREED_MAX - count)
-
-    def _search_markers(self, most: int) -> bool:
-        """Drop about `most` markers of the next partitions; returns as `free_markers`."""
         table = self._table
         is_urgent = self._memory_limit.held_bytes > self._memory_limit.begins_max
-        young_from_ms = self._context.wall_ms - MARKER_KEPT_LEAST_MS
+        young_from_ms = self._context.wall_ms - MARKER_KEPT_MS
         looked = dropped = young = 0
-        while looked < LOOKED_MAX and dropped < most and self._markers_take_room():
+        while looked < LOOKED_MAX and dropped < MARKERS_FREED_MAX and self._markers_take_room():
             partition = self._next_partition
             self._next_partition = (partition + 1) % table.partitions
-            records = table.partition(partition)
-            looked += len(records) + 1
-            is_whole = not table.watermarks.lacking >> partition & 1
-            for key, record in list(records.items()):
-                if record[rec.FLAGS_AT] != rec.TOMBSTONE:
-                    dropped += self._drop_marker(key, record)
-                elif is_whole and not is_ballot(record) and not key.startswith(PREFIX):
-                    if is_urgent or hlc_of(record) >> COUNTER_BITS <= young_from_ms:
-                        self._replace_by_watermark(key, record)
-                        dropped += 1
-                    else:  # its watermark would evict the writes that are still under way
-                        young += 1
+            looked += len(table.partition(partition)) + 1
+            for key, marker in self._replaceable_markers(partition):
+                if is_urgent or hlc_of(marker) >> COUNTER_BITS <= young_from_ms:
+                    table.watermarks.raise_for(key, marker)
+                    table.remove(key)
+                    dropped += 1
+                else:  # its watermark would evict the writes that are still under way
+                    young += 1
         self.forgotten += dropped
         goes_on = dropped > 0 or (young > 0 and not self._memory_limit.wanted)
         return goes_on and self._markers_take_room()
 
     def _markers_take_room(self) -> bool:
-        """Whether room is needed, and enough markers of ordinary keys count to search for them."""
-        table = self._table
+        """Whether room is needed, and enough markers of ordinary keys count to search for them.
+
+        Markers that the table does not count still take room if they enlarge the reserve.
+        """
+        table, limit = self._table, self._memory_limit
+        reserved = self._registers.to_keep_free
         ordinary = table.gone - table.gone_registers + table.tombstones - table.deleted_registers
-        if ordinary <= self._markers_max or not table.counted_marker_bytes:
+        if ordinary <= self._markers_max or not (table.counted_marker_bytes or reserved):
             return False
-        limit = self._memory_limit
-        taken = limit.held_bytes + self._registers.to_keep_free
-        return bool(limit.wanted or limit.missing) or taken > self._low
+        return bool(limit.wanted or limit.missing) or limit.held_bytes + reserved > self._low
 
-    def _drop_marker(self, key: bytes, record: bytes | None) -> bool:
-        """Replace a marker by a watermark; returns False if the record stays."""
-        if record is None or record[rec.FLAGS_AT] != rec.EXPIRES or is_ballot(record):
-            return False
-        partition = partition_of(key, self._shift)
+    def _replaceable_markers(self, partition: int) -> list[tuple[bytes, bytes]]:
+        """The keys and markers of a partition for which a watermark may stand."""
         if self._table.watermarks.lacking >> partition & 1:  # an older record may yet be pulled
-            self._put_off.setdefault(partition, {})[key] = rec.expiry_of(record)
-            return False
-        self._replace_by_watermark(key, record)
-        return True
-
-    def _replace_by_watermark(self, key: bytes, record: bytes) -> None:
-        self._table.watermarks.raise_for(key, record)
-        self._table.remove(key)
+            return []
+        return [
+            (key, record)
+            for key, record in self._table.partition(partition).items()
+            if not record[rec.FLAGS_AT] & rec.ENCODING_MASK
+            and not is_ballot(record)
+            and not (rec.is_tombstone(record) and key.startswith(PREFIX))
+        ]
 
     @property
     def _fair_share(self) -> float:
@@ -335,13 +288,13 @@ class Evictor:
         return len(self._own) / max(len(self._own) + len(self._others), 1)
 
     def _is_its_turn(self) -> bool:
-        """Whether this node has its share of the records, or others have had time to begin."""
+        """Whether this node has its share of the values, or others have had time to begin."""
         wall_ms = self._context.wall_ms
         if not self._own:
             return False
         table = self._table
-        own = sum(len(table.partition(partition)) for partition in self._own)
-        if own >= TURN_SHARE * self._fair_share * len(table):
+        own = sum(map(table.values_in, self._own))
+        if own >= TURN_SHARE * self._fair_share * (own + sum(map(table.values_in, self._others))):
             self._waits_since_ms = None
             return True
         if self._waits_since_ms is None or self._waits_since_ms > wall_ms:

@@ -27,6 +27,7 @@ The table reads no clock and checks no record: records from outside were checked
 its digests (`merkle`).
 """
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from itertools import chain
 from types import MappingProxyType
@@ -163,6 +164,7 @@ class RecordTable:
         "_bookmarks",
         "_bytes",
         "_marker_bytes",
+        "_markers",
         "_partitions",
         "_rest_until_ms",
         "_shift",
@@ -210,6 +212,8 @@ class RecordTable:
         self._sweep_next = 0
         self._bytes = 0
         self._marker_bytes = 0
+        self._markers = [0] * partitions
+        """Number of tombstones and expiry markers, by partition."""
         self.uncounted_bytes_max = 0
         """Most memory of markers that is left out of `held_bytes`."""
         self.tombstones = 0
@@ -394,7 +398,7 @@ class RecordTable:
         sums, roots, leaf_shift = self.digests.open
         overwritten, horizon = self.overwritten, self.overwritten.horizon
         new, others, deleted = version(tombstone), list[int](), list[bytes]()
-        changed, marked = set[int](), [overwritten.highest]
+        changed, marked = list[int](), [overwritten.highest]
         freed_bytes = 0
         for index, (key, hashed) in enumerate(zip(keys, map(hash_of, keys), strict=True)):
             partition = hashed >> shift
@@ -405,7 +409,7 @@ class RecordTable:
                 continue
             held_records[key] = tombstone
             deleted.append(key)
-            changed.add(partition)
+            changed.append(partition)
             freed_bytes += len(held)
             old = held[:STAMP_BYTES]
             if horizon < held < LOWEST_BALLOT:  # `Overwritten.note`
@@ -418,7 +422,8 @@ class RecordTable:
                 change = digest_of(new, hashed) ^ digest_of(old, hashed)
                 sums[hashed >> leaf_shift] ^= change
                 roots[partition] ^= change
-        for partition in changed:
+        for partition, count in Counter(changed).items():
+            self._markers[partition] += count
             self.digests.note_marker(partition, tombstone)
             if marks is not None:
                 marks[partition] = True
@@ -553,6 +558,10 @@ class RecordTable:
         """Number of records and retired registers in a partition."""
         return len(self._partitions[partition]) + self.retired_registers.count_in(partition)
 
+    def values_in(self, partition: int) -> int:
+        """Number of values in a partition; too low while a dropped copy of it is being freed."""
+        return len(self._partitions[partition]) - self._markers[partition]
+
     def longest_value_bytes(self, above: int) -> int:
         """Bytes of the longest value if it has more than `above`, else 0. Looks at every record."""
         longest = above
@@ -631,10 +640,12 @@ class RecordTable:
         elif flags & TOMBSTONE:
             self.tombstones += 1
             self.deleted_registers += is_ballot(record)
+            self._markers[partition] += 1
             self._marker_bytes += _size_of(key, record)
         elif flags & EXPIRES:
             self.gone += 1
             self.gone_registers += is_ballot(record)
+            self._markers[partition] += 1
             self._marker_bytes += _size_of(key, record)
 
     def _count_out(self, key: bytes, record: bytes) -> None:
@@ -644,10 +655,12 @@ class RecordTable:
         elif flags & TOMBSTONE:
             self.tombstones -= 1
             self.deleted_registers -= is_ballot(record)
+            self._markers[hash_of(key) >> self._shift] -= 1
             self._marker_bytes -= _size_of(key, record)
         elif flags & EXPIRES:
             self.gone -= 1
             self.gone_registers -= is_ballot(record)
+            self._markers[hash_of(key) >> self._shift] -= 1
             self._marker_bytes -= _size_of(key, record)
 
     def _next_due(self, wall: bytes) -> int | None:
@@ -679,6 +692,7 @@ class RecordTable:
         self.reserved -= _reserved_values(dict(over)) if self.reserved else 0
         self.expiring -= len(over)
         self.gone += len(over)
+        self._markers[partition] += len(over)
         self._sweep_at[partition] = earliest
         if self.unsaved is not None:
             self.unsaved.note([key for key, _ in over])

@@ -24,7 +24,7 @@ from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
 from cluster.services.replicator.held_replies import HeldReplies, ReservedReplies
 from cluster.services.replicator.mail import PeerMail, ReplyRoutes
-from cluster.services.replicator.memory_manager import Evict, FreeMarkers, MemoryManager
+from cluster.services.replicator.memory_manager import Evict, MemoryManager
 from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.messaging.client_frames import ClientFrames
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
@@ -113,7 +113,6 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
         ClientGone: clients.on_gone,
         Deliver: pushes.deliver,
         Evict: memory.evict,
-        FreeMarkers: memory.free_markers,
         GetEvictions: memory.tell,
         GetSlowRequests: lambda ctx, _: ctx.reply(metrics.slow.slowest(context.wall_ms)),
         SlowRequest: lambda _, call: metrics.slow.add(call),

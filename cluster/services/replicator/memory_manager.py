@@ -9,7 +9,7 @@ from typing import Any, Final
 import attrs
 
 from actors import Context
-from cluster.core.eviction.evictor import MARKER_KEPT_MS, Evictor
+from cluster.core.eviction.evictor import Evictor
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.memory.evicting_table import EvictingTable
@@ -35,11 +35,6 @@ class Evict:
     """The next slice of eviction is due."""
 
 
-@attrs.frozen
-class FreeMarkers:
-    """Some eviction markers are old enough to be dropped."""
-
-
 _EVICTED: Final = {
     "evicted": ("evicted", "Records that this node evicted; all owners remove them."),
     "forgotten": (
@@ -61,7 +56,6 @@ _REFUSED: Final = {
 }
 
 _EVICT: Final = Evict()
-_FREE_MARKERS: Final = FreeMarkers()
 
 
 class MemoryManager:
@@ -91,7 +85,6 @@ class MemoryManager:
         self._memory_limit: Final = memory_limit
         self._node: Final = node
         self._is_set = False
-        self._is_freeing = False
         self._has_begun = False
         self._coordinator: Final = coordinator
         self._show(node.registry, table)
@@ -125,12 +118,9 @@ class MemoryManager:
         self._expired.value += count
 
     def arm(self, ctx: Context[Any]) -> None:
-        """Set timers for eviction if memory must be freed; call it only with an evictor."""
+        """Set the timer for eviction if memory must be freed; call it only with an evictor."""
         evictor = self.evictor
         assert evictor is not None, "without one there is nothing to arm"
-        if evictor.has_old_markers and not self._is_freeing:
-            self._is_freeing = True
-            ctx.set_timer("let go", MARKER_KEPT_MS / 1000, _FREE_MARKERS)
         if self._is_set or not evictor.is_due():
             return
         self._is_set = True
@@ -138,12 +128,6 @@ class MemoryManager:
             BUGGIFIED_LATE_S if self._node.environment.buggify("replicator_evicts_late") else 0.0
         )
         ctx.set_timer("evict", PAUSE_S + late_s, _EVICT)
-
-    def free_markers(self, _ctx: Context[Any], _: FreeMarkers) -> None:
-        """Drop old eviction markers."""
-        assert self.evictor is not None, "who evicts has an evictor"
-        self._is_freeing = False
-        self.evictor.free_markers()
 
     def evict(self, _ctx: Context[Any], _: Evict) -> None:
         """Run one slice of eviction."""

@@ -14,6 +14,8 @@ from tests.cluster.kit.memory_cluster import ALL, empty_cluster, generator, memo
 LIMIT = 1_000_000
 HARD = LIMIT * 11 // 10
 OPTIONS = {"memory_max_bytes": LIMIT, "value_max_bytes": 60_000, "virtual_nodes": 256}
+DROPPING = OPTIONS | {"tombstone_max_bytes": 0}
+"""All markers count, so a full node replaces them by watermarks."""
 VALUE = "." * 1000
 
 
@@ -36,7 +38,7 @@ async def counters(cluster, name):
 @pytest.mark.swarm
 async def test_churn_stays_within_the_limit_and_what_is_popular_stays():
     """The sizes of new values change all the time; see also test_full_cache.py."""
-    async with memory_cluster(3, **OPTIONS) as cluster, cluster.client() as cache:
+    async with memory_cluster(3, **DROPPING) as cluster, cluster.client() as cache:
         rng = generator(1)
         hot = [f"hot-{number}" for number in range(30)]
         await cache.set_many(dict.fromkeys(hot, VALUE))
@@ -78,7 +80,7 @@ async def test_a_full_cache_takes_new_values_whatever_their_sizes(before, after,
 
     Evicted keys are drawn at random: if few values fit, one of them may be the newest.
     """
-    options = OPTIONS | {"memory_max_bytes": LIMIT // 2, "value_max_bytes": LIMIT // 32}
+    options = DROPPING | {"memory_max_bytes": LIMIT // 2, "value_max_bytes": LIMIT // 32}
     before, after = (min(size, LIMIT // 32) for size in (before, after))
     async with memory_cluster(3, **options) as cluster, cluster.only("n1") as cache:
         if away:
@@ -101,7 +103,7 @@ async def test_a_full_cache_takes_new_values_whatever_their_sizes(before, after,
 @pytest.mark.slow
 @virtual()
 async def test_a_node_comes_back_into_a_full_cache_that_is_written_to():
-    async with memory_cluster(3, **OPTIONS) as cluster, cluster.client() as cache:
+    async with memory_cluster(3, **DROPPING) as cluster, cluster.client() as cache:
         numbers = itertools.count()
 
         async def write():
@@ -114,7 +116,7 @@ async def test_a_node_comes_back_into_a_full_cache_that_is_written_to():
             await trio.sleep(4)
             cluster.kill("n3")
             await trio.sleep(2)
-            await cluster.start("n3", seeds=("n1", "n2"), bootstrap_expect=3, **OPTIONS)
+            await cluster.start("n3", seeds=("n1", "n2"), bootstrap_expect=3, **DROPPING)
             await cluster.serving("n3")
             await trio.sleep(2)
             nursery.cancel_scope.cancel("it is back")
@@ -122,7 +124,9 @@ async def test_a_node_comes_back_into_a_full_cache_that_is_written_to():
         assert next(numbers) > 3_000
         assert await metric(cluster, "full_refusals_total") == [0, 0, 0]
         held = await counters(cluster, "records_bytes")
-        assert 0.7 * LIMIT < min(held) == max(held) < LIMIT
+        assert 0.7 * LIMIT < min(held) <= max(held) < LIMIT
+        records, markers = [await counters(cluster, name) for name in ("records", "records_gone")]
+        assert len({each - gone for each, gone in zip(records, markers, strict=True)}) == 1
 
 
 async def restart(cluster, name, **options):
@@ -137,7 +141,7 @@ async def restart(cluster, name, **options):
 @virtual()
 async def test_evicted_keys_stay_absent_after_the_evicting_owners_restart():
     """A third owner was cut off meanwhile, and still has older values."""
-    async with memory_cluster(3, **OPTIONS) as cluster:
+    async with memory_cluster(3, **DROPPING) as cluster:
         keys = [f"key-{number}" for number in range(100)]
         async with cluster.only("n1") as cache:
             await cache.set_many(dict.fromkeys(keys, "old"), consistency=ALL)
@@ -154,7 +158,7 @@ async def test_evicted_keys_stay_absent_after_the_evicting_owners_restart():
         for fault in cut:
             fault.stop()
         for name in ("n1", "n2"):
-            await restart(cluster, name, **OPTIONS)
+            await restart(cluster, name, **DROPPING)
         for name in cluster.names:
             async with cluster.only(name) as cache:
                 assert await cache.get_many(keys) == left
@@ -168,7 +172,7 @@ async def test_popular_keys_survive_eviction_when_their_first_owner_restarts():
 
     Recovering its copies takes so long that much is evicted meanwhile.
     """
-    options = OPTIONS | {"memory_max_bytes": LIMIT // 3, "value_max_bytes": LIMIT // 50}
+    options = DROPPING | {"memory_max_bytes": LIMIT // 3, "value_max_bytes": LIMIT // 50}
     options |= {"frame_max_bytes": 1 << 16}
     hot = [f"hot-{number}" for number in range(100)]
     numbers = itertools.count()
@@ -232,6 +236,27 @@ async def test_nothing_is_evicted_below_the_limit_and_nobody_wakes_up_for_it():
 
 @pytest.mark.slow
 @virtual()
+async def test_a_nearly_empty_cache_keeps_the_writes_that_a_cut_off_node_has_missed():
+    """The node gets the markers of later pages first, and the sessions only after a while."""
+    sessions = {f"session:{number}": "s" for number in range(200)}
+    pages = dict.fromkeys((f"page:{number}" for number in range(1_000)), "p")
+    options = OPTIONS | {"memory_max_bytes": 2 * LIMIT, "no_hints": True, "no_anti_entropy": True}
+    async with memory_cluster(3, **options) as cluster, cluster.only("n1") as cache:
+        cut = cluster.network.faults.partition("n3", ["n1", "n2"])
+        await cache.set_many(sessions)
+        await cache.set_many(pages, ttl=1)
+        await trio.sleep(10)
+        for fault in cut:
+            fault.stop()
+        await cluster.wait_reachable("n1", "n2", "n3")
+        assert await cache.get_many(pages, consistency=ALL) == {}
+        await trio.sleep(12)
+        assert (await cache.get_many(sessions, consistency=ALL)).keys() == sessions.keys()
+        assert await metric(cluster, "markers_dropped_total") == [0, 0, 0]
+
+
+@pytest.mark.slow
+@virtual()
 async def test_owners_agree_on_what_was_evicted():
     async with memory_cluster(3, **OPTIONS) as cluster, cluster.client() as cache:
         keys = [f"key-{number}" for number in range(1000)]
@@ -242,7 +267,7 @@ async def test_owners_agree_on_what_was_evicted():
         found = await cache.get_many(keys)
         assert 700 < len(found) < 950
         counters = [(await cluster.ask(name, "stats"))["replicator"] for name in cluster.names]
-        assert {each["records"] for each in counters} == {len(found)}
+        assert {each["records"] - each["records_gone"] for each in counters} == {len(found)}
         assert len({each["records_bytes"] for each in counters}) == 1
         told = set()
         for name in cluster.names:

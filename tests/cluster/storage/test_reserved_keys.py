@@ -168,6 +168,7 @@ async def test_a_silent_owner_holds_up_no_room_key_for_long():
 @virtual(horizon_s=300)
 async def test_an_owner_that_missed_a_page_gets_it_although_later_records_were_evicted():
     options = {"memory_max_bytes": LIMIT, "no_hints": True, "no_anti_entropy": True, **SMALL}
+    options["tombstone_max_bytes"] = 0
     async with memory_cluster(**options) as cluster, cluster.client("n1", "n2") as cache:
         lossy = cluster.network.faults.partition("n3", ["n1", "n2"])
         await cluster.wait_reachable("n1", "n2")

@@ -1,4 +1,3 @@
-import itertools
 import random
 
 import pytest
@@ -271,38 +270,53 @@ def test_while_the_ring_changes_owners_in_force_decide_and_tell_those_to_come():
     assert live(cluster.nodes["n4"]) < kept, "it is told what has ended"
 
 
-def test_eviction_markers_are_freed_in_passes_that_are_far_apart():
-    """A peer that pulls a partition starts again after each pass, and must be able to finish."""
-    cluster = Cluster(1)
-    (evictor,) = limited(cluster, 100 * LIMIT).values()
-    node = cluster.nodes["n1"]
-    passes, before = [], 0
-    for number in range(600):
-        wall_ms = cluster.wall_ms(node)
-        node.table.apply_many([b"%d" % number], [record(wall_ms << 16)])
-        node.table.apply_many([b"%d" % number], [eviction_marker(record(wall_ms << 16), wall_ms)])
-        evictor.free_markers()
-        if sum(node.table.removals) > before:
-            passes.append(cluster.now)
-        before = sum(node.table.removals)
-        cluster.run(0.05)
-    pauses = [later - earlier for earlier, later in itertools.pairwise(passes)]
-    assert 4 <= len(passes) <= 8
-    assert min(pauses) > 4
-    assert len(node.table) < 120
+def expired_pages(node, count, stamp_ms):
+    """Give a node the expiry markers of pages, as hints do."""
+    marker = rec.absent(stamp(stamp_ms << 16, 1), stamp_ms)
+    node.table.apply_many([b"page %d" % number for number in range(count)], [marker] * count)
 
 
-@pytest.mark.parametrize(("ahead_ms", "left"), [(400, 1), (60_000, 0)])
-def test_a_marker_from_before_the_clock_was_set_back_is_not_kept_until_then(ahead_ms, left):
+@pytest.mark.parametrize("uncounted", [0, LIMIT])
+def test_a_node_that_needs_no_room_keeps_its_markers_and_takes_older_records(uncounted):
     cluster = Cluster(1)
-    (evictor,) = limited(cluster, 100 * LIMIT).values()
+    (evictor,) = limited(cluster, LIMIT).values()
     node = cluster.nodes["n1"]
-    cluster.run(0.05)
-    marker_ms = cluster.wall_ms(node) + ahead_ms
-    node.table.apply_many([b"key"], [eviction_marker(record(marker_ms << 16), marker_ms)])
-    evictor.free_markers()
-    assert len(node.table) == left
-    assert node.table.read_many([b"key"]) != [None]
+    node.table.uncounted_bytes_max = uncounted
+    written_ms = cluster.wall_ms(node)
+    expired_pages(node, 150, written_ms + 1)
+    cluster.run(10)
+    evictor.step()
+    assert (len(node.table), node.table.watermarks.highest) == (150, b"")
+    assert node.table.apply(b"page", record(written_ms << 16)) is None
+
+
+@pytest.mark.parametrize(("age_ms", "are_kept"), [(400, True), (600, False)])
+def test_a_node_that_needs_room_drops_markers_instead_of_values_unless_they_are_young(
+    age_ms, are_kept
+):
+    cluster = Cluster(1)
+    (evictor,) = limited(cluster, LIMIT).values()
+    node = cluster.nodes["n1"]
+    fill(cluster, "n1", range(88))
+    expired_pages(node, 102, cluster.wall_ms(node) - age_ms)
+    assert evictor.is_due()
+    evictor.step()
+    assert evictor.evicted == 0
+    assert (node.table.gone == 102) == are_kept
+
+
+def test_markers_do_not_make_it_the_turn_of_a_node_that_has_few_values_left():
+    cluster = Cluster(3)
+    evictor = limited(cluster, LIMIT)["n1"]
+    table, view = cluster.nodes["n1"].table, cluster.view
+    table.uncounted_bytes_max = LIMIT
+    keys = [b"key %d" % number for number in range(300)]
+    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"]
+    values = own[:5] + [key for key in keys if key not in own][:148]
+    table.apply_many(values, [record(1, value=bytes(100))] * len(values))
+    table.apply_many(own[5:], [rec.tombstone(stamp(1, 1))] * len(own[5:]))
+    assert evictor.is_due()
+    assert evictor.step() == 0
 
 
 def test_tiny_values_are_not_all_ended_for_want_of_little():

@@ -4,19 +4,13 @@ Such a table may know that a missing key was evicted (`watermarks`). Then it ref
 of that key from every sender, and `eviction` tells the sender.
 """
 
-from collections import deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
-from cluster.core.storage.clock import STAMP_BYTES, is_ballot
+from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.memory.watermarks import EvictionLog, Watermarks, is_watermark
-from cluster.core.storage.record import (
-    ENCODING_MASK,
-    EXPIRES,
-    FLAGS_AT,
-    expiry_of,
-)
+from cluster.core.storage.record import ENCODING_MASK, EXPIRES, FLAGS_AT
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import VIRTUAL_NODES_DEFAULT
 
@@ -31,7 +25,7 @@ class EvictingTable(RecordTable):
     knows the clock reading up to which they were evicted (`watermarks`), and refuses older records.
     """
 
-    __slots__ = ("ended", "evictions", "popularity", "queued_markers", "watermarks")
+    __slots__ = ("evictions", "popularity", "queued_markers", "watermarks")
 
     def __init__(
         self,
@@ -51,9 +45,6 @@ class EvictingTable(RecordTable):
         self.popularity: Final = popularity
         self.watermarks: Final = Watermarks(partitions, slots)
         self.evictions: Final = EvictionLog()
-        self.ended: Final = deque[tuple[bytes, int]]()
-        """Keys for which an eviction marker was merged, oldest first, with the marker's expiry in
-        milliseconds."""
         self.queued_markers: Final[dict[bytes, tuple[bytes, bool]]] = {}
         """Keys that are evicted here and that other owners may still hold: the eviction marker to
         send, and whether the evicted record has a value."""
@@ -79,29 +70,10 @@ class EvictingTable(RecordTable):
         A record of a missing key that is not above the key's watermark has lost against it.
         """
         self.popularity.note(keys)
-        highest, gone = self.watermarks.highest, self.gone
+        highest = self.watermarks.highest
         if highest and keys and min(records)[:STAMP_BYTES] <= highest:
-            lost = self._apply_above(keys, records)
-        else:
-            lost = super().apply_many(keys, records)
-        if self.gone > gone:
-            self._note_markers(keys, records)
-        return lost
-
-    def take_over(self, other: RecordTable) -> None:
-        """Take over everything that another table holds, and note its markers."""
-        super().take_over(other)
-        if self.gone:
-            for partition in range(self.partitions):
-                records = self.partition(partition)
-                self._note_markers(records.keys(), records.values())
-
-    def _note_markers(self, keys: Iterable[bytes], records: Iterable[bytes]) -> None:
-        self.ended.extend(
-            (key, expiry_of(record))
-            for key, record in zip(keys, records, strict=True)
-            if record[FLAGS_AT] == EXPIRES and not is_ballot(record)
-        )
+            return self._apply_above(keys, records)
+        return super().apply_many(keys, records)
 
     def _apply_above(
         self, keys: Sequence[bytes], records: Sequence[bytes]

@@ -5,7 +5,7 @@ owner that was away may hold the values. So the node goes on refusing older reco
 more markers, and its watermarks are purged like tombstones (`anti_entropy.tombstone_gc`).
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.memory.evicting_table import EvictingTable
@@ -55,6 +55,3 @@ class FormerlyEvictingTable(EvictingTable):
         self.queued_markers.clear()
         if keys:
             RecordTable.apply_many(self, keys, markers)
-
-    def _note_markers(self, keys: Iterable[bytes], records: Iterable[bytes]) -> None:
-        """Note nothing, since markers stay until they are purged."""
