@@ -164,6 +164,8 @@ class Invariants(WorldPart):
             return
         for call in (each for node in nodes for each in node.calls.values()):
             waiting = [each for each in call.operations if each.outcome == "open"]
+            if world.view.placeholders:  # as for an absent owner, ALL may wait until its deadline
+                waiting = [each for each in waiting if each.level != "A"]
             if waiting and not any(map(self._is_contested, waiting)):
                 raise Broken("a call stalls after the troubles", waiting[0])
 

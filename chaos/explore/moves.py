@@ -209,7 +209,7 @@ class Moves:
 
     def _read_and_replace(self) -> Iterator[Step]:
         """Let a guess be read at two owners and replaced, while its writer has reached only one."""
-        owners = self._rng.sample(row := self._world.view.rows[PARTITION_OF["x"]], len(row))
+        owners = self._rng.sample(row := self._world.owners_of("x"), len(row))
         writer = self._pick([owners[0], *self._world.clients])
         yield from (("hold", writer, name) for name in owners[1:])
         yield from (("set", writer, "x"), ("overtake",))

@@ -31,7 +31,7 @@ from chaos.explore.node import NodeHost
 from chaos.explore.schedule import ScheduleError, Setup, Step, parse_steps
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.requests.replica import ROOM_BYTES_MAX
-from cluster.core.ring import decisions
+from cluster.core.ring import absence, decisions
 from cluster.core.ring.placement import limits
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
@@ -178,6 +178,11 @@ class World:
                 return method
         raise ScheduleError(f"there is no step {name!r}: see docs/chaos/explorer.md")
 
+    def owners_of(self, key: str) -> list[str]:
+        """Return the owners of a key in either table of the last ring, without placeholders."""
+        owners = self.view.rows[PARTITION_OF[key]]
+        return [name for name in owners if name not in self.view.placeholders]
+
     def awake(self, name: str) -> NodeHost | None:
         """Return a node with its time set; None if it is killed or paused."""
         node = self.nodes.get(name)
@@ -314,7 +319,7 @@ class World:
 
     def do_kill(self, name: str) -> None:
         """End a node, unless a majority of some owners would then have lost their memory."""
-        for partition, owners in enumerate(self.view.table.rows):
+        for partition, owners in enumerate(self.view.holders):
             lost = [each for each in owners if each == name or not self._is_whole(each, partition)]
             if len(lost) >= quorum(len(owners)):
                 return
@@ -365,19 +370,22 @@ class World:
     def do_ring(self, driver: str, decision: str) -> None:
         """Decide the next ring: `finish`, `cancel`, or begin a change to members, by digits.
 
-        Killed members that leave are removed as dead.
+        Killed members that leave are removed as dead. `void` with digits, or with none, begins the
+        change after which exactly these members are void.
         """
         view, node = self.view, self.awake(driver)
         ready = {
             n: e for n, e in self.nodes.items() if e.view.epoch == view.epoch and e.voting.confirmed
         }
         has_votes = sum(each.id in ready for each in view.members) >= quorum(len(view.members))
-        if not (node and driver in ready and has_votes) or decision.isdigit() == view.is_changing:
+        is_begin = decision not in ("finish", "cancel")
+        if not (node and driver in ready and has_votes) or is_begin == view.is_changing:
             return
-        unsynced = [e.id for e in view.target if e.id not in ready or ready[e.id].voting.unsynced]
+        target = [each.id for each in view.target if not each.is_void]
+        unsynced = [name for name in target if name not in ready or ready[name].voting.unsynced]
         # The driver may still go by the report of a member that has lost its memory since.
         is_reported = all((view.epoch, name) in self._reports for name in unsynced)
-        is_minority = len(unsynced) < quorum(min(len(view.target) or 1, self.setup.copies))
+        is_minority = len(unsynced) < quorum(min(len(target) or 1, self.setup.copies))
         if decision != "finish" or (is_reported and is_minority):
             self.view = _next_view(view, decision, frozenset(self._killed))
             for peer in node.links.values():
@@ -494,6 +502,12 @@ def _first_view(digits: str, copies: int, partitions: int) -> RingView:
 
 @functools.lru_cache(maxsize=4096)
 def _next_view(view: RingView, decision: str, killed: frozenset[str]) -> RingView:
+    if decision.startswith("void"):
+        away = {"n" + each for each in decision.removeprefix("void") if view.member("n" + each)}
+        change = absence.change_without(view, away)
+        if change is None or away == view.void:
+            return view
+        return RingView.of(decisions.begin(view.spec, change.target, removed=change.removed))
     if not decision.isdigit():
         decide = {"finish": decisions.finish, "cancel": decisions.cancel}[decision]
         return RingView.of(decide(view.spec))

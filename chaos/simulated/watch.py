@@ -78,6 +78,16 @@ async def unreachable(cluster: SimulatedCluster, names: list[str]) -> set[str]:
     return {name for name in names if name not in seen and answered not in ([], [name])}
 
 
+def void_members(cluster: SimulatedCluster) -> set[str]:
+    """Return the members that are void, or about to be, in the latest ring that a node has."""
+    replicators = (behaviour_of(life, "replicator", Replicator) for life in cluster.lives.values())
+    views = [each._coordinator.view for each in replicators if each]  # noqa: SLF001 - see the module
+    latest = max(filter(None, views), key=lambda view: view.epoch, default=None)
+    if latest is None:
+        return set()
+    return {each.id for each in (*latest.members, *latest.target) if each.is_void}
+
+
 def sample_of(cluster: SimulatedCluster, name: str, *, quiet: bool = False) -> GaugeSample:
     """Sample the gauges of one node.
 

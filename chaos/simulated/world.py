@@ -29,6 +29,7 @@ from chaos.simulated.watch import (
     replicator_counters,
     sample_of,
     unreachable,
+    void_members,
 )
 from chaos.world import World
 from chaos.world.base import CRASHED, STOPPED, UNREACHABLE, UP, DiskFault, HeldPages, Stop
@@ -178,9 +179,16 @@ class SimulatedWorld(World):
         self._end_faults_of(node)
 
     async def recovering(self) -> list[str]:
-        """Return the nodes that have not been ready since their last start, without asking them."""
-        lives = self.cluster.lives
-        return [n for n in self.living() if n not in lives or not lives[n].node.serving.is_set()]
+        """Return the nodes that have not been ready since their last start, or are void.
+
+        No node is asked.
+        """
+        lives, void = self.cluster.lives, void_members(self.cluster)
+        return [
+            node
+            for node in self.living()
+            if node not in lives or not lives[node].node.serving.is_set() or node in void
+        ]
 
     async def _watch(self) -> None:
         while True:
@@ -188,6 +196,8 @@ class SimulatedWorld(World):
             await self.take_samples()
             await self.take_evictions()
             await self._look_at_members()
+            if void_members(self.cluster):
+                self._dropped_s.append(self.now_s())
             for node in {*self.living()}.difference(await self.recovering()):
                 self._forgetting.recovered(node, self.now_s())
             signs = len(self.history.operations), len(self.recorded), len(self.events)

@@ -46,6 +46,7 @@ RARE_PATHS: Final[Mapping[str, str]] = {
     "hypercache_dist_repair_keys_total": "comparing copies finds an owner behind, and repairs it",
     "hypercache_dist_repair_cut_off_total": "a comparison of copies is cut off",
     "hypercache_dist_repair_marked_total": "a missing write brings a comparison forward",
+    "hypercache_dist_members_voided_total": "the ring goes on without the copies of a member",
     "hypercache_dist_hints_replayed_total": "a node gets what it missed",
     "hypercache_dist_hints_dropped_total": "a hint is too many or too old",
     "hypercache_dist_copies_dropped_total": "the ring changes, and a node drops what others own",

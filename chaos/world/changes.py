@@ -35,8 +35,8 @@ class Changes(WorldBase):
         """Start without any ring change; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self._dropped_s: Final[list[float]] = []
-        """Times at which some nodes, but not all, or just all knew that a node was removed: copies
-        that only it had are lost then.
+        """Times at which some nodes, but not all, or just all knew that a node was removed, and
+        times at which a member was void: copies that only it had are lost then.
         """
 
     async def change(

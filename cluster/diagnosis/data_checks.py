@@ -9,12 +9,13 @@ from statistics import median_high
 from typing import Final
 
 from cluster.client.control.answers import copies_per_key
+from cluster.core.ring.waiting import void_text
 from cluster.core.telemetry.history import percentile
 from cluster.core.telemetry.load import RECENT
 from cluster.core.values import quorum
 from cluster.diagnosis.answers import Answer, database_text, memory_of, span_text
 from cluster.diagnosis.findings import Finding, Survey, judged, named, nodes_that
-from cluster.diagnosis.node_answers import DAY_S, HOUR_S, NodeAnswers, age_text
+from cluster.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
 from cluster.parsing.values import size_text
 
 LOSS_TOLD_S: Final = DAY_S
@@ -34,9 +35,6 @@ SYNC_S_MAX: Final = 0.1
 """How long a usual sync may take. A hard disk needs a tenth of that."""
 GONE_SHARE_MAX: Final = 0.1
 """Share of `--memory-max` above which tombstones and markers are named as a cause."""
-MARKER_BYTES: Final = 190
-MARKERS_MIN: Final = 1_000
-"""Memory for the marker of a removed page or an expired key, and how many are worth a warning."""
 UNKNOWN_PART: Final = 1e-6
 """Stands for an unknown share of the keys that the node does not report."""
 
@@ -50,7 +48,7 @@ def check_data(survey: Survey) -> Iterator[Finding]:
         yield _ordered(survey.databases)
     yield from _scripts(nodes)
     yield _memory(nodes)
-    yield from _markers(nodes)
+    yield from _void(nodes)
     if any(each.has_disk for each in nodes):
         yield _disks(nodes)
         yield _set_aside(nodes)
@@ -274,34 +272,19 @@ def _gone(node: NodeAnswers) -> int:
     return counted if counted > GONE_SHARE_MAX * status["memory_max"] else 0
 
 
-def _markers(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
-    """Say how soon markers fill the memory, since none is purged while an owner is away.
-
-    The oldest hint tells for how long that is so. Earlier markers count, too, so it errs early.
-    """
-    seen, away_s = [], max(each.metric("hints_oldest_age_seconds") for each in nodes)
-    for each in [node for node in nodes if node.away and "ordered_records" in node.status]:
-        status = each.status
-        others = status["keys"] + status["ordered_records"]
-        if not status["memory_max"]:  # then tombstones stay for hours anyway
-            others += each.metric("tombstones")
-        if (count := int(status["records"] - others)) >= MARKERS_MIN:
-            rate = count * MARKER_BYTES / (away_s or each.uptime_s)
-            spare = max(0, status.get("tombstone_bytes_max", 0) - status.get("tombstone_bytes", 0))
-            left = age_text((max(0, status["memory_max"] - memory_of(status)) + spare) / rate)
-            seen.append(
-                f"{each.id} holds {size_text(count * MARKER_BYTES)}, gains about "
-                f"{size_text(int(rate * HOUR_S))} an hour, and "
-                + (f"reaches --memory-max in {left}" if status["memory_max"] else "has no limit")
-            )
+def _void(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    """Say what it costs that members are void."""
+    rows = (row for each in nodes for row in each.ring.get("nodes", ()))
+    void = sorted({row["id"] for row in rows if row.get("void")})
+    if not void:
+        return
     advice = (
-        "start the owners that are away, or remove them (hypercache plan remove); until then, "
-        "only nodes with --memory-max and --eviction lfu drop markers to make room, and none of "
-        "counters or locks"
+        f"start {named(void, ', ')} again, with or without the disk: the copies come back by "
+        "themselves; until then, stop no other node"
     )
-    headline = "Markers of deleted and expired keys pile up while an owner is away"
-    if seen:
-        yield judged("markers are purged", named(seen), advice, headline=headline, is_warning=True)
+    headline = nodes_that(void, "has no copies that count", "have no copies that count")
+    wrong = named(map(void_text, void))
+    yield judged("all members hold copies", wrong, advice, headline=headline, is_warning=True)
 
 
 def _is_nearly_full(node: NodeAnswers) -> bool:

@@ -147,16 +147,15 @@ def test_owners_without_a_disk_are_named_if_others_have_one():
     assert seen.startswith("there is no --data-dir on n2, so")
 
 
-def test_markers_that_pile_up_while_an_owner_is_away():
-    def seen(states="alive alive dead", tombstones=0, memory_max=0):
-        metrics = {"hints_oldest_age_seconds": 600, "tombstones": tombstones}.items()
-        held = {"records": 55_300, "keys": 10, "ordered_records": 100, "memory_bytes": 40 * MIB}
-        return [x[1] for x in found(seen_by("n1", states, metrics, memory_max=memory_max, **held))]
-
-    assert seen() == ["n1 holds 10.0 MiB, gains about 60.0 MiB an hour, and has no limit"]
-    assert seen(memory_max=220 * MIB)[0].endswith("reaches --memory-max in 3 h")
-    assert seen(tombstones=55_000, memory_max=220 * MIB) == seen(memory_max=220 * MIB)
-    assert seen("alive alive alive") == seen(tombstones=55_000) == []
+def test_a_void_member_is_named_with_what_that_costs():
+    asked = seen_by("n1", "alive alive dead")
+    assert found(asked) == []
+    ring = RING | {"nodes": [each | {"void": each["id"] == "n3"} for each in RING["nodes"]]}
+    [(word, seen, advice)] = found(attrs.evolve(asked, rings=[Answer(x, ring) for x in NODES]))
+    assert word == "LOOK"
+    assert seen.startswith("the copies of n3 are void")
+    assert "disk no longer help if another node is lost" in seen
+    assert advice.startswith("start n3 again, with or without the disk")
 
 
 @pytest.mark.parametrize(("tombstone_mib", "is_blamed"), [(40, False), (112, True)])

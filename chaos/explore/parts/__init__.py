@@ -2,6 +2,7 @@
 
 from typing import Final
 
+from chaos.explore.parts.absence import Absence
 from chaos.explore.parts.ballots import Balloting
 from chaos.explore.parts.eviction import Evicting
 from chaos.explore.parts.expiry import Expiring
@@ -10,6 +11,7 @@ from chaos.explore.parts.purging import Purging
 from chaos.explore.world import WorldPart
 
 PARTS: Final[dict[str, type[WorldPart]]] = {
+    "absence": Absence,
     "ballots": Balloting,
     "eviction": Evicting,
     "expiry": Expiring,
@@ -39,6 +41,14 @@ THEMES: Final[dict[str, tuple[str, str]]] = {
     "mixed-purging": (
         "parts=purging,eviction memory_max=100000 deletes=1 purges_late=3 ttl_ms=0",
         "quiet reorder repair registers restart ring",
+    ),
+    "absence": (
+        "parts=purging,absence memory_max=100000 evicts=0 ttl_ms=0",
+        "quiet reorder repair restart ring direct suspect",
+    ),
+    "racing-absence": (
+        "parts=purging,absence tombstone_ttl_ms=60000 ttl_ms=0",
+        "reorder registers restart ring direct five repair one",
     ),
     "expiry": ("parts=expiry ttl_ms=600", "quiet reorder repair direct suspect restart ring pause"),
     "expiring-races": (

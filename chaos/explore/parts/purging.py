@@ -83,7 +83,7 @@ class Purging(WorldPart):
     def move(self, rng: random.Random) -> Iterator[Step]:
         """Delete `x` or get nearer to purging it, perhaps without one owner; then use the key."""
         world = self.world
-        owners = list(world.view.rows[PARTITION_OF["x"]])
+        owners = world.owners_of("x")
         rng.shuffle(owners)
         first, last, digits = owners[0], owners[-1], "".join(name[1] for name in owners)
         is_apart = not rng.randrange(3)

@@ -94,9 +94,8 @@ class AbsenceWatch:
         if view.is_changing:
             return _why_cancel(view, seen, away, is_pressing=is_pressing)
         has_returned = not view.void.isdisjoint(seen.reachable)
-        if (is_pressing or has_returned) and _can_do_without(view, seen, away):
-            target = tuple(attrs.evolve(each, is_void=each.id in away) for each in view.members)
-            return BeginChange(target, tuple(sorted(away)))
+        if (is_pressing or has_returned) and _are_others_ready(view, seen, away):
+            return change_without(view, away)
         return None
 
     def _note(self, view: RingView, seen: Observation) -> Mapping[NodeId, float]:
@@ -135,25 +134,32 @@ def _why_cancel(
     awaited = away & (staying | sources)
     keeps_members = [each.id for each in view.target] == [each.id for each in view.members]
     is_automatic = keeps_members and void_after != view.void
-    if awaited and (is_automatic or (is_pressing and _can_do_without(view, seen, away))):
+    could_go_on = _are_others_ready(view, seen, away) and change_without(view, away) is not None
+    if awaited and (is_automatic or (is_pressing and could_go_on)):
         return EndChange(f"it cannot end without {', '.join(sorted(awaited))}")
     return None
 
 
-def _can_do_without(view: RingView, seen: Observation, away: set[NodeId]) -> bool:
-    """Whether a change could end that makes exactly these members void.
+def _are_others_ready(view: RingView, seen: Observation, away: set[NodeId]) -> bool:
+    """Whether all other members are reachable, and have their copies if one is to become void."""
+    others = {each.id for each in view.members} - away
+    if not others.issubset(seen.reachable):
+        return False
+    return away <= view.void or others.isdisjoint(seen.recovering)
 
-    All other members have to be reachable, and a majority of the ring and of the owners of each
-    partition. If a member becomes void by it, the others have to have all their copies.
+
+def change_without(view: RingView, away: Collection[NodeId]) -> BeginChange | None:
+    """Return the change after which exactly these members are void.
+
+    None if the others are no majority of the ring, or of the owners of some partition.
     """
-    present = {each.id for each in view.members} - away
-    if not present.issubset(seen.reachable) or len(present) < quorum(len(view.members)):
-        return False
-    if away - view.void and not present.isdisjoint(seen.recovering):
-        return False
+    if len(view.members) - len(away) < quorum(len(view.members)):
+        return None
     absent_owners = {each.owner_id for each in view.members if each.id in away}
-    has_majorities = all(
-        len(owners) - len(absent_owners.intersection(owners)) >= view.quorum_size
-        for owners in view.table.group_sets
-    )
-    return has_majorities and all(len(node) <= VOID_ID_CHARS_MAX for node in away)
+    for owners in view.table.group_sets:
+        if len(owners) - len(absent_owners.intersection(owners)) < view.quorum_size:
+            return None
+    if any(len(node) > VOID_ID_CHARS_MAX for node in away):
+        return None
+    target = tuple(attrs.evolve(each, is_void=each.id in away) for each in view.members)
+    return BeginChange(target, tuple(sorted(away)))

@@ -145,6 +145,13 @@ class RingKeeper(Behaviour[Any]):
             "1 once this node knows that no earlier boot of it used a later ring. Until then "
             "its copies have no vote.",
         ).follow(lambda: int(register.confirmed))
+        registry.gauge(
+            "hypercache_dist_members_void",
+            "Ring members whose copies are void, since they have been away for long.",
+        ).follow(lambda: len(self._void))
+        self._voided: Final = registry.counter(
+            "hypercache_dist_members_voided_total", "Times that a ring member has become void."
+        ).labels()
         self._conflicts_counted: Final = registry.counter(
             "hypercache_dist_ring_conflicts_total",
             "Rings received that contradict the ring of this node.",
@@ -487,6 +494,7 @@ class RingKeeper(Behaviour[Any]):
     def _report_void(self, ctx: Context[Any], view: RingView) -> None:
         """Say once for each member that has become void what that costs."""
         for member in sorted(view.void - self._void):
+            self._voided.value += 1
             text = void_text(member)
             self._node.log("warning", text, peer=member)
             self._node.happened("ring", member, text)

@@ -1,0 +1,116 @@
+"""Members that become void while they are away, and get their copies back.
+
+The step `ring n1 void3` stands in for `AbsenceWatch`, at any moment: the member may well be running,
+and hear of some rings only. Users must notice nothing, so the judge knows nothing of it.
+"""
+
+import random
+from collections.abc import Hashable, Iterator
+
+from chaos.explore.calls import PARTITION_OF, value_in
+from chaos.explore.schedule import Step
+from chaos.explore.world import WorldPart
+
+_CALLS = ("set", "set", "delete", "delete", "get", "incr")
+
+
+class Absence(WorldPart):
+    """Draws the moves of a long absence. It needs the part `purging` beside it."""
+
+    def move(self, rng: random.Random) -> Iterator[Step]:
+        """Take the next stage: an owner of `x` leaves, the others purge, or it returns."""
+        view = self.world.view
+        if view.is_changing:
+            yield from self._end_change(rng)
+        elif not view.void:
+            yield from self._leave(rng, rng.choice(view.holders[PARTITION_OF["x"]]))
+        elif rng.randrange(3):
+            yield from self._purge(rng)
+        else:
+            yield from self._return(rng, min(view.void))
+
+    def _call(self, rng: random.Random, callers: list[str], kind: str = "") -> Iterator[Step]:
+        kind = kind or rng.choice(_CALLS)
+        yield kind, rng.choice(callers), "x", "L" if kind == "incr" else rng.choice("QQL")
+
+    def _others(self, absent: str) -> list[str]:
+        return [name for name in self.world.names if name != absent]
+
+    def _cut_off(self, how: str, absent: str) -> Iterator[Step]:
+        """Play `suspect` or `trust` between a node and all others."""
+        for name in self._others(absent):
+            yield from ((how, name, absent), (how, absent, name))
+
+    def _leave(self, rng: random.Random, absent: str) -> Iterator[Step]:
+        """Let an owner have a record that another one may lack, and begin to make it void."""
+        others = self._others(absent)
+        missing = rng.choice(others)
+        yield from [("suspect", absent, missing)] * rng.randrange(2)
+        yield from self._call(rng, [absent], "set")
+        leaves = [("kill", absent)] if not rng.randrange(5) else [*self._cut_off("suspect", absent)]
+        begins = ("ring", rng.choice(others), "void" + absent[1])
+        yield from [*leaves, begins] if rng.randrange(3) else [begins, *leaves]
+        if rng.randrange(4):
+            yield from self._end_change(rng)
+
+    def _end_change(self, rng: random.Random) -> Iterator[Step]:
+        """Pull and finish, perhaps with a call or a restart in between; or cancel."""
+        world = self.world
+        target = [each.id for each in world.view.target if not each.is_void]
+        if not target:
+            return
+        for name in rng.sample(target, len(target)):
+            if not rng.randrange(4):
+                yield from self._call(rng, world.names)
+            yield "pull", name
+        if not rng.randrange(6):
+            name = rng.choice(target)
+            yield from (("kill", name), ("start", name), ("pull", name))
+        yield "ring", rng.choice(target), "finish" if rng.randrange(8) else "cancel"
+
+    def _purge(self, rng: random.Random) -> Iterator[Step]:
+        """Let the remaining owners purge a delete, or restart one of them."""
+        holders = list(self.world.view.holders[PARTITION_OF["x"]])
+        if not rng.randrange(3):
+            name = rng.choice(holders)
+            yield from (("kill", name), ("start", name), ("pull", name))
+            yield from self._call(rng, holders, "get")
+            return
+        digits = "".join(name[1] for name in holders)
+        yield from self._call(rng, holders, "delete")
+        for _ in range(rng.choice((1, 2))):
+            yield from [("age",), ("compare", digits)] * 2
+            yield "purge", digits
+        if rng.randrange(2):
+            yield from self._return(rng, min(self.world.view.void, default=holders[0]))
+
+    def _return(self, rng: random.Random, absent: str) -> Iterator[Step]:
+        """Let the void member return and take its place, or that of another absent owner."""
+        others = self._others(absent)
+        yield "start", absent
+        if not rng.randrange(3):
+            yield from self._call(rng, [absent])
+        yield from self._cut_off("trust", absent)
+        yield from self._call(rng, [absent], "get")
+        driver, second = rng.sample(others, 2)
+        if rng.randrange(4):
+            yield "ring", driver, "void"
+        else:
+            yield from self._cut_off("suspect", second)
+            yield "ring", driver, "void" + second[1]
+        yield from self._end_change(rng)
+        yield from (("repair", absent, name, "x") for name in others if not rng.randrange(3))
+        yield from self._call(rng, [absent], "get")
+
+    def situations(self) -> Iterator[tuple[Hashable, int]]:
+        """Name the stage. It is dangerous if a void member has a value that the owners lack."""
+        world, view = self.world, self.world.view
+        if not view.placeholders:
+            return
+        holders = [world.nodes.get(name) for name in view.holders[PARTITION_OF["x"]]]
+        is_purged = all(node is not None and not node.record("x") for node in holders)
+        void = [node for name, node in world.nodes.items() if name in view.void]
+        has_value = any(value_in(node.record("x")) for node in void)
+        lag = max((view.epoch - node.view.epoch for node in void), default=0)
+        stage = ("void", view.is_changing, len(view.void), is_purged, has_value, min(lag, 3))
+        yield stage, 2 + is_purged + 2 * (is_purged and has_value)
