@@ -28,7 +28,6 @@ METRICS: Final = (
     "connections",
     "connections_max",
     "clock_offset_seconds",
-    "tombstones",
     "scripts_without_lua_total",
     "resp_transactions_total",
     "resp_refused_total",

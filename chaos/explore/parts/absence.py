@@ -1,7 +1,7 @@
 """Members that become void while they are away, and get their copies back.
 
-The step `ring n1 void3` stands in for `AbsenceWatch`, at any moment: the member may well be running,
-and hear of some rings only. Users must notice nothing, so the judge knows nothing of it.
+The step `ring n1 void3` stands in for `AbsenceWatch`, at any moment: the member may well be
+running, and hear of some rings only. Users must notice nothing, so the judge knows nothing of it.
 """
 
 import random
@@ -96,9 +96,12 @@ class Absence(WorldPart):
         if rng.randrange(4):
             yield "ring", driver, "void"
         else:
+            yield from self._call(rng, others, "set")
             yield from self._cut_off("suspect", second)
             yield "ring", driver, "void" + second[1]
         yield from self._end_change(rng)
+        if not rng.randrange(3):
+            yield from (("kill", driver), ("start", driver), ("pull", driver))
         yield from (("repair", absent, name, "x") for name in others if not rng.randrange(3))
         yield from self._call(rng, [absent], "get")
 

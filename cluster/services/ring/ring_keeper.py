@@ -14,6 +14,7 @@ from actors import Behaviour, Context
 from cluster.core.journal.turns import ChangesSaved
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.messages import RingAccept
+from cluster.core.ring.plan import change_text
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_consensus import RingConsensus
 from cluster.core.ring.ring_spec import RingMember, RingSpec
@@ -448,6 +449,8 @@ class RingKeeper(Behaviour[Any]):
         text = f"ring of epoch {view.epoch}, digest {view.digest:016x}: {members}"
         if view.is_changing:
             text += f"; changing to {', '.join(member.id for member in view.target)}"
+        if view.is_changing and view.placeholders:
+            text += f" ({change_text(view)})"
         if view.void:
             text += f"; void: {', '.join(sorted(view.void))}"
         if not state.owns:

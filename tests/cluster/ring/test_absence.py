@@ -1,0 +1,231 @@
+"""A node is away for long: the others purge without it, and it returns by itself."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.core.ring import absence
+from cluster.errors import Unavailable
+from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.cluster.storage.test_memory import metric
+
+pytestmark = pytest.mark.slow
+
+OPTIONS = {
+    "memory_max_bytes": 1 << 20,
+    "eviction": "none",
+    "tombstone_max_bytes": 10_000,
+    "value_max_bytes": 1_000,
+    "virtual_nodes": 256,
+}
+DISKS = {"data_dir": "disk"}
+KEPT = {f"kept:{number}": number for number in range(50)}
+DELETED = [f"deleted:{number}" for number in range(60)]
+"""Their tombstones take more than half of `tombstone_max_bytes`."""
+PURGED_S = 330
+
+
+@pytest.fixture(autouse=True)
+def _short_absences_count(monkeypatch):
+    monkeypatch.setattr(absence, "LONG_AWAY_S", absence.AWAY_S)
+
+
+async def ring_becomes(cluster, *void, at="n1"):
+    with trio.fail_after(60):
+        while True:
+            ring = await cluster.ask(at, "ring")
+            if not ring["change"] and [x["id"] for x in ring["nodes"] if x["void"]] == [*void]:
+                return ring
+            await trio.sleep(0.5)
+
+
+async def start_again(cluster, name, **options):
+    seeds = () if name == "n1" else ("n1",)
+    await cluster.start(name, seeds=seeds, **OPTIONS, **options)
+
+
+def cut_off(cluster, name):
+    return cluster.network.faults.partition(name, [x for x in cluster.names if x != name])
+
+
+@asynccontextmanager
+async def filled(nodes=3, **options):
+    async with memory_cluster(nodes, boots_max=3, **OPTIONS, **options) as cluster:
+        async with cluster.client() as cache:
+            await cache.set_many({**KEPT, **dict.fromkeys(DELETED, "old")}, consistency="ALL")
+            await cache.incr("counter", 5)
+        await trio.sleep(2)
+        yield cluster
+
+
+async def delete_without(cluster, absent):
+    await trio.sleep(8)
+    async with cluster.client(*(x for x in cluster.names if x != absent)) as cache:
+        await cache.delete_many([*DELETED, "counter"])
+
+
+async def assert_only_the_kept_keys_are_there(cluster, consistency="ALL"):
+    async with cluster.client() as cache:
+        found = await cache.get_many([*KEPT, *DELETED, "counter"], consistency=consistency)
+    assert found == KEPT
+    assert not any(await metric(cluster, "possible_data_loss_total"))
+
+
+@pytest.mark.parametrize("how", ["cut off", "with its disk", "without its disk"])
+@virtual()
+async def test_the_others_purge_and_nothing_deleted_comes_back_with_the_node(how):
+    disks = DISKS if how == "with its disk" else {}
+    async with filled(**disks) as cluster:
+        async with cluster.client() as cache, cache.lock("lock", ttl=5) as lock:
+            token = lock.token
+        faults = cut_off(cluster, "n3") if how == "cut off" else ()
+        if not faults:
+            cluster.kill("n3")
+        await delete_without(cluster, "n3")
+        await ring_becomes(cluster, "n3")
+        assert cluster.logged("n2 warning the copies of n3 are void", "no longer help")
+        assert "n3 cannot be reached" in (await cluster.ask("n1", "status"))["unsafe_reason"]
+        await trio.sleep(PURGED_S)
+        assert (await metric(cluster, "tombstone_bytes"))[:2] == [0, 0]
+        for fault in faults:
+            fault.stop()
+        if not faults:
+            await start_again(cluster, "n3", **disks)
+        await ring_becomes(cluster)
+        await cluster.serving("n3")
+        await assert_only_the_kept_keys_are_there(cluster)
+        assert await metric(cluster, "members_void") == [0, 0, 0]
+        async with cluster.only("n3") as cache, cache.lock("lock", ttl=5) as lock:
+            assert lock.token > token
+
+
+@virtual()
+async def test_a_node_is_not_ready_until_it_has_its_copies_again():
+    async with filled() as cluster:
+        cluster.kill("n3")
+        await delete_without(cluster, "n3")
+        await ring_becomes(cluster, "n3")
+        life = await cluster.start("n3", seeds=("n1",), **OPTIONS)
+        with trio.fail_after(30):
+            while not (await cluster.ask("n3", "status"))["ready"]:
+                assert not life.node.serving.is_set()
+                await trio.sleep(0.05)
+        assert (await cluster.ask("n3", "status"))["keys"] == len(KEPT)
+
+
+@virtual()
+async def test_an_absence_with_few_markers_or_one_broken_link_changes_nothing():
+    async with filled() as cluster:
+        faults = cut_off(cluster, "n3")
+        await trio.sleep(40)
+        for fault in faults:
+            fault.stop()
+        await trio.sleep(10)
+        cluster.network.faults.partition("n2", "n3")
+        await delete_without(cluster, "n3")
+        await trio.sleep(40)
+        assert (await cluster.ask("n1", "ring"))["epoch"] == 1
+
+
+@virtual()
+async def test_the_others_restart_from_their_disks_while_a_member_is_void():
+    async with filled(**DISKS, fsync_interval_s=0) as cluster:
+        cluster.kill("n3")
+        await delete_without(cluster, "n3")
+        await ring_becomes(cluster, "n3")
+        for names in (["n2"], ["n1", "n2"]):
+            for name in names:
+                cluster.kill(name)
+            for name in names:
+                await start_again(cluster, name, **DISKS, fsync_interval_s=0)
+            await cluster.serving()
+            await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
+
+
+@virtual()
+async def test_a_member_that_was_not_seen_since_a_full_stop_becomes_void():
+    async with filled(**DISKS) as cluster:
+        cluster.kill("n3")
+        async with cluster.client() as cache:
+            await cache.delete_many([*DELETED, "counter"])
+        for name in ("n1", "n2"):
+            await cluster.stop(name)
+        for name in ("n1", "n2"):
+            await start_again(cluster, name, **DISKS)
+        await ring_becomes(cluster, "n3")
+        await start_again(cluster, "n3", **DISKS)
+        await ring_becomes(cluster)
+        await assert_only_the_kept_keys_are_there(cluster)
+
+
+@virtual()
+async def test_a_void_member_that_returns_takes_over_from_a_second_absent_one():
+    async with filled(**DISKS) as cluster:
+        cluster.kill("n3")
+        await delete_without(cluster, "n3")
+        await ring_becomes(cluster, "n3")
+        cluster.kill("n2")
+        await start_again(cluster, "n3", **DISKS)
+        await ring_becomes(cluster, "n2")
+        await cluster.serving("n3")
+        await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
+
+
+@virtual()
+async def test_a_second_node_that_loses_its_memory_loses_no_write():
+    async with filled() as cluster:
+        cluster.kill("n3")
+        await delete_without(cluster, "n3")
+        await ring_becomes(cluster, "n3")
+        cluster.kill("n2")
+        await start_again(cluster, "n2")
+        await start_again(cluster, "n3")
+        await ring_becomes(cluster)
+        await cluster.serving()
+        await assert_only_the_kept_keys_are_there(cluster)
+
+
+@virtual()
+async def test_the_first_node_returns_although_it_has_neither_seed_nor_disk():
+    async with filled() as cluster:
+        cluster.kill("n1")
+        await delete_without(cluster, "n1")
+        await ring_becomes(cluster, "n1", at="n2")
+        await start_again(cluster, "n1")
+        await ring_becomes(cluster, at="n2")
+        await cluster.serving()
+        await assert_only_the_kept_keys_are_there(cluster)
+
+
+@virtual()
+async def test_a_change_that_waits_for_the_absent_member_is_cancelled():
+    async with filled(4) as cluster:
+        await cluster.ask("n1", "change", weights="n2=2")
+        cluster.kill("n3")
+        await delete_without(cluster, "n3")
+        async with cluster.client() as cache:
+            await cache.delete_many([f"more:{number}" for number in range(60)])
+        ring = await ring_becomes(cluster, "n3")
+        assert cluster.logged("cancelled the ring change: it cannot end without n3")
+        assert {each["weight"] for each in ring["nodes"]} == {1.0}
+        await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
+
+
+@pytest.mark.parametrize("change", [{"replace": "n3=n4"}, {"remove": "n3", "force": True}])
+@virtual()
+async def test_a_void_member_can_be_replaced_or_removed(change):
+    async with filled() as cluster:
+        cluster.kill("n3")
+        await delete_without(cluster, "n3")
+        await ring_becomes(cluster, "n3")
+        await start_again(cluster, "n4")
+        await cluster.wait_reachable("n1", "n2", "n4")
+        with pytest.raises(Unavailable, match="n3 cannot be reached"):
+            await cluster.ask("n1", "change", join="n4")
+        planned = await cluster.ask("n1", "change", **change)
+        assert (planned["remove"], planned["lost_partitions"]) == (["n3"], 0)
+        ring = await ring_becomes(cluster)
+        assert "n3" not in [each["id"] for each in ring["nodes"]]
+        await assert_only_the_kept_keys_are_there(cluster)
