@@ -3,6 +3,7 @@
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from math import inf
 from typing import Final, TypeVar
 
 import attrs
@@ -48,7 +49,7 @@ from cluster.process.descriptors import ConnectionBudget
 from cluster.services.asking import ask
 from cluster.services.history.history_keeper import HistoryKeeper
 from cluster.services.messages.peers import GetMembers, Members
-from cluster.services.ring.absence_requests import AbsenceRequests
+from cluster.services.ring.absence_tender import ABSENCE_TENDER, AbsenceTender
 from cluster.services.ring.automation import RING_TENDER, RingAutomation
 from cluster.services.ring.ring_keeper import FIRST_STARTUP_WAIT_S
 
@@ -104,7 +105,9 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: BootRows) -> Supe
         specs.append(ChildSpec("resp", lambda: _resp(wiring, gateway, channels)))
     if gateway.faults is not None:
         specs.append(ChildSpec(LAG_INJECTOR, lambda: _lag_injector(wiring, gateway.faults)))
-    specs.append(ChildSpec(RING_TENDER, lambda: _ring_tender(wiring)))
+    specs.append(ChildSpec(ABSENCE_TENDER, lambda: _absence_tender(wiring)))
+    if wiring.config.join or wiring.config.remove_dead_after_s is not None:
+        specs.append(ChildSpec(RING_TENDER, lambda: _ring_tender(wiring)))
     return SupervisorSpec("", tuple(specs))
 
 
@@ -116,15 +119,20 @@ def _lag_injector(wiring: Wiring, faults: NodeFaults | None) -> LagInjector:
     return LagInjector(partial(_control(wiring, faults).learn, wiring.config.request_timeout_s))
 
 
-def _ring_tender(wiring: Wiring) -> RingAutomation:
+def _absence_tender(wiring: Wiring) -> AbsenceTender:
     config = wiring.config
-    watch = AbsenceWatch(config.tombstone_max_bytes, has_memory_limit=bool(config.memory_max_bytes))
+    # Without comparisons nothing is purged, with or without an absent member.
+    marker_bytes_max = inf if config.no_anti_entropy else config.tombstone_max_bytes
+    watch = AbsenceWatch(marker_bytes_max, has_memory_limit=bool(config.memory_max_bytes))
+    return AbsenceTender(wiring.node, watch)
+
+
+def _ring_tender(wiring: Wiring) -> RingAutomation:
     return RingAutomation(
         wiring.node,
         _control(wiring).answer,
-        AbsenceRequests(wiring.node, watch, has_detector=config.membership == "swim"),
-        joins=config.join,
-        remove_after_s=config.remove_dead_after_s,
+        joins=wiring.config.join,
+        remove_after_s=wiring.config.remove_dead_after_s,
     )
 
 

@@ -279,8 +279,8 @@ def _void(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
     if not void:
         return
     advice = (
-        f"start {named(void, ', ')} again, with or without the disk: the copies come back by "
-        "themselves; until then, stop no other node"
+        "a void member that runs gets its copies back by itself, with or without its disk; until "
+        "then, stop no other node"
     )
     headline = nodes_that(void, "has no copies that count", "have no copies that count")
     wrong = named(map(void_text, void))

@@ -155,7 +155,7 @@ def test_a_void_member_is_named_with_what_that_costs():
     assert word == "LOOK"
     assert seen.startswith("the copies of n3 are void")
     assert "disk no longer help if another node is lost" in seen
-    assert advice.startswith("start n3 again, with or without the disk")
+    assert "gets its copies back by itself" in advice
 
 
 @pytest.mark.parametrize(("tombstone_mib", "is_blamed"), [(40, False), (112, True)])

@@ -10,7 +10,7 @@ from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import unquoted
-from cluster.core.ring.waiting import waiting_advice, waiting_text
+from cluster.core.ring.waiting import void_text, waiting_advice, waiting_text
 from cluster.diagnosis.answers import Answer, database_text, holder_of_ordered, memory_of, ring_text
 from cluster.parsing.values import between, size_text, whole
 
@@ -174,6 +174,9 @@ async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
     columns = ("copies", "primaries", "weight")  # nodes of earlier releases send no weight
     rows = [(each["id"], *map(each.get, columns)) for each in body["nodes"]]
     shell.output.table(["node", *columns], rows, title)
+    for each in body["nodes"]:
+        if each.get("void"):
+            shell.output.line(void_text(each["id"]))
     if change := body.get("change"):
         done = 100 * (change["partitions"] - change["to_go"]) // max(1, change["partitions"])
         waiting = waiting_line(change)

@@ -317,7 +317,7 @@ class VotingCopies:
         if not all(node in valid and not valid[node].warming for node in sources):
             return None
         votes = len(sources) + ((copies.current & ~copies.warming) >> partition & 1)
-        is_lost = votes < sources_needed(owners)
+        is_lost = votes <= owners - self._view.quorum_size  # then a majority may be among the rest
         if is_lost and not self._view.loss:
             return None
         self._set(attrs.evolve(copies, unpulled=copies.unpulled & ~(1 << partition)))

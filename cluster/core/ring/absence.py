@@ -15,7 +15,7 @@ Times and sizes decide only when a change is requested. Any member may request o
 the ring lets one request win. docs/protocol/absence.md describes the whole course.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from typing import Final
 
 import attrs
@@ -28,6 +28,11 @@ from cluster.core.values import NodeId, quorum
 LONG_AWAY_S: Final = 60.0
 """Least absence for which a member becomes void. Markers wait longer than that for their purge
 anyway, and a restart is shorter."""
+
+RETURN_AGAIN_S: Final = 15.0
+RETURN_AGAIN_S_MAX: Final = 600.0
+"""How long a void member has to stay reachable after a return that failed. The time doubles with
+each failure: every ring change makes purging begin again, which takes minutes."""
 
 
 @attrs.frozen
@@ -69,11 +74,11 @@ class Observation:
 class AbsenceWatch:
     """Follows the absences of members, and finds the ring change that is due for them."""
 
-    def __init__(self, marker_bytes_max: int, *, has_memory_limit: bool) -> None:
+    def __init__(self, marker_bytes_max: float, *, has_memory_limit: bool) -> None:
         """Start without any absence.
 
         Args:
-            marker_bytes_max: the option `--tombstone-bytes-max`.
+            marker_bytes_max: the option `--tombstone-bytes-max`; infinite: request no voiding.
             has_memory_limit: whether markers beyond that size take the room of values.
         """
         self._marker_bytes_max: Final = marker_bytes_max
@@ -81,45 +86,63 @@ class AbsenceWatch:
         self._epoch = 0
         self._lost_since: dict[NodeId, float] = {}
         """By lost member: since when it is lost in the current ring."""
+        self._back_since: dict[NodeId, float] = {}
+        """By reachable void member: since when it is reachable in the current ring."""
         self._usual_bytes: dict[NodeId, int] = {}
         """By member: the memory of the markers when it was last reachable."""
 
     def due(self, view: RingView, seen: Observation) -> BeginChange | EndChange | None:
         """Take an observation, and return the request that follows from it, if any."""
-        away_s = self._note(view, seen)
+        self._note(view, seen)
+        away_s = {node: seen.now_s - since for node, since in self._lost_since.items()}
         away = {node for node, seconds in away_s.items() if seconds >= AWAY_S or seen.is_hasty}
         is_pressing = any(
             seen.is_hasty or self._presses(node, away_s[node], seen) for node in away - view.void
         )
         if view.is_changing:
             return _why_cancel(view, seen, away, is_pressing=is_pressing)
-        has_returned = not view.void.isdisjoint(seen.reachable)
+        is_needed = not away.issubset(view.void)
+        patience_s = 0.0 if is_needed or seen.is_hasty else _return_patience_s(view)
+        has_returned = any(seen.now_s - since >= patience_s for since in self._back_since.values())
         if (is_pressing or has_returned) and _are_others_ready(view, seen, away):
             return change_without(view, away)
         return None
 
-    def _note(self, view: RingView, seen: Observation) -> Mapping[NodeId, float]:
-        """Update the absences. Returns for how many seconds each lost member has been away."""
+    def _note(self, view: RingView, seen: Observation) -> None:
+        """Note which members are lost or back, and the usual memory of the markers."""
         if view.epoch != self._epoch:
             # Each ring gets its time: a change that was cancelled does not begin again at once.
             self._epoch = view.epoch
             self._lost_since.clear()
+            self._back_since.clear()
         members = [each.id for each in view.members]
         self._lost_since = {
             node: self._lost_since.get(node, seen.now_s) for node in members if node in seen.lost
+        }
+        self._back_since = {
+            node: self._back_since.get(node, seen.now_s)
+            for node in view.void.intersection(seen.reachable)
         }
         self._usual_bytes = {
             node: seen.marker_bytes if node in seen.reachable else self._usual_bytes.get(node, 0)
             for node in members
         }
-        return {node: seen.now_s - since for node, since in self._lost_since.items()}
 
     def _presses(self, node: NodeId, away_s: float, seen: Observation) -> bool:
         """Whether the markers have grown so much in a member's absence that purging must go on."""
-        allowed_bytes = self._usual_bytes[node] + self._marker_bytes_max // 2
+        allowed_bytes = self._usual_bytes[node] + self._marker_bytes_max / 2
         if self._has_memory_limit:
             allowed_bytes = min(allowed_bytes, self._marker_bytes_max)
         return away_s >= LONG_AWAY_S and seen.marker_bytes > allowed_bytes
+
+
+def _return_patience_s(view: RingView) -> float:
+    """Return how long a void member has to be reachable before its return begins."""
+    # The table has taken effect one epoch after its number. Each cancelled change has added two.
+    failures = (view.epoch - view.table_number - 1) // 2
+    if not failures:
+        return 0.0
+    return min(RETURN_AGAIN_S * 2.0 ** min(failures - 1, 10), RETURN_AGAIN_S_MAX)
 
 
 def _why_cancel(

@@ -214,7 +214,10 @@ def _check_target(ring: RingSpec, target: RingTarget, reports: Reports) -> None:
                 + (", or remove it in the same change" if each.id in away else "")
             )
         if each.is_void:
-            raise NotNowError(f"{each.id} has just returned: wait until it has its copies again")
+            raise NotNowError(
+                f"{each.id} has returned, and has no copies yet: wait for them; if other members "
+                "are away, start those under their names, empty if their disks are lost"
+            )
         if unfit := reports[each.id].unfit:
             raise ChangeRefusedError(f"{each.id} cannot own a part of this ring: {unfit}")
 
@@ -232,7 +235,7 @@ def _lost_partitions(changing: RingView) -> int:
     return sum(
         partitions
         for holders, partitions in Counter(changing.holders).items()
-        if len(removed.intersection(holders)) >= quorum(len(holders))
+        if len(removed.intersection(holders)) >= changing.quorum_size
     )
 
 

@@ -107,7 +107,8 @@ class DiskRecovery:
             is_known = view.table_number == before.table_number or (
                 was_source and view.table_number == before.epoch
             )
-            self.note_dropped(dropped, sets_aside=not is_known)
+            # A member becomes void only when the other owners have everything on their disks.
+            self.note_dropped(dropped, sets_aside=not is_known and self._own not in view.void)
         self.copies.enter_ring(view)
 
     def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:

@@ -1,6 +1,4 @@
-"""An actor that requests ring changes by itself.
-
-On every node it follows long absences of members; see `absence_requests`.
+"""An actor that requests ring changes by itself, if options of its node say so.
 
 With `--join`, it requests partitions until the node owns some. It does so only once in a boot, so
 that a node that was told to leave stays away. With `--remove-dead-after`, it requests the removal
@@ -19,18 +17,19 @@ from cluster.core.membership.absent_members import AbsentMembers
 from cluster.core.ring.ring import RingView
 from cluster.errors import ClusterError, Unavailable
 from cluster.services.asking import ask
-from cluster.services.messages.peers import STATE_ALIVE, GetMembers, Members
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.ring_keeper import GetRing
 from cluster.services.node_context import NodeContext
-from cluster.services.ring.absence_requests import ASK_TIMEOUT_S, DECIDE_TIMEOUT_S, AbsenceRequests
 
 RING_TENDER: Final = "ring_tender"
 """Name of the actor."""
 LOOK_S: Final = 1.0
-CALM_LOOK_S: Final = 5.0
-"""How often to check whether a change is needed; and how often while no change can be due soon."""
+"""How often to check whether a change is needed."""
 AGAIN_S_MAX: Final = 60.0
 """Longest wait before a refused request is repeated."""
+ASK_TIMEOUT_S: Final = 5.0
+DECIDE_TIMEOUT_S: Final = 15.0
+"""Longest wait for a decision. Even a majority that is slow to answer decides within 10 s."""
 
 Answer: TypeAlias = Callable[[str, Mapping[str, Any], float], Awaitable[Any]]
 """Answers a control topic, given its arguments and a timeout in seconds."""
@@ -49,30 +48,22 @@ class _Looked:
 
 
 class RingAutomation(Behaviour[Any]):
-    """The actor that requests ring changes by itself; see the module."""
+    """The actor that requests ring changes as the options say; see the module."""
 
     def __init__(
-        self,
-        node: NodeContext,
-        answer: Answer,
-        long_absences: AbsenceRequests,
-        *,
-        joins: bool,
-        remove_after_s: float | None,
+        self, node: NodeContext, answer: Answer, *, joins: bool, remove_after_s: float | None
     ) -> None:
         """Creates the actor.
 
         Args:
             node: this node.
             answer: answers control topics at this node.
-            long_absences: requests the changes for members that are away for long.
             joins: whether the node should own partitions.
             remove_after_s: how long a member may be unreachable before it is removed; None for
                 ever.
         """
         self._node: Final = node
         self._answer: Final = answer
-        self._long_absences: Final = long_absences
         self._joins = joins
         self._absences = (
             None if remove_after_s is None else AbsentMembers(node.node_id, remove_after_s)
@@ -95,23 +86,19 @@ class RingAutomation(Behaviour[Any]):
         wish: dict[str, Any] = {}
         try:
             view = (await ask(self._node, "ring_keeper", GetRing(), ASK_TIMEOUT_S)).view
-            if view is None:
-                return LOOK_S
-            known = await ask(self._node, "peers", GetMembers(), ASK_TIMEOUT_S)
-            is_calm = await self._long_absences.look(view, known)
-            wish = self._due_change(view, known)
+            if view is not None:
+                wish = await self._due_change(view)
             if wish:
                 made = await self._answer("change", wish, DECIDE_TIMEOUT_S)
                 self._node.log("info", f"requested a ring change automatically: {made['text']}")
         except ClusterError as error:
             level = "info" if isinstance(error, Unavailable) else "warning"
-            how = f" by {wish}" if wish else ""
-            self._node.log(level, f"would change the ring{how}: {error}")
+            self._node.log(level, f"would change the ring by {wish or 'nothing'}: {error}")
             return LOOK_S + self._delays.next_delay()
         self._delays.reset()
-        return CALM_LOOK_S if is_calm and not self._joins and self._absences is None else LOOK_S
+        return LOOK_S
 
-    def _due_change(self, view: RingView, known: Members) -> dict[str, Any]:
+    async def _due_change(self, view: RingView) -> dict[str, Any]:
         """The arguments for the topic `change`; empty if no change is needed."""
         own = self._node.node_id
         owns = any(each.id == own for each in view.members)
@@ -122,6 +109,7 @@ class RingAutomation(Behaviour[Any]):
             return {"join": [own]} if self._joins else {}
         if self._absences is None:
             return {}
+        known = await ask(self._node, "peers", GetMembers(), ASK_TIMEOUT_S)
         there = {each.id for each in known if each.state == STATE_ALIVE}
         members = {each.id: each.id in there for each in view.members}
         gone = self._absences.given_up(self._node.environment.now(), members)

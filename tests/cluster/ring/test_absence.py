@@ -97,6 +97,8 @@ async def test_the_others_purge_and_nothing_deleted_comes_back_with_the_node(how
         await cluster.serving("n3")
         await assert_only_the_kept_keys_are_there(cluster)
         assert await metric(cluster, "members_void") == [0, 0, 0]
+        if disks:
+            assert (await cluster.ask("n3", "status"))["disk"]["set_aside_bytes"] == 0
         async with cluster.only("n3") as cache, cache.lock("lock", ttl=5) as lock:
             assert lock.token > token
 
@@ -171,6 +173,32 @@ async def test_a_void_member_that_returns_takes_over_from_a_second_absent_one():
         await ring_becomes(cluster, "n2")
         await cluster.serving("n3")
         await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
+
+
+@virtual()
+async def test_two_void_members_of_five_take_over_from_two_others():
+    async with filled(5, replication_factor=5) as cluster:
+        faults = cluster.network.faults.partition(["n4", "n5"], ["n1", "n2", "n3"])
+        await trio.sleep(15)
+        async with cluster.client("n1") as cache:
+            await cache.delete_many([*DELETED, "counter"])
+        await ring_becomes(cluster, "n4", "n5")
+        cluster.kill("n2")
+        cluster.kill("n3")
+        for fault in faults:
+            fault.stop()
+        await ring_becomes(cluster, "n2", "n3")
+        await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
+
+
+@pytest.mark.parametrize("options", [{"membership": "static"}, {"no_anti_entropy": True}])
+@virtual()
+async def test_no_member_becomes_void_without_a_failure_detector_or_without_purging(options):
+    async with filled(**options) as cluster:
+        cluster.kill("n3")
+        await delete_without(cluster, "n3")
+        await trio.sleep(40)
+        assert (await cluster.ask("n1", "ring"))["epoch"] == 1
 
 
 @virtual()

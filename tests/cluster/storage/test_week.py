@@ -16,7 +16,7 @@ from actors.testing import virtual
 from cluster.services.history import history_keeper
 from cluster.services.replicator import digest_answers
 from cluster.services.replicator.messaging import timers
-from cluster.services.ring import automation
+from cluster.services.ring import absence_tender
 from tests.cluster.kit.memory_cluster import generator, memory_cluster
 from tests.cluster.storage.test_memory import metric
 
@@ -100,7 +100,7 @@ async def test_the_hit_rate_stays_flat_for_a_week(monkeypatch):
     monkeypatch.setattr(history_keeper, "STEP_MS", int(BACKGROUND_S) * 1000)
     monkeypatch.setattr(timers, "EXPIRE_INTERVAL_MAX_S", BACKGROUND_S)
     monkeypatch.setattr(digest_answers, "PURGE_INTERVAL_S", BACKGROUND_S)
-    monkeypatch.setattr(automation, "CALM_LOOK_S", BACKGROUND_S)
+    monkeypatch.setattr(absence_tender, "CALM_LOOK_S", BACKGROUND_S)
     async with memory_cluster(3, **OPTIONS) as cluster:
         site = Site(generator(1))
         rates = []

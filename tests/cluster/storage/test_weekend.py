@@ -1,8 +1,9 @@
 """A node fails on Friday evening and returns on Monday morning, under a steady load.
 
 A visitor comes every ten minutes. It calls a cached function, passes a rate limit, takes a lock,
-deletes keys, and pushes and pops a task in an ordered database. Without purging, their markers would
-fill the nodes within hours. The background work of the nodes is rare, so that the test takes minutes.
+deletes keys, and pushes and pops a task in an ordered database. Without purging, their markers
+would fill the nodes within hours. The background work of the nodes is rare, so that the test takes
+minutes.
 """
 
 from statistics import mean
@@ -15,7 +16,7 @@ from cluster.client.limiting import RateLimit
 from cluster.services.history import history_keeper
 from cluster.services.replicator import digest_answers
 from cluster.services.replicator.messaging import timers
-from cluster.services.ring import automation
+from cluster.services.ring import absence_tender
 from tests.cluster.kit.memory_cluster import generator, memory_cluster
 from tests.cluster.ring.test_absence import ring_becomes
 from tests.cluster.storage.test_memory import metric
@@ -30,7 +31,7 @@ OPTIONS = {
     "tombstone_max_bytes": 100_000,
     "value_max_bytes": 4_000,
     "virtual_nodes": 256,
-    "membership": "static",
+    "probe_interval_s": 60.0,
     "sync_interval_s": BACKGROUND_S,
     "resp": "0.0.0.0:6379",
 }
@@ -63,7 +64,7 @@ class Site:
             await cache.delete_many(fragments(number))
         async with self.cluster.redis_link(f"worker-{number}", lambda: ["n1"]) as link:
             await link.open("n1")
-            task = b"%d" % number * 200
+            task = f"task {number} " * 50
             commands = [["SELECT", 16], ["RPUSH", "tasks", task], ["LPOP", "tasks"]]
             assert (await link.ask(commands, 10))[1:] == [1, task]
 
@@ -103,13 +104,13 @@ async def test_memory_and_hit_rate_stay_flat_while_a_node_is_away(monkeypatch, m
     monkeypatch.setattr(history_keeper, "STEP_MS", int(BACKGROUND_S) * 1000)
     monkeypatch.setattr(timers, "EXPIRE_INTERVAL_MAX_S", BACKGROUND_S)
     monkeypatch.setattr(digest_answers, "PURGE_INTERVAL_S", BACKGROUND_S)
-    monkeypatch.setattr(automation, "LOOK_S", 30.0)
-    monkeypatch.setattr(automation, "CALM_LOOK_S", 30.0)
+    monkeypatch.setattr(absence_tender, "LOOK_S", 30.0)
+    monkeypatch.setattr(absence_tender, "CALM_LOOK_S", 30.0)
     async with memory_cluster(3, boots_max=3, **OPTIONS, **memory) as cluster:
         site = Site(cluster)
         await site.visit()
         faults = cluster.network.faults.partition("n3", ["n1", "n2"])
-        await trio.sleep(60)
+        await trio.sleep(VISIT_S)
         rates, sizes = zip(*[await site.run_span() for _ in range(SPANS)], strict=True)
         print("hit rates:", *(f"{each:.2f}" for each in rates))  # noqa: T201
         print("kB:", *(each // 1000 for each in sizes))  # noqa: T201
@@ -118,7 +119,7 @@ async def test_memory_and_hit_rate_stay_flat_while_a_node_is_away(monkeypatch, m
         assert (await metric(cluster, "members_void"))[:2] == [1, 1]
         for fault in faults:
             fault.stop()
-        await trio.sleep(120)
+        await trio.sleep(VISIT_S)
         await ring_becomes(cluster)
         async with cluster.client() as cache:
             assert await cache.get_many(fragments(2), consistency="ALL") == {}

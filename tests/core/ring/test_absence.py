@@ -144,6 +144,15 @@ def test_a_cancelled_change_does_not_begin_again_at_once():
     assert watch.due(view, seen(view, 2 * LONG_AWAY_S + 1, ROOM, ["n3"]))
 
 
+def test_a_member_whose_returns_fail_has_to_stay_ever_longer_unless_it_is_needed():
+    view = voided(ring(), "n3")
+    for patience_s in (15, 30, 60, 120, 240, 480, 600, 600):
+        view = RingView.of(cancel(begun(view).spec))
+        assert due_after(view, patience_s - 1, 0) is None
+        assert void_after(due_after(view, patience_s, 0)) == []
+    assert void_after(due_after(view, AWAY_S, 0, lost=["n2"])) == ["n2"]
+
+
 def test_the_driver_finishes_without_a_report_of_the_void_member():
     voiding, driver = begun(ring(), "n3"), ChangeDriver("n1", 1)
     driver.up("n2", 1)
