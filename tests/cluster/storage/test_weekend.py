@@ -14,6 +14,7 @@ import trio
 from actors.testing import virtual
 from cluster.client.limiting import RateLimit
 from cluster.services.history import history_keeper
+from cluster.services.membership import link
 from cluster.services.replicator import digest_answers
 from cluster.services.replicator.messaging import timers
 from cluster.services.ring import absence_tender
@@ -62,11 +63,11 @@ class Site:
                 self.token = lock.token
             await cache.set_many(dict.fromkeys(fragments(number + 1), "fragment"))
             await cache.delete_many(fragments(number))
-        async with self.cluster.redis_link(f"worker-{number}", lambda: ["n1"]) as link:
-            await link.open("n1")
+        async with self.cluster.redis_link(f"worker-{number}", lambda: ["n1"]) as worker:
+            await worker.open("n1")
             task = f"task {number} " * 50
             commands = [["SELECT", 16], ["RPUSH", "tasks", task], ["LPOP", "tasks"]]
-            assert (await link.ask(commands, 10))[1:] == [1, task]
+            assert (await worker.ask(commands, 10))[1:] == [1, task]
 
     async def _render(self):
         self.misses += 1
@@ -106,10 +107,11 @@ async def test_memory_and_hit_rate_stay_flat_while_a_node_is_away(monkeypatch, m
     monkeypatch.setattr(digest_answers, "PURGE_INTERVAL_S", BACKGROUND_S)
     monkeypatch.setattr(absence_tender, "LOOK_S", 30.0)
     monkeypatch.setattr(absence_tender, "CALM_LOOK_S", 30.0)
+    monkeypatch.setattr(link, "REDIAL_MAX_S", 60.0)
     async with memory_cluster(3, boots_max=3, **OPTIONS, **memory) as cluster:
         site = Site(cluster)
         await site.visit()
-        faults = cluster.network.faults.partition("n3", ["n1", "n2"])
+        cluster.kill("n3")
         await trio.sleep(VISIT_S)
         rates, sizes = zip(*[await site.run_span() for _ in range(SPANS)], strict=True)
         print("hit rates:", *(f"{each:.2f}" for each in rates))  # noqa: T201
@@ -117,8 +119,7 @@ async def test_memory_and_hit_rate_stay_flat_while_a_node_is_away(monkeypatch, m
         assert mean(rates[-4:]) == pytest.approx(mean(rates[1:5]), abs=0.03), rates
         assert max(sizes[-4:]) < 1.1 * max(sizes[1:5]), sizes
         assert (await metric(cluster, "members_void"))[:2] == [1, 1]
-        for fault in faults:
-            fault.stop()
+        await cluster.start("n3", seeds=("n1",), **OPTIONS, **memory)
         await trio.sleep(VISIT_S)
         await ring_becomes(cluster)
         async with cluster.client() as cache:
