@@ -16,7 +16,8 @@ Reads without a version raise the floor too:
   another value.
 
 After a node was restarted empty, a floor that only one owner may hold no longer counts. A version
-of level LINEARIZABLE no longer counts once the key may have been purged.
+of level LINEARIZABLE no longer counts once the key may have been purged. The misses of
+`unknown_to_a_majority` are left out.
 
 A touch answers whether there was a value, but not which one. If it finds none, it counts as a read
 of an absent key. If it finds one, some value at the floor or above must have been there; that
@@ -33,6 +34,7 @@ import attrs
 
 from chaos.checkers.key_history import UNKNOWN_STAMP, KeyHistory
 from chaos.checkers.levels import ONE_OWNER
+from chaos.checkers.reads_and_writes.unknown_to_a_majority import excused_misses
 from chaos.history.operations import Action, Operation, OperationOutcome
 
 Number = Callable[[Operation], int]
@@ -138,6 +140,7 @@ def conflicts(
     written, all_ = _Floors(history), _Floors(history)
     by_completion = sorted(operations, key=_completion)
     raised: dict[int, Floor | None] = {}
+    excused = excused_misses(history)
     done = 0
     for operation in operations:
         while by_completion[done].complete_s < operation.invoke_s:
@@ -148,7 +151,7 @@ def conflicts(
                 all_.lift(weight(earlier), floor)
                 if earlier.is_write:
                     written.lift(weight(earlier), floor)
-        if operation.outcome is not OperationOutcome.OK:
+        if operation.outcome is not OperationOutcome.OK or operation.number in excused:
             continue
         asked = share(operation)
         by_write = written.under(asked, operation) if asked else None

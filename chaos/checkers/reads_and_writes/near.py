@@ -25,11 +25,10 @@ def check(history: KeyHistory) -> list[Violation]:
     if not any(one.near_s for one in history.operations):
         return []
     by_lease = _with(history, map(_begun_earlier, history.operations))
-    own = _with(history, map(_at_one, history.operations))
     found = [
         *regularity.check(by_lease),
         *resurrection.check(by_lease),
-        *sessions.check(own),
+        *sessions.check(history),
     ]
     found = [
         each for each in found if max(each.operations, key=lambda one: one.complete_s).near_s
@@ -46,10 +45,6 @@ def check(history: KeyHistory) -> list[Violation]:
 
 def _begun_earlier(one: Operation) -> Operation:
     return attrs.evolve(one, invoke_s=one.invoke_s - one.near_s) if one.near_s else one
-
-
-def _at_one(one: Operation) -> Operation:
-    return attrs.evolve(one, level="ONE") if one.near_s else one
 
 
 def _with(history: KeyHistory, operations: Iterator[Operation]) -> KeyHistory:

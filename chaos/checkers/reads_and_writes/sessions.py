@@ -1,8 +1,9 @@
 """Session guarantees at ONE: read your writes, and monotonic reads (Terry et al., 1994).
 
 A read at ONE asks one owner, which may be outdated. But within one session of a client it answers
-nothing older than what that session has written or read before, at any level. Other checkers hold
-reads at QUORUM and ALL to stricter promises, except that these reads may miss writes at ONE.
+nothing older than what that session has written or read before, at any level. If it may be ahead
+of a majority, it may get a miss (`unknown_to_a_majority`). Other checkers hold reads at
+QUORUM and ALL to stricter promises, except that these reads may miss writes at ONE.
 The connections of Redis clients are judged by `own_writes`.
 """
 
@@ -39,7 +40,8 @@ def _of_session(history: KeyHistory, own: list[Operation]) -> list[Violation]:
 
 
 def _is_read_at_one(operation: Operation) -> bool:
-    return operation.action is Action.GET and operation.level == "ONE"
+    """Whether an operation is a read at ONE, or one from a near cache, which promises the same."""
+    return operation.action is Action.GET and (operation.level == "ONE" or bool(operation.near_s))
 
 
 def _seen(operation: Operation) -> int:

@@ -121,6 +121,7 @@ class ClientCore:
 
         # These parts send requests to coordinators, and take their answers.
         self._operations = OperationsInFlight(
+            self.session,
             self._router, self._links, self._slow_nodes, rng, now, self.actions, in_flight_max,
             session_id,
         )  # fmt: skip

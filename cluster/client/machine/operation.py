@@ -89,10 +89,12 @@ class BatchOperation:
     epoch: int = attrs.field(init=False, default=0)
     done: bool = attrs.field(init=False, default=False)
     """Whether every key has its outcome, or the caller has left."""
-    sought: dict[int, bytes] | None = attrs.field(init=False, default=None)
-    """Keys of a read or touch at ONE for which all owners are asked, because earlier answers were
-    older than what the session has seen: that stamp, by index of the key.
-    """
+    marks: Sequence[bytes] = attrs.field(init=False, default=())
+    """At level ONE: what the session had seen of each key when it began; see `SeenStamps`."""
+    has_stale_answer: bool = attrs.field(init=False, default=False)
+    """Whether an owner has answered something older than one of these marks."""
+    at_quorum: frozenset[int] = attrs.field(init=False, default=frozenset())
+    """The keys, by index, for which a majority is asked after that; see `KeyPlacement`."""
     tried: dict[int, bytes] = attrs.field(init=False, factory=dict)
     """The stamps with which the direct path has tried to write a key, by its index, the latest
     last. An owner may have stored one of them, so the coordinator that continues the write gets
@@ -133,10 +135,14 @@ class BatchOperation:
         """Make the wire message for some of the keys, or for all (None)."""
         raise NotImplementedError
 
+    def is_searching(self, indices: Sequence[int]) -> bool:
+        """Whether keys go from owner to owner after a stale answer, with a majority yet to ask."""
+        return self.has_stale_answer and not self.at_quorum.issuperset(indices)
+
     def _level_of(self, indices: Sequence[int] | None) -> Level:
-        """Return the level for a request; keys in `sought` are requested separately, at ALL."""
+        """Return the level for a request of these keys."""
         first = 0 if indices is None else indices[0]
-        return Level.ALL if self.sought and first in self.sought else self.level
+        return max(self.level, Level.QUORUM) if first in self.at_quorum else self.level
 
     def try_with(self, stamp: Stamp, indices: Sequence[int]) -> None:
         """Note a stamp with which the direct path tries to write these keys.
@@ -210,7 +216,7 @@ class ReadOperation(BatchOperation):
     def request(self, request_id: int, indices: Sequence[int] | None) -> Read:
         """Make a `Read`."""
         keys = self.keys if indices is None else rows(self.keys, indices)
-        level = self._level_of(indices) if self.sought else self.level
+        level = self._level_of(indices) if self.at_quorum else self.level
         known = [self.known[:STAMP_BYTES]] if self.known else []
         return Read(request_id, level, self.deadline, keys, self.trace, known)
 

@@ -10,10 +10,12 @@ A mark is the stamp of a record, followed by its flags and expiry if it is a tom
 Owners purge such a record in the end. After that the answer "absent" is not older than the mark.
 
 Any other record may disappear as well, without the session knowing it: another client deletes it or
-makes it expire, or it is evicted, and then its tombstone or marker is purged. So "absent" is
-accepted if all owners answer so, and none of them has lost its memory since the record was stamped
-(`was_forgotten`). Then no owner has the record, or has just lost it in a restart. A majority is not
-enough: the only owner with the record may be outside of it.
+makes it expire, or it is evicted, and then its tombstone or marker is purged. Or it was only at an
+owner that is away. So a majority has the last word (`conclude`). If that has nothing as new as the
+mark, the caller gets a miss. The stamp stays, so that no older value follows.
+
+"Absent" has no stamp, and an owner that was cut off may still hold a value that the others have
+evicted. So after a miss, only a majority can bring back the value of the mark (`is_stale`).
 
 Stamps of level LINEARIZABLE are above all others (`core.storage.clock`), and a key stops being a
 register when it is deleted and purged. So an ordinary record may be newer than the mark of a
@@ -27,6 +29,7 @@ from typing import Final
 
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
+from cluster.core.storage.sealing import ends_by_its_ballot
 from cluster.core.values import COUNTER_BITS
 
 KEYS_REMEMBERED: Final = 10_000
@@ -36,6 +39,15 @@ _NOTHING: Final = b""
 _TOMBSTONE: Final = bytes((rec.TOMBSTONE,))
 _EXPIRES: Final = bytes((rec.EXPIRES,))
 _EXPIRY_END: Final = rec.HEADER_BYTES + rec.EXPIRY_BYTES
+
+_MISSED: Final = _EXPIRES + b"\xff" * rec.EXPIRY_BYTES
+"""Ends a mark after a miss that may be older or newer than it. That is an expiry which never comes,
+and above all others, so neither "absent" nor the value is taken from a single owner.
+"""
+_UNSEALED: Final = _EXPIRES
+"""Ends the mark of a register of which only the expiry marker was seen, from an owner that may have
+missed a touch. That is an expiry which has passed, and below all others.
+"""
 
 
 class SeenStamps:
@@ -93,21 +105,23 @@ class SeenStamps:
         """Note the records that a caller gets."""
         young, old, newest = self._young, self._old, self._newest
         for key, record in zip(keys, records, strict=True):
+            known = young.get(key) or old.get(key, _NOTHING)
             if record is None:
+                if known and not self._may_be_gone(known):
+                    young[key] = known[:STAMP_BYTES] + _MISSED
                 continue
             mark = record[:STAMP_BYTES]
             flags = record[rec.FLAGS_AT]
-            if flags >= rec.TOMBSTONE:
-                mark += _TOMBSTONE
+            if not flags & rec.ENCODING_MASK:
+                mark += _ending_without_value(record)
             elif flags >= rec.EXPIRES:
                 mark += _EXPIRES + record[rec.HEADER_BYTES : _EXPIRY_END]
-            known = young.get(key) or old.get(key, _NOTHING)
             if mark >= known:
                 young[key] = mark
                 if mark > newest:
                     self._newest = newest = mark
-            elif _outdates(mark, known):
-                young[key] = mark
+            else:
+                self._read_below(key, record, mark, known)
         if len(young) >= self._limit:
             self._age()
 
@@ -121,39 +135,45 @@ class SeenStamps:
         if len(self._young) >= self._limit:
             self._age()
 
-    def is_stale(self, key: bytes, record: bytes | None) -> bool:
-        """Whether an owner's answer is older than what this session has seen of the key."""
-        mark = self._young.get(key) or self._old.get(key)
-        if mark is None:
+    def mark_of(self, key: bytes) -> bytes:
+        """Return the mark of a key; empty: the session has not seen it."""
+        return self._young.get(key) or self._old.get(key, _NOTHING)
+
+    def is_older(self, mark: bytes, record: bytes | None) -> bool:
+        """Whether a record or its stamp is below a mark. "Absent" is, unless the mark may end."""
+        if not mark:
             return False
         if record is not None:
             return record[:STAMP_BYTES] < mark[:STAMP_BYTES]
         return not self._may_be_gone(mark)
 
-    def mark_of(self, key: bytes) -> bytes:
-        """Return the mark of a key; empty: the session has not seen it."""
-        return self._young.get(key) or self._old.get(key, _NOTHING)
+    def is_stale(self, mark: bytes, record: bytes | None) -> bool:
+        """Whether a read that began at this mark has to ask on after the answer of one owner."""
+        return self.is_older(mark, record) or (record is not None and _comes_back(record, mark))
 
-    def was_forgotten(self, key: bytes, mark: bytes, whole_since_ms: int) -> bool:
-        """Whether the answer "absent" of all owners is newer than a mark; then the mark is dropped.
+    def conclude(self, key: bytes, mark: bytes, record: bytes | None) -> bytes | None:
+        """Return the outcome of a read at ONE from the answer of a majority; None: a miss.
 
         Args:
             key: the key.
-            mark: the mark of the key when the owners were asked; a newer one is not dropped.
-            whole_since_ms: since when none of the owners has lost its memory, in milliseconds since
-                the epoch; 0: unknown.
+            mark: the mark of the key when the read began. If the session has seen something else
+                since, the answer says nothing about that.
+            record: the answer.
         """
-        stamped_ms = hlc_of(mark) >> COUNTER_BITS
-        if not 0 < whole_since_ms < stamped_ms:
-            return False
-        if self.mark_of(key) == mark:
-            self._young.pop(key, None)
-            self._old.pop(key, None)
-        return True
+        if record is not None and not _is_current(record, mark):
+            record = None
+        if mark and self.mark_of(key) == mark:
+            missed = mark[:STAMP_BYTES] + _TOMBSTONE
+            self._young[key] = missed if record is None else record[:STAMP_BYTES]
+        self.read([key], [record])
+        return record
 
-    def has_changed_level(self, key: bytes, record: bytes) -> bool:
-        """Whether an ordinary record, the newest of all owners, is newer than a register's mark."""
-        return _outdates(record, self.mark_of(key))
+    def _read_below(self, key: bytes, record: bytes, mark: bytes, known: bytes) -> None:
+        """Note a record whose mark is below the known one."""
+        if _outdates(mark, known):
+            self._young[key] = mark
+        elif _comes_back(record, known):
+            self._young[key] = known[:STAMP_BYTES] + _MISSED
 
     def _may_be_gone(self, mark: bytes) -> bool:
         if len(mark) == STAMP_BYTES:
@@ -171,6 +191,33 @@ class SeenStamps:
     def _age(self) -> None:
         self._old, self._young = self._young, {}
         self.ages += 1
+
+
+def _ending_without_value(record: bytes) -> bytes:
+    """Return what follows the stamp in the mark of a tombstone or an expiry marker."""
+    if rec.is_tombstone(record):
+        return _TOMBSTONE
+    if is_ballot(record) and not ends_by_its_ballot(record):
+        return _UNSEALED
+    return _EXPIRES + record[rec.HEADER_BYTES : _EXPIRY_END]
+
+
+def _is_current(record: bytes, mark: bytes) -> bool:
+    """Whether the record of a majority is at least as new as a mark.
+
+    A touch gives a register a higher ballot, which its marker shows and its value does not.
+    """
+    if record[:STAMP_BYTES] >= mark[:STAMP_BYTES] or _outdates(record, mark):
+        return True
+    return mark[STAMP_BYTES:] == _UNSEALED
+
+
+def _comes_back(record: bytes, mark: bytes) -> bool:
+    """Whether a record has the value of a mark, after the session has found the key absent."""
+    if mark[STAMP_BYTES:] not in (_MISSED, _TOMBSTONE):
+        return False
+    has_value = bool(record[rec.FLAGS_AT] & rec.ENCODING_MASK)
+    return has_value and record[:STAMP_BYTES] == mark[:STAMP_BYTES]
 
 
 def _outdates(mark: bytes, known: bytes) -> bool:

@@ -343,7 +343,7 @@ class NearCache:
             record,
             asked,
             life_s=life_s,
-            is_newest=not session.is_stale(key, record),
+            is_newest=not session.is_older(session.mark_of(key), record),
             has_forgotten=session.ages > asked.ages + 1,
             chance=self._driver.rng.random(),
         )

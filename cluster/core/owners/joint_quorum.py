@@ -48,11 +48,6 @@ class JointQuorum:
         """Whether a later request at `QUORUM` may meet none of the owners that are enough here."""
         return self.need < quorum(len(self.current)) or self.need_target < quorum(len(self.target))
 
-    @property
-    def is_everyone(self) -> bool:
-        """Whether every owner is needed."""
-        return self.need == len(self.current) and self.need_target == len(self.target)
-
     def choose(
         self, nodes: Sequence[NodeId], own: NodeId | None, late: Collection[NodeId]
     ) -> list[NodeId]:

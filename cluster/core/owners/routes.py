@@ -101,9 +101,6 @@ class Routes:
         self._boots_sum: int | None = None
         """The result of `boots`, and their sum as clients get it; None: they have changed."""
         self._confirmed = True
-        self.lost_ms = 0
-        """When this node saw the removal of a member that may have been the only one with some
-        record, in milliseconds on the wall clock; 0: never."""
         self.closed = 0
         """Partitions, as a bitmap, that this node will own and for which it takes no writes yet."""
 

@@ -27,7 +27,7 @@ from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import is_lease, value_stamp_of
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp
+from cluster.core.values import BootId, NodeId, Stamp
 
 NodeRequest: TypeAlias = ReplicaRequest | RegisterRequest
 """A message from a coordinator to owners."""
@@ -347,11 +347,6 @@ class CoordinatorContext:
                 self.counters.locks_above_ceiling += 1
                 return True
         return False
-
-    def note_whole_since(self, request: PendingRequest, youngest: BootId) -> None:
-        """Note that all owners lack a key of a read, and the latest boot among them."""
-        since_ms = max(youngest >> COUNTER_BITS, self.routes.lost_ms) + self.clock.offset_max_ms
-        request.whole_since_ms = max(request.whole_since_ms, since_ms)
 
     def send(self, nodes: Iterable[NodeId], message: NodeRequest) -> None:
         """Queue a message for each of these nodes."""

@@ -212,7 +212,6 @@ class MixedReads(RequestHandler[MixedReadRound]):
         The unsettled ones are read again. For the others, their requests get the records.
         """
         stay, found = waiting | round_.left, without_watermarks(round_.read.found)
-        asks_everyone = round_.need == len(round_.owners_at(0))
         for part in round_.parts:
             request, again, asked = part.request, [], []
             for position, index in enumerate(part.indices, part.start) if part.open else ():
@@ -225,9 +224,6 @@ class MixedReads(RequestHandler[MixedReadRound]):
                     asked.append(index)
                     continue
                 request.records[index] = found[position]
-                if asks_everyone and found[position] is None:
-                    boot = max(round_.boots[node] for node in round_.owners_at(position))
-                    self._context.note_whole_since(request, boot)
             if asked:
                 self._write_final(request, asked)
             if again:

@@ -488,13 +488,6 @@ class ReadRound(RequestRound):
         """Whether enough owners have answered."""
         return len(self.answers) >= self.need and self.answers.is_quorum(self.need, self.joint)
 
-    @property
-    def asks_everyone(self) -> bool:
-        """Whether the round needs an answer from every owner."""
-        if self.joint is not None:
-            return self.joint.is_everyone
-        return self.need == len(self.owners)
-
     def _is_at_quorum(self, nodes: Collection[NodeId]) -> bool:
         """Whether every later read at `QUORUM` meets one of these owners."""
         joint = self.joint and self.joint.at_level(Level.QUORUM)

@@ -267,8 +267,6 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _tell(self, round_: ReadRound, part: RequestPart) -> None:
         """Give a request the records of its keys."""
         request, found = part.request, round_.found
-        if round_.asks_everyone and None in found:
-            self._context.note_whole_since(request, max(a.boot for a in round_.answers.values()))
         if len(part.indices) == len(found) == len(request.keys):
             request.records = found
         else:

@@ -40,6 +40,9 @@ UPKEEP: Final = "upkeep"
 OK: Final = "ok"
 LEVEL_NAMES: Final = ("", *(level.name for level in Level))
 
+EVER_SINCE_MS: Final = 1
+"""The `whole_since_ms` with which clients up to 0.4.0 believe "absent"; see `ReadReply`."""
+
 REPLY_ITEM_BYTES: Final = 8
 """Added to the size of each record of a reply, for its encoding."""
 
@@ -76,8 +79,6 @@ class PendingRequest:
     """For a set or delete that asks owners first: its records by index, to be stamped then."""
     took_s: float = 0.0
     """From reading the request to answering it; set when it is answered."""
-    whole_since_ms: int = 0
-    """Wall clock since which no owner has lost its memory, or 0; see `ReadReply`."""
     records: list[bytes | None] = attrs.field(factory=list)
     """The records that were found, by index of the key; for get, touch, expire and atomic."""
     restamped: dict[int, bytes] | None = None
@@ -150,9 +151,9 @@ class PendingRequest:
             return Refused(self.request_id, first.code, first.message)
         if self.op == GET:
             seen = [record and rec.as_seen(record, wall_ms) for record in self.records]
-            asked, answered, since_ms = self.asked, self.answered, self.whole_since_ms
+            since_ms = EVER_SINCE_MS if self.level == Level.ALL else 0
             return ReadReply(
-                self.request_id, seen, failures, asked, answered, since_ms, self.contended
+                self.request_id, seen, failures, self.asked, self.answered, since_ms, self.contended
             )
         if self.op in (TOUCH, EXPIRE):
             stamps = [self._version_found(at, wall_ms) for at in range(len(self.keys))]

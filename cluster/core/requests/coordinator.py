@@ -448,8 +448,6 @@ class Coordinator:
             pass
         context.routes.set_view(view)
         if known is not None and known.digest != view.digest:
-            if known.removed and view.table_number == known.epoch:
-                context.routes.lost_ms = context.wall_ms
             if view.table_number != known.table_number:
                 context.old_peers.changed_at = context.clock.read(context.wall_ms) + 1
             context.send_held()

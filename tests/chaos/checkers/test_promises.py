@@ -69,7 +69,7 @@ def test_every_property_is_found_under_its_name():
             make.get("c1", None, (4, 5), key="g"),
         ),
         SESSION_GUARANTEES: lambda: (
-            make.set("c1", "h", (0, 1), "10", key="h", level="ONE"),
+            make.set("c1", "h", (0, 1), "10", key="h"),
             make.get("c1", None, (2, 3), key="h", level="ONE"),
         ),
     }

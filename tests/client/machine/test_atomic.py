@@ -217,7 +217,7 @@ def test_a_read_at_one_sees_the_sessions_atomic_write(kind):
     world = stale_at_one()
     ((stamp, _),) = world.decide(kind, b"k", body=b"\x03\x01").outcomes
     assert rec.stamp_of(world.get(b"k", level=Level.ONE).outcomes[0]) == stamp
-    assert [m.level for sent in world.asked(Read).values() for m in sent].count(Level.ALL) == 1
+    assert [m.level for sent in world.asked(Read).values() for m in sent].count(Level.QUORUM) == 1
 
 
 def test_a_read_at_one_sees_the_record_that_failed_a_condition():

@@ -5,11 +5,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.client.machine.in_flight.budget import RETRIES_AT_START
+from cluster.client.machine.in_flight.slow_nodes import LATE_MIN_S
 from cluster.client.machine.operation import ExpireOperation, TouchOperation
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import Expire, FailureCode, Read, ReadReply, Refused, Touch
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import above
+from cluster.core.storage.clock import above, ballot
+from cluster.core.storage.sealing import seal
 from cluster.core.values import Level
 from cluster.errors import Unavailable
 from tests.client.kit.fakes import WALL_MS, address_of, stamp_at
@@ -17,6 +20,14 @@ from tests.client.kit.world import World, cluster, key_of
 
 NAMES = ("n1", "n2", "n3")
 BODY = b"\x01v"
+KEY = b"k"
+OLD, NEW = rec.make(stamp_at(8), BODY), rec.make(stamp_at(9), BODY)
+SEARCH = [Level.ONE] * 3 + [Level.QUORUM]
+"""The requests of a read to which no single owner gives an answer that will do."""
+
+
+def is_stale(session, key, record):
+    return session.is_stale(session.mark_of(key), record)
 
 
 def own_tables():
@@ -39,111 +50,146 @@ def test_an_older_answer_at_one_makes_it_ask_the_next_owner():
     assert sum(counts.values()) == 2
 
 
-@pytest.mark.parametrize("old", [None, rec.make(stamp_at(1), BODY)], ids=["absent", "older"])
-def test_without_a_holder_of_what_was_seen_it_is_unavailable(old):
+def with_copies(*copies, seen=NEW):
+    """Return a session that has read a record of a key, whose owners now hold these copies.
+
+    The owners come in the order in which they are asked. A read at QUORUM finds the last copy.
+    """
     world = own_tables()
-    key = key_of(world.core.view, "n2")
-    world.set(key)
-    for node in world.nodes.values():
-        node.table.clear()
-        if old is not None:
-            node.table[key] = old
-    error = world.get(key, level=Level.ONE).outcomes[0]
-    assert isinstance(error, Unavailable)
-    assert "n1 answered something older" in str(error)
-    levels = [m.level for messages in world.asked(Read).values() for m in messages]
-    assert sorted(levels) == [Level.ONE] * 3 + [Level.ALL]
-    assert world.get(b"other", level=Level.ONE).outcomes == [None]
-    statistics = world.core.statistics()
-    assert statistics.retries_refused == 0
-
-
-def all_owners(since_ms, records=None):
-    """Return the script of a node that finds these records at level ALL, and nothing at ONE."""
-
-    def script(message):
-        if type(message) is not Read:
-            return NotImplemented
-        found = [(records or {}).get(key) for key in message.keys]
-        if message.level is not Level.ALL:
-            return ReadReply(message.request_id, [None] * len(found), [], 3, 1)
-        return ReadReply(message.request_id, found, [], 3, 3, since_ms)
-
-    return script
-
-
-def scripted(script, *keys):
-    """Return a session that has seen these keys, with nodes that now answer by `script`."""
-    world = own_tables()
-    world.set(*keys)
-    for node in world.nodes.values():
-        node.script = script
+    world.core.session.read([KEY], [seen])
+    hold(world, *copies)
     return world
 
 
-def asked_levels(world):
-    return sorted(m.level for messages in world.asked(Read).values() for m in messages)
+def hold(world, *copies):
+    def at_quorum(message):
+        if type(message) is not Read or message.level is not Level.QUORUM:
+            return NotImplemented
+        return ReadReply(message.request_id, [copies[-1]] * len(message.keys), [], 3, 2)
+
+    for node, copy in zip(owners(world), copies, strict=True):
+        node.table = {KEY: copy} if copy else {}
+        node.script = at_quorum
 
 
-def test_a_key_absent_on_all_replicas_without_data_loss_is_a_miss():
-    world = scripted(all_owners(WALL_MS - 1), b"k")
-    assert world.get(b"k", level=Level.ONE).outcomes == [None]
-    assert asked_levels(world) == [Level.ONE] * 3 + [Level.ALL]
-    assert world.get(b"k", level=Level.ONE).outcomes == [None]
-    assert asked_levels(world) == [Level.ONE] * 4 + [Level.ALL], "the mark was dropped"
+def owners(world):
+    return [world.nodes[address_of(name)] for name in world.core.view.owners_of(KEY)]
 
 
-@pytest.mark.parametrize("since_ms", [0, WALL_MS, WALL_MS + 9])
-def test_a_key_that_a_replica_may_have_lost_is_unavailable_not_a_miss(since_ms):
-    world = scripted(all_owners(since_ms), b"k")
-    for times in (1, 2):
-        assert isinstance(world.get(b"k", level=Level.ONE).outcomes[0], Unavailable)
-        assert asked_levels(world) == [Level.ONE] * 3 * times + [Level.ALL] * times
+def at_one(world):
+    """Read the key at ONE; returns the outcome and the levels of the requests, lowest first."""
+    for node in world.nodes.values():
+        node.requests.clear()
+    (outcome,) = world.get(KEY, level=Level.ONE).outcomes
+    return outcome, sorted(m.level for asked in world.asked(Read).values() for m in asked)
 
 
-def test_a_record_read_from_all_replicas_is_returned_unless_it_is_stale():
-    old, new = rec.make(stamp_at(1), BODY), rec.make(stamp_at(1 << 62), BODY)
-    world = scripted(all_owners(WALL_MS - 1, {b"a": old, b"b": new}), b"a", b"b", b"c")
-    older, newer, gone = world.get(b"a", b"b", b"c", level=Level.ONE).outcomes
-    assert isinstance(older, Unavailable)
-    assert newer == new
-    assert gone is None
+@pytest.mark.parametrize("left", [None, OLD], ids=["absent", "older"])
+@pytest.mark.parametrize("away", [0, 1, 2])
+def test_if_no_owner_in_reach_has_what_was_seen_the_read_is_a_miss(left, away):
+    world = with_copies(left, left, left)
+    world.cut(address_of(owners(world)[away].node_id))
+    assert at_one(world) == (None, [Level.ONE, Level.ONE, Level.QUORUM])
+    assert world.get(KEY).outcomes == [left], "other levels need no memory"
 
 
-def test_if_not_all_owners_can_be_asked_it_stays_unavailable_and_says_why():
+def test_after_a_miss_one_owner_may_say_absent_but_show_no_older_value():
+    world = with_copies(None, None, None)
+    assert at_one(world) == (None, SEARCH)
+    assert at_one(world) == (None, [Level.ONE])
+    hold(world, OLD, OLD, OLD)
+    assert at_one(world) == (None, SEARCH)
+
+
+@pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
+def test_an_evicted_value_does_not_come_back_from_an_owner_that_was_cut_off(level):
+    world = with_copies(None, None, None)
+    assert world.get(KEY, level=level).outcomes == [None]
+    hold(world, NEW, None, None)
+    assert at_one(world)[0] is None
+
+
+@pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
+def test_a_missed_value_is_back_for_good_once_a_majority_has_it(level):
+    world = with_copies(None, None, None)
+    assert at_one(world)[0] is None
+    hold(world, NEW, NEW, NEW)
+    assert world.get(KEY, level=level).outcomes == [NEW]
+    hold(world, None, NEW, NEW)
+    assert at_one(world)[0] == NEW
+    hold(world, NEW, NEW, NEW)
+    assert at_one(world) == (NEW, [Level.ONE])
+
+
+@pytest.mark.parametrize("frozen", [0, 1, 2])
+def test_a_frozen_owner_delays_many_reads_no_longer_than_a_hedge(frozen):
+    world = with_copies(None, None, None)
+    world.hold_replies.add(address_of(owners(world)[frozen].node_id))
+    keys = [KEY] if frozen == 0 else [KEY] * 3 * int(RETRIES_AT_START)
+    reads = [world.get(key, level=Level.ONE) for key in keys]
+    world.advance(2 * LATE_MIN_S)
+    assert [read.outcomes for read in reads] == [[None]] * len(reads)
+    world.core.session.wrote([KEY], stamp_at(10), 0, deleted=False)
+    assert at_one(world) == (None, [Level.ONE, Level.ONE, Level.QUORUM]), "it is known to be late"
+
+
+@pytest.mark.parametrize("code", ["UNAVAILABLE", "OVERLOADED", "DRAINING", "INTERNAL"])
+@pytest.mark.parametrize("refusing", [1, 2])
+def test_an_owner_that_refuses_leaves_the_read_to_a_majority(code, refusing):
+    world = with_copies(None, None, None)
+    owners(world)[refusing].script = lambda m: Refused(m.request_id, FailureCode[code], "no")
+    assert at_one(world) == (None, SEARCH)
+
+
+def test_without_a_majority_a_stale_answer_is_an_error_that_says_why():
     def script(message):
-        if type(message) is Read and message.level is Level.ALL:
+        if type(message) is Read and message.level is Level.QUORUM:
             return Refused(message.request_id, FailureCode.UNAVAILABLE, "2 of 3 owners")
-        return all_owners(0)(message)
+        return NotImplemented
 
-    world = scripted(script, b"k")
-    error = world.get(b"k", level=Level.ONE).outcomes[0]
+    world = with_copies(OLD, None, None)
+    for node in owners(world):
+        node.script = script
+    error, _ = at_one(world)
     assert isinstance(error, Unavailable)
     assert "2 of 3 owners" in str(error)
     assert "older than this session has seen" in str(error)
 
 
-def test_a_stamp_seen_during_a_read_of_all_replicas_is_remembered():
+def test_a_write_that_overtakes_a_read_does_not_make_its_answer_stale():
+    world = with_copies(NEW, NEW, NEW)
+    world.hold_replies.update(world.nodes)
+    read = world.get(KEY, level=Level.ONE)
+    world.core.session.wrote([KEY], stamp_at(10), 0, deleted=False)
+    world.release()
+    assert read.outcomes == [NEW]
+
+
+def test_a_miss_says_nothing_about_a_write_that_has_overtaken_it():
     session = SeenStamps()
-    before, since = stamp_at(WALL_MS << 16), stamp_at((WALL_MS << 16) + 1)
-    session.wrote([b"k"], before, 0, deleted=False)
-    session.wrote([b"k"], since, 0, deleted=False)
-    assert session.was_forgotten(b"k", before, WALL_MS - 1)
-    assert session.is_stale(b"k", None)
-    assert session.was_forgotten(b"k", since, WALL_MS - 1)
-    assert not session.is_stale(b"k", None)
+    session.read([KEY], [OLD])
+    began_at = session.mark_of(KEY)
+    session.read([KEY], [NEW])
+    assert session.conclude(KEY, began_at, None) is None
+    assert is_stale(session, KEY, None)
 
 
-def test_reads_at_one_are_monotonic():
-    world = own_tables()
-    key = key_of(world.core.view, "n2")
-    new, old = rec.make(stamp_at(9), BODY), rec.make(stamp_at(8), BODY)
-    world.nodes[address_of("n2")].table[key] = new
-    assert world.get(key, level=Level.ONE).outcomes == [new]
-    for node in world.nodes.values():
-        node.table[key] = old
-    assert isinstance(world.get(key, level=Level.ONE).outcomes[0], Unavailable)
-    assert world.get(key, level=Level.QUORUM).outcomes == [old], "other levels need no memory"
+def test_a_register_that_one_owner_took_for_expired_lives_on_if_it_was_touched():
+    """The value keeps the stamp of its write, and the marker has the ballot of an earlier touch."""
+    value = rec.make(ballot(WALL_MS - 900 << 16, 1), BODY, WALL_MS + 5000)
+    marker = rec.absent(ballot(WALL_MS - 800 << 16, 1), WALL_MS - 100)
+    world = with_copies(value, value, value, seen=marker)
+    assert at_one(world) == (value, SEARCH)
+    assert at_one(world) == (value, [Level.ONE])
+
+
+@pytest.mark.parametrize("kind", ["seal", "value"])
+def test_no_older_value_of_a_register_follows_its_seal_or_its_value(kind):
+    older, stamp = rec.make(ballot(WALL_MS - 900 << 16, 1), BODY), ballot(WALL_MS - 800 << 16, 1)
+    value = rec.make(stamp, BODY, WALL_MS - 100)
+    world = with_copies(older, older, older, seen=seal(stamp, WALL_MS) if kind == "seal" else value)
+    world.core.session.read([KEY], [rec.expiry_marker(value)])
+    assert at_one(world)[0] is None
 
 
 def test_a_batch_at_one_asks_again_only_for_what_is_older():
@@ -182,30 +228,30 @@ def test_another_end_at_one_is_for_what_the_session_has_written(kind):
     world.set(key)
     for table in (at_n1, at_n2, at_n3):
         table.clear()
-    assert end(key) == b"", "all owners were asked"
+    assert end(key) == b"", "a majority was asked"
     levels = [m.level for asked in world.asked(Touch | Expire).values() for m in asked]
-    assert levels.count(Level.ALL) == 1
+    assert levels.count(Level.QUORUM) == 1
 
 
 def test_a_deleted_key_may_disappear():
     session = SeenStamps()
     session.wrote([b"k"], stamp_at(5), 0, deleted=True)
-    assert not session.is_stale(b"k", None)
-    assert session.is_stale(b"k", rec.make(stamp_at(4), BODY))
-    assert not session.is_stale(b"k", rec.tombstone(stamp_at(5)))
+    assert not is_stale(session, b"k", None)
+    assert is_stale(session, b"k", rec.make(stamp_at(4), BODY))
+    assert not is_stale(session, b"k", rec.tombstone(stamp_at(5)))
 
 
 def test_an_expiring_key_may_disappear_once_it_has_expired():
     session = SeenStamps()
     session.observe(WALL_MS << 16)
     session.wrote([b"k"], stamp_at(WALL_MS << 16), 1000, deleted=False)
-    assert session.is_stale(b"k", None)
+    assert is_stale(session, b"k", None)
     session.touched([b"k", b"absent"], [stamp_at(WALL_MS << 16), b""], 5000)
     session.observe(WALL_MS + 1001 << 16)
-    assert session.is_stale(b"k", None), "the touch let it live on"
+    assert is_stale(session, b"k", None), "the touch let it live on"
     session.observe(WALL_MS + 5000 << 16)
-    assert not session.is_stale(b"k", None)
-    assert not session.is_stale(b"absent", None)
+    assert not is_stale(session, b"k", None)
+    assert not is_stale(session, b"absent", None)
 
 
 def test_an_expire_counts_for_what_may_disappear_whether_it_is_sooner_later_or_never():
@@ -215,11 +261,11 @@ def test_an_expire_counts_for_what_may_disappear_whether_it_is_sooner_later_or_n
     session.wrote([b"k"], stamp, 60_000, deleted=False)
     session.touched([b"k"], [above(stamp)], 1_000)
     session.observe(WALL_MS + 1_001 << 16)
-    assert not session.is_stale(b"k", None)
-    assert session.is_stale(b"k", rec.make(stamp, BODY))
+    assert not is_stale(session, b"k", None)
+    assert is_stale(session, b"k", rec.make(stamp, BODY))
     session.touched([b"k"], [above(stamp, 2)], 0)
     session.observe(WALL_MS + 90_000 << 16)
-    assert session.is_stale(b"k", None)
+    assert is_stale(session, b"k", None)
 
 
 def test_a_miss_of_a_key_without_ttl_is_stale_even_after_a_touch():
@@ -228,20 +274,20 @@ def test_a_miss_of_a_key_without_ttl_is_stale_even_after_a_touch():
     session.wrote([b"k"], stamp_at(WALL_MS << 16), 0, deleted=False)
     session.touched([b"k"], [stamp_at(WALL_MS << 16)], 1000)
     session.observe(WALL_MS + 5000 << 16)
-    assert session.is_stale(b"k", None)
+    assert is_stale(session, b"k", None)
 
 
 def test_a_read_of_an_expiring_key_is_remembered_with_its_expiry():
     session = SeenStamps()
     record = rec.make(stamp_at(WALL_MS << 16), BODY, WALL_MS + 10)
     session.read([b"k"], [record])
-    assert session.is_stale(b"k", None)
+    assert is_stale(session, b"k", None)
     session.read([b"k"], [rec.prolonged(record, WALL_MS + 20)])
     session.observe(WALL_MS + 15 << 16)
-    assert session.is_stale(b"k", None)
+    assert is_stale(session, b"k", None)
     session.observe(WALL_MS + 20 << 16)
-    assert not session.is_stale(b"k", None)
-    assert not session.is_stale(b"k", record), "an expiry is no newer version"
+    assert not is_stale(session, b"k", None)
+    assert not is_stale(session, b"k", record), "an expiry is no newer version"
 
 
 @given(st.lists(st.tuples(st.integers(0, 30), st.integers(1, 50), st.sampled_from("wrd"))))
@@ -265,6 +311,6 @@ def test_the_last_keys_are_remembered_with_their_highest_stamp(events):
     for key, at in raised_at.items():
         if len(set(noted[at:])) > 8:
             continue
-        assert not session.is_stale(key, rec.make(highest[key], BODY))
+        assert not is_stale(session, key, rec.tombstone(highest[key]))
         older = int.from_bytes(highest[key][:8], "big") - 1
-        assert session.is_stale(key, rec.make(stamp_at(older), BODY))
+        assert is_stale(session, key, rec.make(stamp_at(older), BODY))

@@ -97,6 +97,7 @@ class Town:
 
     def start(self, operation, key):
         """Begin an operation of the session; `step` continues it."""
+        operation.marks = [self.session.mark_of(key)]
         run = self.near.run(operation)
         run.send(None)
         self.pending.append(Pending(operation, run, key))
@@ -115,9 +116,10 @@ class Town:
         operation, key = pending.operation, pending.key
         _, record = self.versions[key][pending.version]
         if isinstance(operation, ReadOperation):
-            if operation.level is Level.ONE and self.session.is_stale(key, record):
-                return self._fail(pending)
-            self.session.read([key], [record])
+            if operation.level is Level.ONE:
+                record = self.session.conclude(key, operation.marks[0], record)
+            else:
+                self.session.read([key], [record])
             operation.outcomes = [record]
         else:
             is_deleted = isinstance(operation, DeleteOperation)
@@ -125,7 +127,6 @@ class Town:
             operation.outcomes = [rec.stamp_of(record)]
         self._end(pending)
         self.seen[key] = max(self.seen[key], pending.version)
-        return None
 
     def _fail(self, pending):
         pending.operation.outcomes = [Timeout("the deadline passed")]

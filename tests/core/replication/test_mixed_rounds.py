@@ -87,7 +87,6 @@ def test_a_batch_is_one_message_for_each_node_with_the_keys_that_it_owns(level):
     cluster.run()
     reply = cluster.reply(request)
     assert values(reply) == [*ITEMS.values(), None]
-    assert bool(reply.whole_since_ms) == (level is Level.ALL)
     assert most_for_a_node(cluster, ReplicaRead) == 1
     local = sum("n1" in owners(cluster, key) for key in [*KEYS, b"absent"])
     assert sum(len(each.keys) for _, each in sent(cluster, ReplicaRead)) == 101 * level - local

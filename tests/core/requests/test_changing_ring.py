@@ -5,11 +5,10 @@ import random
 import pytest
 
 from chaos.explore.replay import make_world
-from cluster.core.messages.operations import FailureCode, Origin, Read, Refused
+from cluster.core.messages.operations import FailureCode, Origin, Refused
 from cluster.core.replication import rounds
 from cluster.core.ring import decisions
 from cluster.core.ring.ring import RingView
-from cluster.core.values import Level
 from tests.core.replication.coordination import Cluster, view_of
 
 PULL = "; ".join(f"pull n{digit}" for digit in "12345")
@@ -80,22 +79,3 @@ def test_a_delivery_to_one_node_ends_with_the_ring_that_it_was_begun_by():
     (failure,) = cluster.delivered[0].failures.values()
     assert failure.code == FailureCode.UNAVAILABLE
     assert "the ring has changed" in failure.message
-
-
-def test_removing_a_node_advances_whole_since_to_the_time_of_removal():
-    """`whole_since_ms` is the time from which on a missing key proves that it was not written."""
-    world, replies = make_world("nodes=4"), []
-    node = world.nodes["n1"]
-    node.sessions[100] = replies.extend
-
-    def whole_since_ms():
-        read = Read(world.network.new_id(), Level.ALL, world.network.now + 2, [b"k"])
-        node.timed().coordinator.submit(100, [read])
-        node.settle()
-        world.play("wait 100")
-        return replies.pop().whole_since_ms
-
-    assert whole_since_ms() < node.context.wall_ms - 1000
-    removed_ms = node.timed().context.wall_ms
-    world.play(f"kill n3; ring n1 124; {PULL}; ring n1 finish; wait 60000")
-    assert whole_since_ms() >= removed_ms

@@ -283,28 +283,13 @@ def test_an_ack_of_a_boot_that_is_gone_does_not_count():
     assert node.coordinator.counters.answers_void >= 1
 
 
-def test_a_key_that_all_owners_lack_reports_the_start_of_the_youngest():
-    """This holds for any node as the youngest, and also through a node that is no owner."""
-    cluster = Cluster(4)
-    for name in list(cluster.nodes):
-        born_ms = START_MS + (5000 if name == "n2" else 0)
-        cluster.start(name, boot=born_ms << 16 | 9)
-    for node in cluster.nodes.values():
-        cluster.meet(node)
-    for number in range(20):
-        key = b"key-%d" % number
-        owners = cluster.view.owners_of(key)
-        reads = {level: cluster.read("n1", [key], level) for level in Level}
-        cluster.run()
-        youngest_ms = START_MS + (5000 if "n2" in owners else 0)
-        for level, read in reads.items():
-            reply = cluster.reply(read)
-            said = youngest_ms + 500 if level is Level.ALL else 0
-            assert (reply.records, reply.whole_since_ms) == ([None], said)
-    cluster.write("n1", {b"k": b"v"})
-    read = cluster.read("n1", [b"k"], Level.ALL)
+def test_released_clients_are_told_to_believe_what_all_owners_lack():
+    """They need a time above 0 and before the stamp that they have seen."""
+    cluster = Cluster(3)
+    reads = {level: cluster.read("n1", [b"k"], level) for level in Level}
     cluster.run()
-    assert cluster.reply(read).whole_since_ms == 0, "only said of what all lack"
+    told = {level: cluster.reply(read).whole_since_ms for level, read in reads.items()}
+    assert told == dict.fromkeys(Level, 0) | {Level.ALL: 1}
 
 
 def test_an_answer_of_an_older_boot_than_is_known_is_void():

@@ -18,7 +18,6 @@ from cluster.core.messages.operations import (
     Refused,
 )
 from cluster.core.storage.record import with_known
-from cluster.core.values import Level
 
 
 class DirectOutcomes:
@@ -61,7 +60,7 @@ class DirectOutcomes:
         if len(keys) > 1:
             keys = rows(keys, indices)
         if isinstance(operation, ReadOperation):
-            if operation.level is Level.ONE and any(map(session.is_stale, keys, outcome)):
+            if operation.marks and self._is_any_stale(piece, outcome):
                 self.hand_over([piece])
                 return
             if operation.known:
@@ -93,6 +92,12 @@ class DirectOutcomes:
             if not operation.done:
                 self._count_hand_over()
                 self._operations.take_over_later(operation, indices, overload, now)
+
+    def _is_any_stale(self, piece: Piece, records: Iterable[bytes | None]) -> bool:
+        """Whether the answer to a read at ONE has a record that its session must not get."""
+        operation, indices = piece
+        marks = map(operation.marks.__getitem__, indices)
+        return any(map(self._session.is_stale, marks, records))
 
     def _count_hand_over(self) -> None:
         self.handed_over += 1

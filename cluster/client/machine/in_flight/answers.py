@@ -22,6 +22,7 @@ from cluster.client.machine.in_flight.refusals import (
 )
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
+    OPEN,
     AtomicOperation,
     NodePart,
     ReadOperation,
@@ -255,41 +256,24 @@ class ReplyHandler:
     def _read_in_part(
         self, part: NodePart, keys: list[bytes], reply: ReadReply
     ) -> list[RefusedKey]:
+        operation, session = part.operation, self._session
         refusals = _failures(part, reply, len(keys))
-        check_age = part.operation.level is Level.ONE
+        is_at_one = operation.level is Level.ONE
         for position, key in enumerate(keys):
-            if position in refusals:
+            index = part.index_of(position)
+            if position in refusals or operation.outcomes[index] is not OPEN:
                 continue
             record = reply.records[position]
-            index = part.index_of(position)
-            if check_age and self._is_older(part, index, record, reply.whole_since_ms):
-                refusals[position] = self._too_old(part, index)
+            if is_at_one and not _asks_one_owner(part):
+                operation.set_outcome(index, session.conclude(key, operation.marks[index], record))
+            elif is_at_one and session.is_stale(operation.marks[index], record):
+                refusals[position] = _too_old(part, index)
             else:
-                self._session.read([key], [record])
-                part.operation.set_outcome(index, record)
+                session.read([key], [record])
+                operation.set_outcome(index, record)
         if len(refusals) == len(keys):
             return list(refusals.values())
         return [left_out(refusal) for refusal in refusals.values()]
-
-    def _is_older(self, part: NodePart, index: int, record: bytes | None, since_ms: int) -> bool:
-        """Whether a record is older than what this session has seen."""
-        session, sought = self._session, part.operation.sought
-        key = part.operation.keys[index]
-        if not session.is_stale(key, record):
-            return False
-        if not sought or index not in sought:
-            return True
-        if record is not None:
-            return not session.has_changed_level(key, record)
-        return not session.was_forgotten(key, sought[index], since_ms)
-
-    def _too_old(self, part: NodePart, index: int) -> RefusedKey:
-        key = part.operation.keys[index]
-        text = (
-            f"a read at ONE: node {part.link.node_id} answered something older than this session "
-            "has seen, as all that were asked; use QUORUM or try again"
-        )
-        return RefusedKey(index, None, text, mark=self._session.mark_of(key))
 
     def _touched(self, part: NodePart, reply: TouchReply) -> list[RefusedKey]:
         operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # Touch or Expire
@@ -298,14 +282,12 @@ class ReplyHandler:
         ):
             raise _unfit(part, reply)
         failures = _failures(part, reply, len(keys))
-        if operation.level is Level.ONE:
-            sought = operation.sought or ()  # all owners were asked for these
+        if _asks_one_owner(part):
             for position, stamp in enumerate(reply.stamps):
                 index = part.index_of(position)
-                if position in failures or index in sought:
-                    continue
-                if self._session.is_stale(keys[position], stamp or None):
-                    failures[position] = self._too_old(part, index)
+                is_older = self._session.is_older(operation.marks[index], stamp or None)
+                if is_older and position not in failures:
+                    failures[position] = _too_old(part, index)
         if isinstance(operation, TouchOperation):
             done = [b"" if at in failures else stamp for at, stamp in enumerate(reply.stamps)]
             self._session.touched(keys, done, operation.ttl_ms)
@@ -336,6 +318,20 @@ class ReplyHandler:
                 self._session.read([keys[position]], [record])
             operation.set_outcome(part.index_of(position), (stamp, record))
         return list(failures.values())
+
+
+def _asks_one_owner(part: NodePart) -> bool:
+    return part.message.level is Level.ONE  # type: ignore[union-attr] # a read or touch
+
+
+def _too_old(part: NodePart, index: int) -> RefusedKey:
+    """Note a stale answer in its operation, and return the refusal of its key."""
+    part.operation.has_stale_answer = True
+    text = (
+        f"a read at ONE: node {part.link.node_id} answered something older than this session "
+        "has seen, and no majority can be asked; try again"
+    )
+    return RefusedKey(index, None, text)
 
 
 def _refused(part: NodePart, reply: Refused) -> list[RefusedKey]:

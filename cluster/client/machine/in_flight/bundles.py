@@ -247,8 +247,7 @@ def _slice(reply: Any, stamps: Mapping[int, Stamp], request_id: int, start: int,
     failures = _within(reply.failures, start, stop) if reply.failures else []
     asked, answered = reply.asked, reply.answered
     if type(reply) is ReadReply:
-        records, since_ms = reply.records[start:stop], reply.whole_since_ms
-        return ReadReply(request_id, records, failures, asked, answered, since_ms)
+        return ReadReply(request_id, reply.records[start:stop], failures, asked, answered)
     if type(reply) is TouchReply:
         return TouchReply(request_id, reply.stamps[start:stop], failures, asked, answered)
     if stop == start + 1:

@@ -17,6 +17,7 @@ from cluster.client.machine.operation import (
     ControlOperation,
     NodePart,
 )
+from cluster.core.messages.operations import FailureCode
 from cluster.errors import ClusterError, Overloaded, Timeout, Unauthorized, Unavailable
 
 _VERBS: Final = {"read": "get", "write": "set"}
@@ -67,12 +68,11 @@ def error_of(operation: BatchOperation, refusal: RefusedKey) -> ClusterError:
     """The error for a key that was refused and will not be retried."""
     if refusal.index in operation.tried:
         return may_be_done(operation, (refusal.index,), refusal.message)
-    if refusal.code is None or not operation.sought or refusal.index not in operation.sought:
+    if refusal.code is not FailureCode.UNAVAILABLE or refusal.index not in operation.at_quorum:
         return refusal.error()
     return Unavailable(
-        f"{_shown(operation, (refusal.index,))}: all nodes that were asked answered something "
-        "older than this session has seen, and whether it was forgotten is not to be found out: "
-        f"{refusal.message}; use QUORUM or try again"
+        f"{_shown(operation, (refusal.index,))}: an owner answered something older than this "
+        f"session has seen, so a majority has to answer: {refusal.message}"
     )
 
 

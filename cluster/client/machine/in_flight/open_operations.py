@@ -11,6 +11,8 @@ from cluster.client.machine.in_flight.explain import too_many
 from cluster.client.machine.in_flight.requests import Deadlines, Requests
 from cluster.client.machine.operation import BatchOperation, NodePart
 from cluster.client.machine.output import Actions
+from cluster.client.machine.seen_stamps import SeenStamps
+from cluster.core.values import Level
 from cluster.errors import ClusterError
 
 
@@ -18,14 +20,18 @@ class OpenOperations:
     """The open operations of one client.
 
     Args:
+        session: the stamps that this session has seen.
         requests: their requests to coordinators.
         actions: get completed operations, and the earliest deadline.
         count_max: most operations that may be open.
     """
 
-    def __init__(self, requests: Requests, actions: Actions, count_max: int) -> None:
+    def __init__(
+        self, session: SeenStamps, requests: Requests, actions: Actions, count_max: int
+    ) -> None:
         self.count = 0
         self._count_max: Final = count_max
+        self._session: Final = session
         self._requests: Final = requests
         self._actions: Final = actions
         self._deadlines: Final = Deadlines(actions.wake_by)
@@ -41,6 +47,8 @@ class OpenOperations:
         if self.count > self._count_max:
             self.fail_keys(operation, range(len(operation.keys)), too_many(self.count - 1))
             return False
+        if operation.level is Level.ONE:
+            operation.marks = list(map(self._session.mark_of, operation.keys))
         self._deadlines.add(operation, self.count)
         return True
 

@@ -38,6 +38,7 @@ from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import OPEN, BatchOperation, ControlOperation, NodePart
 from cluster.client.machine.output import Actions
 from cluster.client.machine.routing import Router
+from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import FailureCode, Refused
 from cluster.core.values import Level
 from cluster.errors import ClusterError
@@ -50,6 +51,7 @@ class OperationsInFlight:
     """The operations in flight.
 
     Args:
+        session: the stamps that this session has seen.
         router: decides which node to ask.
         links: knows which nodes are connected.
         slow_nodes: knows how long answers usually take.
@@ -62,6 +64,7 @@ class OperationsInFlight:
 
     def __init__(
         self,
+        session: SeenStamps,
         router: Router,
         links: Links,
         slow_nodes: SlowNodes,
@@ -79,7 +82,7 @@ class OperationsInFlight:
         self.wake_by: Final = actions.wake_by
         self.budget: Final = RetryBudget(now)
         self.requests: Final = Requests(actions, session_id)
-        self.open: Final = OpenOperations(self.requests, actions, in_flight_max)
+        self.open: Final = OpenOperations(session, self.requests, actions, in_flight_max)
         self.placement: Final = KeyPlacement(router, links, self.requests, self.open)
         self.fail_fast: Final = FailFast(router, links, slow_nodes)
         self.resends: Final = WriteResends(self.open, self.requests, self._delayed)
@@ -194,18 +197,21 @@ class OperationsInFlight:
     def hedge(self, link: ClientLink, now: float) -> None:
         """Ask other nodes for the unsent requests of a late node, and for its reads as well.
 
-        The reads use up the retry budget. The late node keeps them, too: it may only be slow, and
-        the other nodes may refuse them.
+        The reads use up the retry budget, except after a stale answer: those would have gone on
+        anyway. The late node keeps them, too: it may only be slow, and others may refuse them.
         """
         for part in self.requests.of_link(link):
             operation = part.operation
             tried = (*part.tried, link.boot)
-            if part.elsewhere or not self.placement.can_move(operation, tried):
+            indices = part.all_indices()
+            if part.elsewhere or not self.placement.can_move(operation, indices, tried):
                 continue
             if not part.sent:
                 if not self._is_bound_to(operation, link):
                     self.placement.replace(part, tried)
-            elif operation.moves_freely and self.budget.take(now):
+            elif operation.moves_freely and (
+                operation.is_searching(indices) or self.budget.take(now)
+            ):
                 operation.silent_node = link.node_id
                 self.placement.duplicate(part, tried)
 

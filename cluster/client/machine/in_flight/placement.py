@@ -3,6 +3,10 @@
 The router chooses among the nodes. This module excludes those that were tried for the same keys,
 and those whose release lacks the request. Its callers decide whether keys may be sent (again).
 
+After a stale answer at level ONE, keys go to the other nodes in turn: one of them may be the only
+one with what the session has seen. Late nodes are left out, and when no node is left, the keys are
+requested at QUORUM. So they neither fail nor wait where that level would answer.
+
 An argument `tried` holds the boots of the nodes that were asked for the keys before.
 """
 
@@ -59,7 +63,23 @@ class KeyPlacement:
         """Send keys to nodes that were not tried; returns False if there is none."""
         if isinstance(operation, ControlOperation):
             return self._try_send_control(operation, tried)
-        excluded = tried
+        if operation.is_searching(indices):
+            late = tuple(link.boot for link in self._links.up.values() if link.is_awaited)
+            if len(tried) < TRIED_MAX and self._try_send_keys(operation, indices, tried, late):
+                return True
+            operation.at_quorum = operation.at_quorum.union(indices)
+            tried = ()
+        return self._try_send_keys(operation, indices, tried)
+
+    def _try_send_keys(
+        self,
+        operation: BatchOperation,
+        indices: Sequence[int],
+        tried: tuple[int, ...],
+        late: tuple[int, ...] = (),
+    ) -> bool:
+        """Send keys to nodes whose boots are neither tried nor late; False: there is none."""
+        excluded = tried + late
         if tag := operation.tag:
             up = self._links.up.values()
             excluded += tuple(link.boot for link in up if link.request_tag_max < tag)
@@ -133,8 +153,12 @@ class KeyPlacement:
 
     # ---------------------------------------------------------------- nodes
 
-    def can_move(self, operation: BatchOperation, tried: tuple[int, ...]) -> bool:
-        """Whether a further node can be asked, within the limit of `TRIED_MAX` nodes."""
+    def can_move(
+        self, operation: BatchOperation, indices: Sequence[int], tried: tuple[int, ...]
+    ) -> bool:
+        """Whether a majority or a further node can be asked, within `TRIED_MAX` nodes."""
+        if operation.is_searching(indices):
+            return True
         return len(tried) < TRIED_MAX and self.has_untried_node(operation, tried)
 
     def has_untried_node(self, operation: BatchOperation, tried: tuple[int, ...]) -> bool:

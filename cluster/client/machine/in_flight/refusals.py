@@ -58,7 +58,6 @@ class RefusedKey:
         retry_after_s: seconds to wait before the same node is asked again.
         left_out: whether the answer had no room for this key. Then any node may be asked for it at
             once.
-        mark: the stamp that this session has seen, if the answer was older.
         may_be_fine: whether the whole request was refused, possibly because of another key or
             value.
         detail: as in `Refused`.
@@ -69,7 +68,6 @@ class RefusedKey:
     message: str
     retry_after_s: float = 0.0
     left_out: bool = False
-    mark: bytes = b""
     may_be_fine: bool = False
     detail: int = 0
 
@@ -90,13 +88,11 @@ class NextStep(enum.Enum):
     RAISE_LEVEL = enum.auto()
     """Ask again at level LINEARIZABLE."""
     MOVE = enum.auto()
-    """Ask another node at once, if one is left."""
+    """Ask another node at once, if one is left; after a stale answer at last a majority."""
     PUT_OFF = enum.auto()
     """Ask again later, if the deadline and the retry budget allow it."""
     AWAIT_LATE_NODE = enum.auto()
     """Keep waiting, if a late node still has the key. It may answer at any moment."""
-    ASK_ALL_OWNERS = enum.auto()
-    """Ask again at level ALL, if a node is connected."""
     FAIL = enum.auto()
     """Return the error to the caller."""
 
@@ -124,6 +120,8 @@ def next_steps(  # noqa: C901 - one case for each kind of refusal
         case FailureCode.LEVEL_CONFLICT if operation.level is not Level.LINEARIZABLE:
             # Only nodes of the first release refuse this. Later ones raise the level themselves.
             return (NextStep.RAISE_LEVEL,)
+        case FailureCode.OVERLOADED if operation.is_searching((refusal.index,)):
+            retries = (NextStep.MOVE, NextStep.PUT_OFF)  # A majority may do without this node.
         case FailureCode.OVERLOADED:  # An immediate retry would add to the load.
             retries = (NextStep.PUT_OFF,)
         case FailureCode.DRAINING | FailureCode.NOT_OWNER:
@@ -135,10 +133,8 @@ def next_steps(  # noqa: C901 - one case for each kind of refusal
             retries = (NextStep.MOVE, NextStep.AWAIT_LATE_NODE)
         case FailureCode.INTERNAL if operation.moves_freely:  # A write may have been executed.
             retries = (NextStep.MOVE, NextStep.AWAIT_LATE_NODE)
-        case None if refusal.index in (operation.sought or ()):  # All owners were stale.
-            retries = (NextStep.AWAIT_LATE_NODE,)
-        case None:  # One owner was stale.
-            retries = (NextStep.MOVE, NextStep.AWAIT_LATE_NODE, NextStep.ASK_ALL_OWNERS)
+        case None:
+            retries = (NextStep.MOVE, NextStep.AWAIT_LATE_NODE)
         case _:
             retries = ()
     return (*retries, NextStep.FAIL)

@@ -99,8 +99,6 @@ class KeyRetries:
                 return indices if self._try_later(operation, refusals, now) else ()
             case NextStep.AWAIT_LATE_NODE:
                 return self._return_to_late_nodes(operation, set(indices))
-            case NextStep.ASK_ALL_OWNERS:
-                return indices if self._try_all_owners(operation, refusals) else ()
             case NextStep.FAIL:
                 _fail(operation, refusals)
         return indices
@@ -108,7 +106,7 @@ class KeyRetries:
     def _try_other_node(self, part: NodePart, indices: list[int]) -> bool:
         """Send keys of a refused request to another node; returns False if none is left."""
         tried = (*part.tried, part.link.boot)
-        if not self._placement.can_move(part.operation, tried):
+        if not self._placement.can_move(part.operation, indices, tried):
             return False
         if not self._placement.try_send(part.operation, indices, tried):
             return False
@@ -134,17 +132,6 @@ class KeyRetries:
                 part.elsewhere -= hedged
                 returned |= hedged
         return returned
-
-    def _try_all_owners(self, operation: BatchOperation, refusals: list[RefusedKey]) -> bool:
-        """Request keys with stale answers at level ALL; returns False if no node can be asked."""
-        seen_stamps = {refusal.index: refusal.mark for refusal in refusals}
-        earlier = operation.sought or {}
-        assert earlier.keys().isdisjoint(seen_stamps), "all owners are asked only once for a key"
-        operation.sought = earlier | seen_stamps  # The operation requests these keys at ALL.
-        if not self._placement.try_send(operation, list(seen_stamps)):
-            return False
-        self.moved += len(seen_stamps)
-        return True
 
 
 def _fail(operation: BatchOperation, refusals: list[RefusedKey]) -> None:

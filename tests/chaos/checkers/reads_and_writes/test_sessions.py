@@ -28,13 +28,13 @@ def test_read_your_writes(make, level):
 
 
 def test_your_own_write_does_not_vanish(make):
-    make.set("c1", "mine", (0, 1), "10", level="ONE")
+    make.set("c1", "mine", (0, 1), "10")
     make.get("c1", None, (2, 3), level="ONE")
     assert kinds(check(make)) == [SESSION_GUARANTEES]
 
 
 def test_it_may_vanish_by_the_delete_of_another(make):
-    make.set("c1", "mine", (0, 1), "10", level="ONE")
+    make.set("c1", "mine", (0, 1), "10")
     make.delete("c2", (0, 1), outcome="unknown", level="ONE")
     make.get("c1", None, (2, 3), level="ONE")
     assert check(make) == []

@@ -34,7 +34,9 @@ class Ends:
         router = Router()
         router.set_ring(ring_of("n1", "n2", "n3", epoch=7))
         self.choice = PathChoice(router, always=False)
-        self.open = OpenOperations(Requests(self.actions, 1), self.actions, count_max=10)
+        self.open = OpenOperations(
+            self.session, Requests(self.actions, 1), self.actions, count_max=10
+        )
         self.operations = Mock(open=self.open, budget=RetryBudget(0.0))
         self.outcomes = DirectOutcomes(self.session, router, self.operations, self.choice)
 

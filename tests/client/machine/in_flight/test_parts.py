@@ -16,6 +16,7 @@ from cluster.client.machine.links import ClientLink, Links, LinkState
 from cluster.client.machine.operation import DeleteOperation, ReadOperation
 from cluster.client.machine.output import Actions
 from cluster.client.machine.routing import Router
+from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import FailureCode
 from cluster.core.values import Level
@@ -47,7 +48,7 @@ class Parts:
         self.router = Router()
         self.links = Links(["n1:1"], random.Random(1))
         self.requests = Requests(self.actions, 1)
-        self.open = OpenOperations(self.requests, self.actions, count_max=1)
+        self.open = OpenOperations(SeenStamps(), self.requests, self.actions, count_max=1)
         self.placement = KeyPlacement(self.router, self.links, self.requests, self.open)
         self.operation = delete()
         assert self.open.admit(self.operation)
@@ -63,13 +64,6 @@ def test_steps_come_in_the_order_in_which_they_are_tried_and_end_with_a_sure_one
 def test_a_write_is_retried_only_if_it_was_certainly_not_executed():
     retried = {code.name for code in FailureCode if steps_after(code, delete()) != (NextStep.FAIL,)}
     assert retried == {"DRAINING", "LEVEL_CONFLICT", "NOT_OWNER", "OVERLOADED", "UNAVAILABLE"}
-
-
-def test_all_owners_are_asked_only_once_after_stale_answers():
-    operation = read()
-    assert NextStep.ASK_ALL_OWNERS in steps_after(None, operation)
-    operation.sought = {0: b""}
-    assert steps_after(None, operation) == (NextStep.AWAIT_LATE_NODE, NextStep.FAIL)
 
 
 def test_an_operation_beyond_the_limit_fails_once_and_takes_no_room():

@@ -20,11 +20,12 @@ from cluster.client.machine.links import ClientLink, Links, LinkState
 from cluster.client.machine.operation import OPEN, DeleteOperation, ReadOperation
 from cluster.client.machine.output import Actions
 from cluster.client.machine.routing import Router
+from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import FailureCode, Refused
 from cluster.core.values import Level
 from cluster.errors import Overloaded, Unavailable
-from tests.client.kit.fakes import address_of, stamp_at
+from tests.client.kit.fakes import address_of
 
 UNAVAILABLE = RefusedKey(0, FailureCode.UNAVAILABLE, "no quorum")
 
@@ -44,7 +45,7 @@ class Call:
         router = Router()
         router.set_links(links.up.values(), 0.0)
         self.requests = Requests(self.actions, 1)
-        operations = OpenOperations(self.requests, self.actions, count_max=1)
+        operations = OpenOperations(SeenStamps(), self.requests, self.actions, count_max=1)
         self.placement = KeyPlacement(router, links, self.requests, operations)
         self.delayed = DelayedRetries(rng, self.actions.wake_by)
         self.budget = RetryBudget(0.0)
@@ -127,11 +128,13 @@ def test_a_hedged_read_fails_only_when_both_nodes_have_refused(first):
     assert type(call.operation.error) is Unavailable
 
 
-def test_all_owners_are_asked_once_when_each_node_has_given_a_stale_answer():
-    call = Call(ReadOperation(Level.ONE, 10.0, [b"k"]))
+@pytest.mark.parametrize(("nodes", "asked"), [(2, 2), (TRIED_MAX + 1, TRIED_MAX)])
+def test_after_stale_answers_a_majority_is_asked_through_as_many_nodes(nodes, asked):
+    call = Call(ReadOperation(Level.ONE, 10.0, [b"k"]), nodes)
+    call.operation.has_stale_answer = True
     levels = []
-    for _ in range(3):
+    for refusal in [RefusedKey(0, None, "stale")] * asked + [UNAVAILABLE] * asked:
         levels.append(call.in_flight()[0].message.level)
-        call.refuse(RefusedKey(0, None, "stale", mark=stamp_at(5)))
-    assert levels == [Level.ONE, Level.ONE, Level.ALL]
+        call.refuse(refusal)
+    assert levels == [Level.ONE] * asked + [Level.QUORUM] * asked
     assert type(call.operation.error) is Unavailable
