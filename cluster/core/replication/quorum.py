@@ -264,9 +264,9 @@ class WriteRound(RequestRound):
         )
 
     def undecided_readings(self) -> dict[int, int]:
-        """The guesses at `QUORUM` that wait despite enough answers, with their highest readings."""
+        """The guesses below `ALL` that wait despite enough answers, with their highest readings."""
         current = self.joint.current if self.joint else self.owners_at(0)
-        if self.kind is not WriteKind.GUESS or self.is_partial or self.need > quorum(len(current)):
+        if self.kind is not WriteKind.GUESS or self.need > quorum(len(current)):
             return {}
         told = [each.content.higher for each in self.answers.values()]
         return {

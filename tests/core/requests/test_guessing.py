@@ -111,6 +111,22 @@ def test_an_undecided_guess_is_done_once_a_later_write_has_overtaken_it():
     assert rec.value_of(cluster.held(KEY)["n1"]) == b"v"
 
 
+@pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
+def test_a_guess_that_owners_are_unsure_of_is_overtaken_at_either_level(level):
+    cluster = Cluster(4)
+    first, second, silent = cluster.view.owners_of(KEY)
+    (coordinator,) = cluster.nodes.keys() - {first, second, silent}
+    newer = hold_newer(cluster, first, second)
+    cluster.nodes[second].table.overwritten.horizon = rec.stamp_of(newer)
+    silence(cluster, silent)
+    request = cluster.write(coordinator, {KEY: b"guess"}, level)
+    cluster.run(0.3)
+    assert cluster.reply(request) is None
+    later = written(cluster, first)
+    cluster.run(0.5)
+    assert newer < cluster.reply(request).stamp < later.stamp
+
+
 def test_guesses_that_one_write_overtakes_report_different_stamps():
     cluster = Cluster(3)
     hold_newer(cluster, "n2")
