@@ -256,7 +256,9 @@ class NearCache:
         )
 
     def _read(self, store: NearStore, operation: ReadOperation, asked: Asked) -> None:
-        for key, record in zip(operation.keys, operation.outcomes, strict=True):
+        answers = zip(operation.keys, operation.outcomes, strict=True)
+        # Absent keys come last, or they would keep other keys of the batch out of the store.
+        for key, record in sorted(answers, key=lambda answer: answer[1] is None):
             if record is not None and type(record) is not bytes:
                 continue
             if operation.level is Level.ONE:

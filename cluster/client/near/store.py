@@ -8,9 +8,9 @@ The guarantee of the near cache (`cluster.client.near`) follows from three rules
   lower stamp does not. If two answers cannot be ordered ("absent" has no stamp), neither is kept:
   removing an entry is always correct, and costs one request.
 * **Answers to requests from before a change are not cached after it.** After a write with an
-  unknown outcome, or an invalidation, a read that is still under way may return the old value.
-  Changes are noted by a part of the key's hash. So this needs a fixed amount of memory, but a few
-  unrelated keys are requested once more.
+  unknown outcome, an invalidation or the answer "absent", a read that is still under way may return
+  the old value. Changes are noted by a part of the key's hash. So this needs a fixed amount of
+  memory, but a few unrelated keys are requested once more.
 
 A removed entry cannot be compared with an answer any more. Then the stamps that the session has
 seen are used. If the session may have forgotten them, too, the answer to such an old request is not
@@ -71,12 +71,9 @@ class NearEntry:
         ends_at: when the lease ends.
         over_at: when the key expires; inf: never.
         size: bytes that are counted for it.
-        turn: the `turn` of the store when the last equal answer came.
     """
 
-    __slots__ = (
-        "asked_at", "ends_at", "over_at", "record", "renew_at", "size", "stamp", "turn", "value",
-    )  # fmt: skip
+    __slots__ = ("asked_at", "ends_at", "over_at", "record", "renew_at", "size", "stamp", "value")
 
     def __init__(
         self, record: bytes | None, stamp: bytes, asked_at: float, over_at: float, size: int
@@ -87,7 +84,6 @@ class NearEntry:
         self.asked_at = asked_at
         self.over_at = over_at
         self.size = size
-        self.turn = 0
         self.ends_at = self.renew_at = asked_at
 
     @property
@@ -148,6 +144,8 @@ class NearStore:
         """For each part of the hash space the time of the last invalidation, and the highest stamp
         in one.
         """
+        self._absent_turn = [0] * SLOTS
+        """For each part of the hash space the `turn` of the last answer "absent"."""
         self._keys: dict[int, bytes] = {}
         """The cached keys by hash."""
         self._left_turn = 0
@@ -179,24 +177,27 @@ class NearStore:
         self.turn += 1
         asked_at = asked.at
         stamp = b"" if record is None else record[:STAMP_BYTES]
+        hashed = hash_of(key)
+        slot = hashed >> _SLOT_SHIFT
+        if not stamp:
+            self._absent_turn[slot] = self.turn
         known = self.entries.get(key)
         if known is not None:
             if stamp and stamp < known.stamp and not is_newest:
                 return  # a newer answer has overtaken this one
             if stamp == known.stamp and known.has_value is has_value(record):
-                known.turn = self.turn
                 if asked_at <= known.asked_at:
                     return
-            elif stamp <= known.stamp or (not known.stamp and asked.turn < known.turn):
+            elif stamp <= known.stamp:
                 is_newest = False  # perhaps: it is unknown which one is older
             if asked_at >= known.ends_at:
                 self.ended.by_lease += 1
             self._drop(key, known)
-        hashed = hash_of(key)
-        told_at, told = self._told[hashed >> _SLOT_SHIFT]
+        told_at, told = self._told[slot]
         if (
             not is_newest
-            or asked_at <= self._since[hashed >> _SLOT_SHIFT]
+            or asked_at <= self._since[slot]
+            or (stamp and asked.turn < self._absent_turn[slot])
             or (asked_at <= told_at and stamp < told)
             or (has_forgotten and asked.turn < self._left_turn)
             or not self._put(key, record, stamp, asked_at, life_s, chance)
@@ -215,6 +216,8 @@ class NearStore:
         """
         self.turn += 1
         self._left_turn = self.turn
+        if not stamp:
+            self._absent_turn[hash_of(key) >> _SLOT_SHIFT] = self.turn
         known = self.entries.get(key)
         if known is not None and known.stamp != stamp and (known.stamp < stamp or not stamp):
             self._end(key, known)
@@ -299,7 +302,6 @@ class NearStore:
         if lease_s <= 0 or size > self._bytes_max:
             return False
         entry = NearEntry(record, stamp, asked_at, asked_at + life_s, size)
-        entry.turn = self.turn
         entry.ends_at = asked_at + lease_s
         entry.renew_at = entry.ends_at
         if lease_s < life_s:

@@ -13,9 +13,10 @@ from hypothesis import strategies as st
 from cluster.client.machine import near_feed
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.near_feed import Feed
-from cluster.client.machine.operation import WriteOperation
+from cluster.client.machine.operation import ReadOperation, WriteOperation
 from cluster.client.near import near_cache
 from cluster.client.near.near_cache import NearCache
+from cluster.client.near.outcomes import MISSED
 from cluster.client.near.store import Asked, Ended, NearStore
 from cluster.client.values import ValueCodec
 from cluster.core.messages.following import Changed
@@ -38,6 +39,28 @@ def test_nothing_is_older_than_its_lease_or_than_what_was_seen(steps):
     town = Town()
     for step in steps:
         town.step(*step)
+
+
+@pytest.mark.parametrize("was_seen", [False, True])
+@pytest.mark.parametrize("second", ["get", "get one"])
+def test_a_value_that_a_miss_has_overtaken_is_not_kept(second, was_seen):
+    town, key = Town(), KEYS[0]
+    before = ["other", "get one", "answer"] if was_seen else ["other"]
+    for step in [*before, "get", "effect", "evict", second]:
+        town.step(step, key, 0.0)
+    town.step("answer", key, 0.9)
+    town.step("answer", key, 0.0)
+    assert town.near.get(key) is MISSED
+
+
+def test_absent_keys_keep_no_value_of_their_batch_out():
+    town, keys = Town(entries=10_000), [b"%d" % number for number in range(2000)]
+    read = ReadOperation(Level.QUORUM, 0.0, keys)
+    town.start(read, keys[0])
+    read.outcomes = [None, rec.make(stamp_at(1), b"\x02v")] * 1000
+    with pytest.raises(StopIteration):
+        town.pending[0].run.send(None)
+    assert {town.near.get(key) for key in keys[1::2]} == {"v"}
 
 
 def play(seeds, **options):
