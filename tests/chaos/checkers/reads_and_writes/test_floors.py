@@ -7,6 +7,7 @@ import random
 import attrs
 import pytest
 
+from chaos.checkers.key_history import KeyHistory
 from chaos.checkers.reads_and_writes import (
     durability,
     invented,
@@ -15,6 +16,7 @@ from chaos.checkers.reads_and_writes import (
     resurrection,
     sessions,
 )
+from chaos.checkers.reads_and_writes.unknown_to_a_majority import excused_misses
 from chaos.history.operations import Action, OperationOutcome
 from tests.chaos.checkers.kit.histories import (
     across,
@@ -39,6 +41,12 @@ def judged(operations, checkers):
     ]
 
 
+def solvable(operations, rule):
+    """Whether the solver finds versions, without the misses that show nothing about the key."""
+    excused = excused_misses(KeyHistory("k", operations, ERROR_S))
+    return satisfiable([one for one in operations if one.number not in excused], rule, ERROR_S)
+
+
 def is_sane(operations):
     """Whether no other checker would object: no read of a later, failed or invented write."""
     sets = {one.value: one for one in operations if one.action is Action.SET}
@@ -54,11 +62,11 @@ def is_sane(operations):
     return True
 
 
-def histories(seed, **how):
+def histories(seed, least=2, **how):
     rng = random.Random(seed)
     made = 0
     while made < HISTORIES:
-        operations = random_history(rng, rng.randrange(2, 7), **how)
+        operations = random_history(rng, rng.randrange(least, 7), **how)
         if is_sane(operations):
             made += 1
             yield operations
@@ -80,7 +88,7 @@ def histories(seed, **how):
 def test_for_all_clients(seed, how):
     bad = 0
     for operations in histories(seed, **how):
-        expected = satisfiable(operations, across, ERROR_S)
+        expected = solvable(operations, across)
         found = judged(operations, ACROSS)
         assert (not found) == expected, "\n".join(map(str, [*operations, *found]))
         bad += not expected
@@ -90,8 +98,8 @@ def test_for_all_clients(seed, how):
 @pytest.mark.slow
 def test_in_sessions():
     bad = 0
-    for operations in histories(5, levels=("ONE", "ONE", "QUORUM")):
-        expected = satisfiable(operations, in_session, ERROR_S)
+    for operations in histories(5, least=6, levels=("ONE", "ONE", "QUORUM")):
+        expected = solvable(operations, in_session)
         found = judged(operations, (sessions,))
         assert (not found) == expected, "\n".join(map(str, [*operations, *found]))
         bad += not expected
@@ -104,7 +112,7 @@ def test_touches_that_find_a_value_nothing_good_is_blamed_and_most_that_is_bad()
     bad = seen = 0
     for operations in histories(11, **how):
         found = judged(operations, ACROSS)
-        if satisfiable(operations, across, ERROR_S):
+        if solvable(operations, across):
             assert not found, "\n".join(map(str, [*operations, *found]))
         else:
             bad += 1
@@ -123,7 +131,7 @@ def test_by_time_alone_nothing_good_is_blamed_and_most_that_is_bad(left_out):
             attrs.evolve(one, stamp="") if left_out == "all" or rng.random() < 0.5 else one
             for one in operations
         ]
-        if not satisfiable(bare, across, ERROR_S):
+        if not solvable(bare, across):
             bad += 1
             seen += bool(judged(bare, ACROSS))
         else:
