@@ -256,7 +256,9 @@ class NearCache:
         )
 
     def _read(self, store: NearStore, operation: ReadOperation, asked: Asked) -> None:
-        for key, record in zip(operation.keys, operation.outcomes, strict=True):
+        answers = zip(operation.keys, operation.outcomes, strict=True)
+        # Absent keys come last, or they would keep other keys of the batch out of the store.
+        for key, record in sorted(answers, key=lambda answer: answer[1] is None):
             if record is not None and type(record) is not bytes:
                 continue
             if operation.level is Level.ONE:
@@ -343,7 +345,7 @@ class NearCache:
             record,
             asked,
             life_s=life_s,
-            is_newest=not session.is_stale(key, record),
+            is_newest=not session.is_older(session.mark_of(key), record),
             has_forgotten=session.ages > asked.ages + 1,
             chance=self._driver.rng.random(),
         )
