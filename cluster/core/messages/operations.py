@@ -390,10 +390,9 @@ class ReadReply:
     Tombstones and expired records (as GONE) are answered as records, because a session needs their
     stamps.
 
-    `whole_since_ms` is set if all owners were asked and hold nothing for some key. It is the time
-    on the wall clock since which none of them has lost its memory, plus the largest difference
-    between clocks. A key with a later stamp that is absent was therefore not lost with a memory. In
-    other replies it is 0, and is left off the wire.
+    `whole_since_ms` is only for clients up to 0.4.0, which believe that all owners lack a key if it
+    is above 0 and before the stamp that they have seen. It is 1 at level ALL. In other replies it
+    is 0, and is left off the wire.
     """
 
     request_id: int

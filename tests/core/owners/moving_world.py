@@ -59,6 +59,14 @@ class Ring:
             object.__setattr__(self, name, value)
 
     @property
+    def holders(self) -> tuple[tuple[str, ...], ...]:
+        return (self.current,)
+
+    @property
+    def quorum_size(self) -> int:
+        return len(self.current) // 2 + 1
+
+    @property
     def is_changing(self) -> bool:
         return bool(self.target)
 
