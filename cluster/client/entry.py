@@ -11,7 +11,7 @@ from typing import Any, Final, Self
 
 import attrs
 
-from cluster.core.storage.clock import STAMP_BYTES, hlc_of
+from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of
 from cluster.core.values import COUNTER_BITS, Consistency
 from cluster.errors import InvalidValue
 
@@ -64,7 +64,7 @@ class Stamp(bytes):
     @property
     def boot(self) -> int:
         """The boot id of the node that stamped the record."""
-        return int.from_bytes(self[_HALF:], "big")
+        return boot_of(self)
 
     def __str__(self) -> str:
         return f"{self[:_HALF].hex()}-{self[_HALF:].hex()}"

@@ -24,7 +24,7 @@ from cluster.client.values import (
     pairs_of_batch,
     ttl_to_ms,
 )
-from cluster.core.messages.operations import AtomicKind
+from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.storage.record import stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
@@ -180,7 +180,7 @@ class AtomicCache(DataCache):
                     kind, condition = change, has_stamp(stamp_of(record))
                 else:
                     value = function(None)
-                    kind, condition = AtomicKind.ADD, b""
+                    kind, condition = AtomicKind.ADD, NO_LOCK
                 if inspect.iscoroutine(value):
                     value.close()
                     raise InvalidValue("update: its function is async: give a plain one")

@@ -78,7 +78,9 @@ VICTIMS_WANTED_MAX: Final = 32
 """Records that one slice evicts, 25 us each; the second number applies while writes wait."""
 
 TURN_SHARE: Final = 0.95
-"""A node that has less than this part of its share of the values lets other nodes begin."""
+WAITING_SHARE: Final = 0.5
+"""Parts of its share of the values. A node that has less than the first lets other nodes begin.
+With less than the second, it evicts in their partitions for the writes that wait at it."""
 
 PATIENCE_MS: Final = 2_000
 """How long a node waits for others to evict before it begins, or evicts in their partitions."""
@@ -208,7 +210,9 @@ class Evictor:
         if memory_limit.wanted and held + wanted <= wanted_max and taken <= self._start_at:
             wanted_max = self._start_at  # only writes of registers still wait: they begin below it
         if wanted and held + wanted > wanted_max:
-            found += self._evict([*self._own, *self._others], held + wanted - wanted_max)[0]
+            has_own = self._share_left() >= WAITING_SHARE
+            partitions = self._own if has_own else self._own + self._others
+            found += self._evict(partitions, held + wanted - wanted_max)[0]
         elif taken > self._low:
             found += self._make_room(taken)
         else:
@@ -287,14 +291,19 @@ class Evictor:
         """The share of this node's partitions that it decides for."""
         return len(self._own) / max(len(self._own) + len(self._others), 1)
 
+    def _share_left(self) -> float:
+        """The memory of the values that this node decides for, as a part of its fair share."""
+        if not self._own:
+            return 0.0
+        own, others = map(self._draw.value_bytes, (self._own, self._others))
+        return own / (own + others) / self._fair_share if others else 1.0
+
     def _is_its_turn(self) -> bool:
         """Whether this node has its share of the values, or others have had time to begin."""
         wall_ms = self._context.wall_ms
         if not self._own:
             return False
-        table = self._table
-        own = sum(map(table.values_in, self._own))
-        if own >= TURN_SHARE * self._fair_share * (own + sum(map(table.values_in, self._others))):
+        if self._share_left() >= TURN_SHARE:
             self._waits_since_ms = None
             return True
         if self._waits_since_ms is None or self._waits_since_ms > wall_ms:

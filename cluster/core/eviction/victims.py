@@ -4,10 +4,9 @@ Records are drawn at random, and the least popular of them are evicted; among eq
 the oldest. A record written within the last second counts as used some times more, since clients
 had no time to use it yet. Deleted and expired records are left alone.
 
-So are reserved keys (`reserved_keys`), and leases (`record.is_lease`): a lock that was evicted
-would have two holders. Other registers that expire may be locks of an application's own making, if
-they expire soon or hold a few bytes, as after `SET NX PX` of a Redis client. They are evicted only
-if no other record is found.
+So are reserved keys (`reserved_keys`). **Locks** (`paxos.locks`) are drawn only if the whole table
+has no other value to evict, since an evicted lock gets a second holder. The leases of our own
+client are never drawn.
 
 **An eviction marker** is a record without a value that expires now. For an ordinary record, the
 marker's stamp has the same clock reading, and a boot id that is `EVICTED_ABOVE` higher. So a write
@@ -19,31 +18,26 @@ is evicted by a step of its own (`eviction.registers`).
 """
 
 import random
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Sequence
+from itertools import chain, islice
 from typing import Final
 
-from cluster.core.reserved_keys import PREFIX, any_reserved
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import EVICTED_ABOVE, READING_BYTES, above, is_ballot, reading_of
 from cluster.core.storage.memory.popularity import Popularity
-from cluster.core.storage.table import RecordTable
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable, is_held_lock
 from cluster.core.values import COUNTER_BITS
 
 DRAWN_PER_VICTIM: Final = 8
 """Records that are drawn for each victim."""
 
+DRAWN_FOR_SIZE: Final = 64
+"""Records that are drawn to estimate the size of values."""
+
 FRESH_MS: Final = 1_000
 FRESH_USES: Final = 3
 """A record is new for this long, and counts as used this many times more meanwhile."""
-
-SOON_MS: Final = 60_000
-"""Registers that expire within this time are evicted only if no other record is found."""
-TOKEN_BYTES_MAX: Final = 128
-"""So are those that expire later, if their value is up to this many `bytes`."""
-
-DRAWS_MAX: Final = 3
-"""Most draws for one choice: if there are few records, another draw may find one that is not
-new."""
 
 CHOICES_PER_COUNT: Final = 64
 """The values that fit are counted once in so many choices, since that visits every partition."""
@@ -58,18 +52,17 @@ def eviction_marker(record: bytes, wall_ms: int) -> bytes:
     return rec.absent(above(record, EVICTED_ABOVE), wall_ms)
 
 
-def _may_be_lock(record: bytes, wall_ms: int) -> bool:
-    if not is_ballot(record) or not (expiry_ms := rec.expiry_of(record)):
+def _is_value(key: bytes, record: bytes) -> bool:
+    """Whether a record has a value that may be evicted at any time."""
+    if not record[rec.FLAGS_AT] & rec.ENCODING_MASK or key.startswith(PREFIX):
         return False
-    value_bytes = len(record) - rec.HEADER_BYTES - rec.EXPIRY_BYTES
-    is_bytes = record[rec.FLAGS_AT] & rec.ENCODING_MASK == rec.BYTES
-    return expiry_ms <= wall_ms + SOON_MS or (is_bytes and value_bytes <= TOKEN_BYTES_MAX)
+    return not (is_ballot(record) and is_held_lock(key, record))
 
 
-def _keys_of_values(records: Mapping[bytes, bytes]) -> list[bytes]:
-    """The keys that have a value and are not reserved."""
-    keys = [key for key, record in records.items() if record[rec.FLAGS_AT] & rec.ENCODING_MASK]
-    return [key for key in keys if not key.startswith(PREFIX)]
+def _is_last_resort(key: bytes, record: bytes) -> bool:
+    """Whether a record is a lock, but none of our own client."""
+    is_leased = key.endswith(rec.LEASE_SUFFIXES) and rec.is_lease(record)
+    return is_held_lock(key, record) and not is_leased
 
 
 class VictimSampler:
@@ -118,14 +111,7 @@ class VictimSampler:
         self._choices += 1
         self._popularity.count_noted()
         fresh = (max(wall_ms - FRESH_MS, 0) << COUNTER_BITS).to_bytes(READING_BYTES, "big")
-        drawn: dict[bytes, bytes] = {}
-        wanted = most * DRAWN_PER_VICTIM
-        for _ in range(DRAWS_MAX):
-            drawn |= self.some(partitions, wanted)
-            if len(drawn) >= wanted or any(reading_of(each) < fresh for each in drawn.values()):
-                break
-        others = {key: each for key, each in drawn.items() if not _may_be_lock(each, wall_ms)}
-        found = others or drawn
+        found = self.some(partitions, most * DRAWN_PER_VICTIM)
         rank = {
             key: self._popularity.of(key) + (FRESH_USES if reading_of(record) >= fresh else 0)
             for key, record in found.items()
@@ -135,36 +121,52 @@ class VictimSampler:
         )
         return worst[: min(most, -(-len(found) // DRAWN_PER_VICTIM))]
 
+    def value_bytes(self, partitions: Sequence[int]) -> float:
+        """Estimate the memory of the values that may be evicted from these partitions."""
+        drawn = self.some(partitions, DRAWN_FOR_SIZE)
+        if not drawn:
+            return 0.0
+        size = sum(map(len, drawn)) + sum(map(len, drawn.values()))
+        mean_bytes = RECORD_OVERHEAD_BYTES + size / len(drawn)
+        return mean_bytes * sum(map(self._table.values_in, partitions))
+
     def some(self, partitions: Sequence[int], wanted: int) -> dict[bytes, bytes]:
-        """Draw records that have a value and may be evicted, from random partitions.
+        """Draw records that may be evicted now, from the partitions that follow a random one.
 
         Args:
             partitions: to draw from, each once at most.
             wanted: about how many; there are fewer if most of the drawn partitions hold few.
         """
-        rng, under_way = self._rng, self._under_way
+        table = self._table
+        first = self._rng.randrange(len(partitions) or 1)
+        rotated = chain(partitions[first:], partitions[:first])
+        if table.evictable_values:
+            may_go, has_any = _is_value, table.values_in
+        else:
+            may_go, has_any = _is_last_resort, table.size_of
         found: dict[bytes, bytes] = {}
-        for partition in rng.sample(partitions, min(PARTITIONS_MAX, len(partitions))):
-            records = self._table.partition(partition)
-            keys = self._some_of(list(records))
-            values = sum(1 for key in keys if records[key][rec.FLAGS_AT] & rec.ENCODING_MASK)
-            if any_reserved(keys) or 2 * values < len(keys):
-                keys = self._some_of(_keys_of_values(records))
-            for key in keys:
-                record = records[key]
-                if not record[rec.FLAGS_AT] & rec.ENCODING_MASK:
-                    continue
-                if is_ballot(record) and (
-                    key in under_way
-                    or rec.is_lease(record)
-                    or not self._may_evict(partition, record)
-                ):
-                    continue
-                found[key] = record
+        for partition in islice(filter(has_any, rotated), PARTITIONS_MAX):
+            found.update(
+                (key, record)
+                for key, record in self._some_of(partition, may_go)
+                if not is_ballot(record)
+                or (key not in self._under_way and self._may_evict(partition, record))
+            )
             if len(found) >= wanted:
                 break
         return found
 
-    def _some_of(self, keys: list[bytes]) -> list[bytes]:
+    def _some_of(
+        self, partition: int, may_go: Callable[[bytes, bytes], bool]
+    ) -> list[tuple[bytes, bytes]]:
+        """Draw records of a partition; it is searched if most of a first draw have to stay."""
+        records = self._table.partition(partition)
+        keys = self._sample(list(records))
+        found = [key for key in keys if may_go(key, records[key])]
+        if 2 * len(found) < len(keys) < len(records):
+            found = self._sample([key for key, record in records.items() if may_go(key, record)])
+        return [(key, records[key]) for key in found]
+
+    def _sample(self, keys: list[bytes]) -> list[bytes]:
         is_long = len(keys) > DRAWN_PER_PARTITION
         return self._rng.sample(keys, DRAWN_PER_PARTITION) if is_long else keys

@@ -89,7 +89,7 @@ class AtomicKind(enum.IntEnum):
     """What an `Atomic` does with each key; the number is part of the protocol."""
 
     ADD = 1
-    """Set it if it is absent."""
+    """Set it if it is absent. A short value then counts as a lock, see `NO_LOCK`."""
     REPLACE = 2
     """Set it if it exists and meets its condition."""
     DELETE = 3
@@ -107,6 +107,10 @@ class AtomicKind(enum.IntEnum):
     def verb(self) -> str:
         """The name of the client's method for it."""
         return "incr" if self is AtomicKind.INCREMENT else self.name.lower()
+
+
+NO_LOCK: Final = bytes(17)
+"""As the condition of an ADD: the value is no lock (`paxos.locks`). Nodes up to 0.4.0 ignore it."""
 
 
 class Origin(enum.IntEnum):
@@ -249,7 +253,8 @@ class Atomic:
     conditions: list[bytes]
     """For REPLACE and DELETE: a zero byte and the stamp that the key must have, or the body that it
     must hold. Empty bytes, or an empty column: any value will do. For COMMAND: the same, and a
-    stamp of zeros for a key that must be absent. A claim's token counts as its stamp."""
+    stamp of zeros for a key that must be absent. A claim's token counts as its stamp. For ADD:
+    `NO_LOCK`, or nothing."""
     ttl_ms: int = 0
     """Time to live of the new value in milliseconds; 0: no expiry. INCREMENT keeps the expiry of an
     existing key, and uses this only for an absent one."""

@@ -16,6 +16,7 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import (
+    NO_LOCK,
     AtomicKind,
     ClientRequest,
     Delete,
@@ -24,6 +25,7 @@ from cluster.core.messages.operations import (
     Touch,
     Write,
 )
+from cluster.core.paxos import locks
 from cluster.core.paxos.ancestry import is_of
 from cluster.core.redis.calls import (
     answer_body,
@@ -219,15 +221,34 @@ def execute_steps(
         stamp = below(ballot, -at) if at else ballot
         if step.act is Act.COMMAND:
             after, told = _commanded(step, now, stamp, wall_ms)
-            results.append((step, StepResult(b"" if after is now else stamp, told)))
+            results.append((step, StepResult(_written(now, after), told)))
             now = after
             continue
         after, problem = _after(step, now, stamp, wall_ms)
-        results.append((step, StepResult(b"" if after is now else stamp, after, problem)))
+        if after is not now and after is not None:
+            after = _noted(step, now, after, wall_ms)
+        results.append((step, StepResult(_written(now, after), after, problem)))
         now = after
     if now is held or now is None:
         return None, results
     return now if now.startswith(ballot) else rec.rewritten_as(now, ballot), results
+
+
+def _written(held: bytes | None, after: bytes | None) -> Stamp:
+    """The stamp that a step has written; empty if it has left the record as it was."""
+    return b"" if after is held or after is None else after[:STAMP_BYTES]
+
+
+def _noted(step: AtomicStep, held: bytes | None, after: bytes, wall_ms: int) -> bytes:
+    """The record that a step has written, with the note whether it is a lock; see `locks`."""
+    if step.act is Act.TOUCH or not rec.is_token(after):  # a touch keeps the stamp of the value
+        return after
+    if held is not None and rec.is_visible(held, wall_ms):
+        is_conditional = step.act in (Act.REPLACE, Act.UPDATE)
+        is_lock = rec.is_lock(held) if is_conditional else locks.is_renewal(held, after)
+    else:
+        is_lock = step.act is Act.ADD and step.condition != NO_LOCK
+    return locks.noted(after, is_lock=is_lock)
 
 
 def below(ballot: Stamp, count: int) -> Stamp:
@@ -306,7 +327,9 @@ def _commanded(
     if outcome.body is None:
         return rec.tombstone(stamp), rec.make(stamp, told, expiry_ms=1)
     after = rec.make(stamp, outcome.body, outcome.expiry_ms)
-    return after, rec.make(stamp, told, outcome.expiry_ms)
+    is_lock = locks.is_renewal(seen, after) if seen else locks.takes_lock(calls, version)
+    after = locks.noted(after, is_lock=is_lock)
+    return after, rec.make(rec.stamp_of(after), told, outcome.expiry_ms)
 
 
 def _with_end(step: AtomicStep, held: bytes, stamp: Stamp) -> bytes:

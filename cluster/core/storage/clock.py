@@ -56,6 +56,9 @@ LOWEST_BALLOT: Final = bytes((_BALLOT_BYTE,))
 _CLIENT_BIT: Final = 1 << 62
 _CLIENT_SHIFT: Final = 2
 _FINAL_BIT: Final = 1 << 61
+_KIND_SHIFT: Final = 61
+_LOCK: Final = 0b100
+_NO_LOCK: Final = 0b101
 
 
 @attrs.frozen
@@ -195,6 +198,35 @@ def ballot(hlc: int, boot: BootId) -> Stamp:
     return _STAMP.pack(hlc | _BALLOT_BIT, boot)
 
 
+def lock_stamp(step: bytes) -> Stamp:
+    """The stamp of a lock that is written by the step of a register with this stamp.
+
+    Its boot half begins with the bits 100. It has the reading before that of the step, so it is
+    below the ballot, as the stamp of a kept value has to be, and above the stamps of earlier steps.
+    """
+    return _noted(step, _LOCK)
+
+
+def no_lock_stamp(step: bytes) -> Stamp:
+    """As `lock_stamp`, with the bits 101, for a value that only looks like a lock."""
+    return _noted(step, _NO_LOCK)
+
+
+def _noted(step: bytes, kind: int) -> Stamp:
+    reading, boot = _STAMP.unpack_from(step)
+    return _STAMP.pack(reading - 1, boot | kind << _KIND_SHIFT)
+
+
+def is_lock_stamp(stamp: Stamp) -> bool:
+    """Whether a stamp comes from `lock_stamp`."""
+    return stamp[READING_BYTES] >> 5 == _LOCK
+
+
+def is_no_lock_stamp(stamp: Stamp) -> bool:
+    """Whether a stamp comes from `no_lock_stamp`."""
+    return stamp[READING_BYTES] >> 5 == _NO_LOCK
+
+
 def above(stamp: bytes, by: int = 1) -> Stamp:
     """The stamp that is higher by `by` than that of a stamp or record, with the same reading.
 
@@ -269,4 +301,4 @@ def highest_reading(stamps: Collection[bytes]) -> int:
 def boot_of(stamp: Stamp) -> BootId:
     """The boot id of a stamp, or of the stamp that a record begins with."""
     boot = int.from_bytes(stamp[8:16], "big")
-    return boot - _FINAL_BIT if boot // _FINAL_BIT == 1 else boot
+    return boot % _FINAL_BIT if boot >> _KIND_SHIFT in (1, _LOCK, _NO_LOCK) else boot

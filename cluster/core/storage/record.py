@@ -7,7 +7,7 @@ The first 16 bytes are the stamp. The flags are, from the top: TOMBSTONE, EXPIRE
 that must be zero, and three bits of encoding. KEPT is for records of level LINEARIZABLE
 (`acceptor`). Such a record may have to be written again under a higher stamp without a change of
 its value. Then it also carries the stamp that the value was written with, which is the one that
-clients see.
+clients see. A lock has such a stamp from the start (`paxos.locks`).
 
 A tombstone is 17 bytes long: no encoding, no expiry, no value. An expired record may drop its value
 and become an expiry marker (encoding GONE, 25 bytes). It keeps its stamp and expiry, and with them
@@ -33,7 +33,14 @@ import operator
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
-from cluster.core.storage.clock import STAMP_BYTES, above, hlc_of, is_ballot
+from cluster.core.storage.clock import (
+    STAMP_BYTES,
+    above,
+    hlc_of,
+    is_ballot,
+    is_lock_stamp,
+    is_no_lock_stamp,
+)
 from cluster.core.values import COUNTER_BITS, VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, Stamp
 
 TOMBSTONE: Final = 0x80
@@ -62,6 +69,14 @@ VALUE_AT: Final = tuple(
 
 FIXED_EXPIRY: Final = 1 << 52
 """This plus a time, as the `ttl_ms` of a write, is that very expiry. Nodes of 0.2.0 refuse it."""
+
+TOKEN_BYTES_MAX: Final = 128
+"""Longest value of a lock. Longer ones that are added to a cache are evicted like others."""
+
+LOCK_SUFFIX: Final = b":lock"
+LOADING_SUFFIX: Final = b":load"
+LEASE_SUFFIXES: Final = (LOCK_SUFFIX, LOADING_SUFFIX)
+"""The endings of the keys that the client of every release leases: for locks, and for loads."""
 
 LEASE_OWNER_BITS: Final = 64
 _LEASE_DIGITS: Final = LEASE_OWNER_BITS // 4
@@ -238,7 +253,31 @@ def is_lease(record: bytes) -> bool:
     if not (flags & EXPIRES and flags & ENCODING_MASK == STR and is_ballot(record)):
         return False
     value = value_of(record)
-    return len(value) == _LEASE_DIGITS and not value.strip(_HEXADECIMAL)
+    has_owner = len(value) == _LEASE_DIGITS and not value.strip(_HEXADECIMAL)
+    return has_owner and not is_no_lock_stamp(value_stamp_of(record))
+
+
+def is_token(record: bytes) -> bool:
+    """Whether a record has a value that is short enough for a lock."""
+    flags = record[FLAGS_AT]
+    return bool(flags & ENCODING_MASK) and len(record) - VALUE_AT[flags] <= TOKEN_BYTES_MAX
+
+
+def is_lock(record: bytes) -> bool:
+    """Whether a value was written as a lock (`paxos.locks`). It may still lack its expiry."""
+    stamp = value_stamp_of(record)
+    if not is_ballot(stamp) or is_no_lock_stamp(stamp):
+        return False
+    return is_lock_stamp(stamp) or is_lock_of_release_0_4(record)
+
+
+def is_lock_of_release_0_4(record: bytes) -> bool:
+    """Whether a register looks like a lock from a node that notes none: up to release 0.4.0.
+
+    That is a lease, or the token of a Redis client: a few bytes that expire.
+    """
+    is_bytes = record[FLAGS_AT] & ~KEPT == EXPIRES | BYTES
+    return is_token(record) if is_bytes else is_lease(record)
 
 
 def prolonged(record: bytes, expiry_ms: int) -> bytes:

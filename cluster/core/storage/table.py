@@ -50,6 +50,7 @@ from cluster.core.storage.record import (
     TOMBSTONE,
     expiry_marker,
     flags_of,
+    is_lock,
     value_of,
     version,
 )
@@ -76,6 +77,9 @@ BOOKMARKS_MAX: Final = 256
 _NEVER: Final = b"\xff" * EXPIRY_BYTES
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
 _LIVE_EXPIRING: Final = EXPIRES | ENCODING_MASK
+
+_DROPPED: Final = -1
+"""Stands for the partition of records that wait to be freed."""
 
 _SWEEP_WORTH: Final = 8
 """A sweep was worthwhile if at least one in this many of the records it looked at had expired."""
@@ -164,10 +168,10 @@ class RecordTable:
         "_bookmarks",
         "_bytes",
         "_marker_bytes",
-        "_markers",
         "_partitions",
         "_rest_until_ms",
         "_shift",
+        "_spared",
         "_sweep_at",
         "_sweep_next",
         "changes",
@@ -212,8 +216,8 @@ class RecordTable:
         self._sweep_next = 0
         self._bytes = 0
         self._marker_bytes = 0
-        self._markers = [0] * partitions
-        """Number of tombstones and expiry markers, by partition."""
+        self._spared = [0] * (partitions + 1)
+        """Number of markers and locks, by partition; the last one is for dropped records."""
         self.uncounted_bytes_max = 0
         """Most memory of markers that is left out of `held_bytes`."""
         self.tombstones = 0
@@ -352,7 +356,7 @@ class RecordTable:
                 if not is_plain:
                     if _was_later(held, record):
                         continue
-                    self._count_out(key, held)
+                    self._count_out(partition, key, held)
                     self._count_in(partition, key, record)
                     if key >= PREFIX:
                         self.reserved += _is_reserved_value(key, record)
@@ -416,14 +420,14 @@ class RecordTable:
                 overwritten.marks[hashed ^ hash(old[:LAST_BYTE])] = old[LAST_BYTE]
                 marked.append(old)
             if held[FLAGS_AT] >= EXPIRES:
-                self._count_out(key, held)
+                self._count_out(partition, key, held)
                 old = version(held)
             if marks is None:
                 change = digest_of(new, hashed) ^ digest_of(old, hashed)
                 sums[hashed >> leaf_shift] ^= change
                 roots[partition] ^= change
         for partition, count in Counter(changed).items():
-            self._markers[partition] += count
+            self._spared[partition] += count
             self.digests.note_marker(partition, tombstone)
             if marks is not None:
                 marks[partition] = True
@@ -472,7 +476,7 @@ class RecordTable:
         self.removals[hashed >> self._shift] += 1
         self._bookmarks.pop(key, None)
         self._bytes -= _size_of(key, held)
-        self._count_out(key, held)
+        self._count_out(hashed >> self._shift, key, held)
         self.reserved -= _is_reserved_value(key, held)
         self.digests.removed(hashed, held)
         self.overwritten.note(hashed, held)
@@ -487,6 +491,8 @@ class RecordTable:
         records = self._partitions[partition]
         self._partitions[partition] = {}
         self.dropped.add(records)
+        self._spared[_DROPPED] += self._spared[partition]
+        self._spared[partition] = 0
         self.reserved -= _reserved_values(records) if self.reserved else 0
         self.removals[partition] += len(records) + 1
         self._bookmarks.clear()
@@ -502,7 +508,7 @@ class RecordTable:
         records = self.dropped.take(limit)
         for key, record in records:
             self._bytes -= _size_of(key, record)
-            self._count_out(key, record)
+            self._count_out(_DROPPED, key, record)
         return len(records)
 
     def retire_record(self, key: bytes) -> None:
@@ -559,8 +565,13 @@ class RecordTable:
         return len(self._partitions[partition]) + self.retired_registers.count_in(partition)
 
     def values_in(self, partition: int) -> int:
-        """Number of values in a partition; too low while a dropped copy of it is being freed."""
-        return len(self._partitions[partition]) - self._markers[partition]
+        """Number of values in a partition, without the locks."""
+        return len(self._partitions[partition]) - self._spared[partition]
+
+    @property
+    def evictable_values(self) -> int:
+        """Number of values that are neither locks nor reserved."""
+        return len(self) - sum(self._spared[:_DROPPED]) - self.reserved
 
     def longest_value_bytes(self, above: int) -> int:
         """Bytes of the longest value if it has more than `above`, else 0. Looks at every record."""
@@ -634,33 +645,37 @@ class RecordTable:
             self.digests.note_marker(partition, record)
         if flags & _LIVE_EXPIRING > EXPIRES:
             self.expiring += 1
+            if record >= LOWEST_BALLOT:
+                self._spared[partition] += is_held_lock(key, record)
             expiry = record[HEADER_BYTES:_EXPIRY_END]
             if expiry < self._sweep_at[partition]:  # noqa: PLR1730 - min() costs three times this
                 self._sweep_at[partition] = expiry
         elif flags & TOMBSTONE:
             self.tombstones += 1
             self.deleted_registers += is_ballot(record)
-            self._markers[partition] += 1
+            self._spared[partition] += 1
             self._marker_bytes += _size_of(key, record)
         elif flags & EXPIRES:
             self.gone += 1
             self.gone_registers += is_ballot(record)
-            self._markers[partition] += 1
+            self._spared[partition] += 1
             self._marker_bytes += _size_of(key, record)
 
-    def _count_out(self, key: bytes, record: bytes) -> None:
+    def _count_out(self, partition: int, key: bytes, record: bytes) -> None:
         flags = record[FLAGS_AT]
         if flags & _LIVE_EXPIRING > EXPIRES:
             self.expiring -= 1
+            if record >= LOWEST_BALLOT:
+                self._spared[partition] -= is_held_lock(key, record)
         elif flags & TOMBSTONE:
             self.tombstones -= 1
             self.deleted_registers -= is_ballot(record)
-            self._markers[hash_of(key) >> self._shift] -= 1
+            self._spared[partition] -= 1
             self._marker_bytes -= _size_of(key, record)
         elif flags & EXPIRES:
             self.gone -= 1
             self.gone_registers -= is_ballot(record)
-            self._markers[hash_of(key) >> self._shift] -= 1
+            self._spared[partition] -= 1
             self._marker_bytes -= _size_of(key, record)
 
     def _next_due(self, wall: bytes) -> int | None:
@@ -689,14 +704,19 @@ class RecordTable:
             self._bytes += len(rest) - len(record)
             self._marker_bytes += _size_of(key, rest)
             self.gone_registers += is_ballot(record)
+            self._spared[partition] += record < LOWEST_BALLOT or not is_held_lock(key, record)
         self.reserved -= _reserved_values(dict(over)) if self.reserved else 0
         self.expiring -= len(over)
         self.gone += len(over)
-        self._markers[partition] += len(over)
         self._sweep_at[partition] = earliest
         if self.unsaved is not None:
             self.unsaved.note([key for key, _ in over])
         return len(over)
+
+
+def is_held_lock(key: bytes, record: bytes) -> bool:
+    """Whether a record is the lock of a client, and has an expiry, as a lock that is in use has."""
+    return bool(record[FLAGS_AT] & EXPIRES) and is_lock(record) and not key.startswith(PREFIX)
 
 
 def _size_of(key: bytes, record: bytes) -> int:

@@ -13,7 +13,6 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import EVICTED_ABOVE, above, hlc_of, stamp
 from cluster.core.storage.memory.limit import MemoryLimit, make_memory_limit, make_table
 from cluster.core.storage.record import check, make
-from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import Level
 from tests.core.replication.coordination import CLIENT, Cluster, view_of
 
@@ -151,11 +150,10 @@ def forget(cluster):
     """Remove the markers of expired records, as the purge does once all owners agree."""
     for node in cluster.nodes.values():
         table = node.table
-        for records in table._partitions:
-            over = [key for key, held in records.items() if not rec.is_visible(held, 0)]
-            for key in over:
-                table._bytes -= RECORD_OVERHEAD_BYTES + len(key) + len(records.pop(key))
-            table.gone -= len(over)
+        for partition in range(table.partitions):
+            for key, held in list(table.partition(partition).items()):
+                if not rec.is_visible(held, 0):
+                    table.remove(key)
 
 
 def live(node):
@@ -317,6 +315,27 @@ def test_markers_do_not_make_it_the_turn_of_a_node_that_has_few_values_left():
     table.apply_many(own[5:], [rec.tombstone(stamp(1, 1))] * len(own[5:]))
     assert evictor.is_due()
     assert evictor.step() == 0
+
+
+def test_many_small_values_do_not_make_it_the_turn_of_a_node_that_has_no_large_ones_left():
+    cluster = Cluster(3)
+    evictor = limited(cluster, LIMIT)["n1"]
+    table, view = cluster.nodes["n1"].table, cluster.view
+    keys = [b"key %d" % number for number in range(90)]
+    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"][:20]
+    others = [key for key in keys if view.rows[view.partition_of(key)][0] != "n1"][:31]
+    table.apply_many(own, [record(1)] * len(own))
+    table.apply_many(others, [record(1, value=bytes(1_000))] * len(others))
+    assert evictor.is_due()
+    assert evictor.step() == 0
+
+
+def test_a_draw_finds_all_values_of_a_table_whose_partitions_are_mostly_empty():
+    table = make_table(1024, 1 << 20, evicts=True)
+    keys = [b"key %d" % number for number in range(30)]
+    table.apply_many(keys, [record(1)] * len(keys))
+    draw = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
+    assert draw.some(range(1024), 128).keys() == set(keys)
 
 
 def test_tiny_values_are_not_all_ended_for_want_of_little():

@@ -166,28 +166,44 @@ def test_without_a_majority_only_ordinary_records_end():
     assert sum(map(is_ballot, left.values())) == FITS // 2
 
 
+def add(cluster, keys, body, ttl_ms):
+    for start in range(0, len(keys), 20):
+        cluster.atomic("n1", AtomicKind.ADD, keys[start : start + 20], body, ttl_ms=ttl_ms)
+        cluster.run(0.01)
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("own", [(b"\x02mine", 50_000), (bytes((rec.BYTES,)) + b"mine", 600_000)])
-def test_leases_never_end_and_other_locks_only_if_there_is_nothing_else(own):
+@pytest.mark.parametrize("token", [b"\x02mine", b"\x01mine", rec.lease_body(7)])
+def test_leases_never_end_and_other_locks_only_if_there_is_nothing_else(token):
     cluster = FullCluster()
-    locks = [b"lock %d" % number for number in range(60)]
-    soon = [b"soon %d" % number for number in range(40)]
-    for keys, body, ttl_ms in ((locks, rec.lease_body(7), 10_000), (soon, *own)):
-        for start in range(0, len(keys), 20):
-            some = keys[start : start + 20]
-            cluster.atomic("n1", AtomicKind.ADD, some, body, ttl_ms=ttl_ms)
-            cluster.run(0.01)
-    cluster.count(range(FITS - 100))
+    leases = [b"%d:lock" % number for number in range(50)]
+    locks = [b"job %d" % number for number in range(130)]
+    add(cluster, leases, rec.lease_body(7), 10_000)
+    add(cluster, locks[:30], token, 600_000)
+    cluster.count(range(FITS - 100), ttl_ms=30_000)
     cluster.make_room()
     assert cluster.evicted > 0
-    assert {*locks, *soon} <= cluster.live().keys()
-    for number in range(FITS - 100):
-        cluster.delete("n1", [b"counter %d" % number], STRICT)
-        cluster.run(0.002)
-    cluster.run(1)
-    before = cluster.evicted
-    cluster.make_room()
-    assert cluster.evicted > before
+    assert {*leases, *locks[:30]} <= cluster.live().keys()
+    for node in cluster.nodes.values():
+        for number in range(FITS - 100):
+            node.table.remove(b"counter %d" % number)
+    add(cluster, locks[30:], token, 600_000)
+    cluster.make_room(2.0)
+    assert {*leases} < cluster.live().keys() < {*leases, *locks}
+
+
+@pytest.mark.slow
+def test_no_lock_goes_while_a_value_is_left_for_which_another_node_decides():
+    cluster = FullCluster()
+    view = cluster.view
+    locks = [b"job %d" % number for number in range(120)]
+    add(cluster, locks, b"\x01mine", 600_000)
+    del cluster.evictors["n2"], cluster.evictors["n3"]
+    pages = (b"page %d" % number for number in range(300))
+    for key in [key for key in pages if view.rows[view.partition_of(key)][0] != "n1"][:40]:
+        cluster.write("n1", {key: bytes(900)})
+        cluster.make_room(0.1)
+    assert cluster.evicted > 20
     assert {*locks} <= cluster.live().keys()
 
 

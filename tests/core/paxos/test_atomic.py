@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.core.messages.operations import NO_LOCK
 from cluster.core.paxos.atomic import Act, AtomicStep, below, execute_steps
 from cluster.core.replication.request import ATOMIC, PendingRequest
 from cluster.core.storage import record as rec
@@ -30,7 +31,8 @@ def one(act, held, *args, **kwargs):
     record, ((_, result),) = execute_steps([step(act, *args, **kwargs)], held, BALLOT, WALL_MS)
     assert (record is None) == (not result.stamp)
     if record is not None:
-        assert rec.stamp_of(record) == result.stamp == BALLOT
+        assert rec.stamp_of(record) == BALLOT
+        assert result.stamp in (BALLOT, rec.value_stamp_of(record))
         rec.check(record, 1000)
     return record, result
 
@@ -44,14 +46,14 @@ def test_get_changes_nothing(held):
 
 @pytest.mark.parametrize("held", [VALUE, *ABSENT])
 def test_set_and_delete_always_write(held):
-    record, _ = one(Act.SET, held, b"\x01w", ttl_ms=TTL_MS)
-    assert record == rec.make(BALLOT, b"\x01w", WALL_MS + TTL_MS)
+    record, _ = one(Act.SET, held, b"\x02w", ttl_ms=TTL_MS)
+    assert record == rec.make(BALLOT, b"\x02w", WALL_MS + TTL_MS)
     assert one(Act.DELETE, held)[0] == rec.tombstone(BALLOT)
 
 
 @pytest.mark.parametrize("held", ABSENT)
 def test_where_nothing_is(held):
-    assert one(Act.ADD, held, b"\x01w")[0] == rec.make(BALLOT, b"\x01w")
+    assert one(Act.ADD, held, b"\x01w", NO_LOCK)[0] == rec.make(BALLOT, b"\x01w")
     record, _ = one(Act.INCREMENT, held, body_of_integer(5), ttl_ms=TTL_MS)
     assert record == rec.make(BALLOT, body_of_integer(5), WALL_MS + TTL_MS)
     for act in (Act.REPLACE, Act.REMOVE, Act.TOUCH, Act.EXPIRE):
@@ -66,7 +68,8 @@ def test_expire_gives_what_is_there_just_this_end(held, ttl_ms):
     if end_ms == rec.expiry_of(held):
         assert (record, result.record) == (None, held)
     else:
-        assert record == rec.make(BALLOT, b"\x01v", end_ms), "a new version, unlike that of a touch"
+        assert rec.as_seen(record, WALL_MS) == rec.make(result.stamp, b"\x01v", end_ms)
+        assert result.stamp > OLD_BALLOT, "a new version, unlike that of a touch"
 
 
 def test_add_leaves_what_is_there():
