@@ -64,15 +64,17 @@ class LoadedLimit:
     Args:
         partitions: number of partitions of the ring.
         bytes_max: `--memory-max`.
+        uncounted_bytes_max: memory of markers that does not count for it.
 
     Attributes:
         loading: the partitions that this pass loads; empty once all are loaded.
         recent: the keys of the last values that were dropped.
     """
 
-    def __init__(self, partitions: int, bytes_max: int) -> None:
+    def __init__(self, partitions: int, bytes_max: int, uncounted_bytes_max: int = 0) -> None:
         self._partitions: Final = partitions
         self._bytes_max: Final = bytes_max
+        self._uncounted_bytes_max: Final = uncounted_bytes_max
         self._hard_max: Final = bytes_max * HARD_TENTHS // 10
         self._slots: Final = slots_for(partitions, bytes_max)
         self._shift: Final = partition_shift(partitions) - (self._slots.bit_length() - 1)
@@ -127,7 +129,7 @@ class LoadedLimit:
         final += [held[partition] for partition in self.loading]
         if self._last:
             self._drop(final, self._is_old)
-        if sum(map(_bytes_of, final)) > self._hard_max:
+        if self._needs_room(final):
             self._drop(final, _is_marker)
             if (value_bytes := sum(map(_value_bytes, final))) > self._hard_max:
                 excess_bytes = value_bytes - self._bytes_max * KEPT_TENTHS // 10
@@ -137,8 +139,18 @@ class LoadedLimit:
         self._room_bytes = self._unchecked_max = self._room_for_pass()
         return final
 
+    def _needs_room(self, held: Sequence[dict[bytes, bytes]]) -> bool:
+        """Whether records exceed the limit, counted as `RecordTable.held_bytes` counts them."""
+        excess_bytes = sum(map(_bytes_of, held)) - self._hard_max
+        if excess_bytes <= 0:
+            return False
+        if excess_bytes > self._uncounted_bytes_max:
+            return True
+        return sum(map(_value_bytes, held)) > self._hard_max
+
     def _room_for_pass(self) -> int:
-        left_bytes = max(self._hard_max - sum(map(_bytes_of, self._final)), 0)
+        table_bytes = self._hard_max + self._uncounted_bytes_max
+        left_bytes = max(table_bytes - sum(map(_bytes_of, self._final)), 0)
         return left_bytes + self._bytes_max // PASS_SHARE + PASS_BYTES
 
     def _is_old(self, record: bytes) -> bool:
