@@ -47,6 +47,8 @@ class AtomicCache(DataCache):
     ) -> Stamp | None:
         """Store a value if the key is absent; returns its stamp, or None if the key exists.
 
+        A value of up to 128 bytes with a `ttl` may be a lock, so a full node evicts it last.
+
         Args:
             key: `str` or `bytes`.
             value: `bytes`, `str`, or anything that msgpack or the serializer can encode.

@@ -14,13 +14,13 @@ whether the keys were evicted, deleted or have expired. A watermark stands for t
 That needs no other owner, so evictions make room even while one is unreachable. But a watermark
 also evicts the older records that the node has missed. So a node that needs no room drops nothing.
 
-All owners notice the need at about the same time, so each one evicts its share. A node that has
-fewer values left than its share lets others begin. Otherwise the quickest node would evict all
+All owners notice the need at about the same time, so each one evicts its share. A node whose values
+take less memory than its share lets others begin. Otherwise the quickest node would evict all
 records that it decides for.
 
-Owners may have different limits. If a node stays a twentieth above its limit although it has
-nothing left to evict in its own partitions, it evicts records of partitions that other owners
-decide for. It does the same for the writes that wait at it, since no other node knows of them.
+A node may not see the reads in partitions that other owners decide for, so it evicts there only as
+a last step: for the writes that wait at it, of which no other node knows, once half of its own
+share is gone; and if it stays a twentieth above its limit, since owners may have different limits.
 
 During a ring change, only current owners decide, and they send the markers to the target owners,
 too. A target owner that still pulls its copy accepts the records whatever its limit is. Otherwise a
