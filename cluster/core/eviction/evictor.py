@@ -293,10 +293,8 @@ class Evictor:
 
     def _share_left(self) -> float:
         """The memory of the values that this node decides for, as a part of its fair share."""
-        if not self._own:
-            return 0.0
         own, others = map(self._draw.value_bytes, (self._own, self._others))
-        return own / (own + others) / self._fair_share if others else 1.0
+        return own / (own + others) / self._fair_share if own else 0.0
 
     def _is_its_turn(self) -> bool:
         """Whether this node has its share of the values, or others have had time to begin."""

@@ -188,7 +188,7 @@ def test_leases_never_end_and_other_locks_only_if_there_is_nothing_else(token):
         for number in range(FITS - 100):
             node.table.remove(b"counter %d" % number)
     add(cluster, locks[30:], token, 600_000)
-    cluster.make_room(2.0)
+    cluster.make_room(3.0)
     assert {*leases} < cluster.live().keys() < {*leases, *locks}
 
 
@@ -205,6 +205,21 @@ def test_no_lock_goes_while_a_value_is_left_for_which_another_node_decides():
         cluster.make_room(0.1)
     assert cluster.evicted > 20
     assert {*locks} <= cluster.live().keys()
+
+
+@pytest.mark.slow
+def test_a_write_that_waits_beside_nothing_but_the_locks_of_other_deciders_gets_room():
+    cluster = FullCluster()
+    view = cluster.view
+    del cluster.evictors["n2"], cluster.evictors["n3"]
+    keys = (b"job %d" % number for number in range(400))
+    locks = [key for key in keys if view.rows[view.partition_of(key)][0] != "n1"][:130]
+    for node in cluster.nodes.values():
+        node.table.uncounted_bytes_max = LIMIT
+    add(cluster, locks[:120], b"\x01" + bytes(128), 600_000)
+    cluster.write("n1", dict.fromkeys(locks[120:], bytes(300)))
+    cluster.make_room()
+    assert {*locks[120:]} & cluster.live().keys()
 
 
 def test_a_step_ends_only_what_was_looked_at():
