@@ -24,7 +24,13 @@ from typing import Final
 
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import EVICTED_ABOVE, READING_BYTES, above, is_ballot, reading_of
+from cluster.core.storage.clock import (
+    EVICTED_ABOVE,
+    LOWEST_BALLOT,
+    READING_BYTES,
+    above,
+    reading_of,
+)
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable, is_held_lock
 from cluster.core.values import COUNTER_BITS
@@ -56,7 +62,7 @@ def _is_value(key: bytes, record: bytes) -> bool:
     """Whether a record has a value that may be evicted at any time."""
     if not record[rec.FLAGS_AT] & rec.ENCODING_MASK or key.startswith(PREFIX):
         return False
-    return not (is_ballot(record) and is_held_lock(key, record))
+    return record < LOWEST_BALLOT or not is_held_lock(key, record)
 
 
 def _is_last_resort(key: bytes, record: bytes) -> bool:
@@ -149,7 +155,7 @@ class VictimSampler:
             found.update(
                 (key, record)
                 for key, record in self._some_of(partition, may_go)
-                if not is_ballot(record)
+                if record < LOWEST_BALLOT
                 or (key not in self._under_way and self._may_evict(partition, record))
             )
             if len(found) >= wanted:
