@@ -24,7 +24,7 @@ from cluster.client.values import (
     pairs_of_batch,
     ttl_to_ms,
 )
-from cluster.core.messages.operations import AtomicKind
+from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.storage.record import stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
@@ -46,6 +46,8 @@ class AtomicCache(DataCache):
         timeout: Duration | None = None,  # noqa: ASYNC109 - part of the interface; no scope per call
     ) -> Stamp | None:
         """Store a value if the key is absent; returns its stamp, or None if the key exists.
+
+        A value of up to 128 bytes with a `ttl` may be a lock, so a full node evicts it last.
 
         Args:
             key: `str` or `bytes`.
@@ -180,7 +182,7 @@ class AtomicCache(DataCache):
                     kind, condition = change, has_stamp(stamp_of(record))
                 else:
                     value = function(None)
-                    kind, condition = AtomicKind.ADD, b""
+                    kind, condition = AtomicKind.ADD, NO_LOCK
                 if inspect.iscoroutine(value):
                     value.close()
                     raise InvalidValue("update: its function is async: give a plain one")
