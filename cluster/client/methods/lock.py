@@ -142,4 +142,4 @@ async def _take(lease: Lease, line: LockLine, waiting: Waiting) -> None:
             )
         except PASSING as error:
             why = error
-        await waiting.pause(why)
+        await waiting.pause(why, line.next_pause_s() if isinstance(why, Contended) else None)

@@ -4,11 +4,16 @@ Nodes know nothing of it, and a lock without waiters costs nothing more. Exclusi
 on the lease alone, so a failure here can only change the order.
 
 1. A waiter draws a number from the time at which it first found the lock taken.
-2. A second key holds the number of the *first* waiter, for `PLACE_S` unless it is renewed. A waiter
-   with a lower number takes that place over. The others look at the place, and not at the lock.
+2. A second key holds the number of the *first* waiter, for `PLACE_S` unless it is renewed. Each
+   attempt of a waiter asks for that place, and the lowest number gets it. Only the first waiter
+   goes on to the lock.
 3. The first waiter marks the holder's lease: it writes it again, with the same value and expiry.
 4. The holder notices the new stamp. It does not delete its lease then, but replaces it by a
    reservation, which only the first waiter takes over (see `lease`).
+
+The lock is unused from its release until the first waiter's next attempt, and a line ends only if
+that gap is short beside the blocks. So the first waiter's pauses are a part of the time since it
+has marked the holder: the gap grows with the block, and the number of attempts with its logarithm.
 
 After wall clocks were set back, the nodes' hybrid clock stands still. A waiter that sees this marks
 the lease even if it is not the first. The lease's new stamp gives later waiters higher numbers.
@@ -25,7 +30,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 import xxhash
 
 from cluster.client.methods.lease import Decide, Lease, is_reservation
-from cluster.client.methods.retry_pauses import PASSING, Waiting
+from cluster.client.methods.retry_pauses import PASSING, PAUSE_MAX_S, Waiting
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, is_lease, lease_body
@@ -47,7 +52,12 @@ STANDS_STILL_MS: Final = 50
 PLACE_S: Final = 2.0
 """Time to live of the first place: so long a waiter that has crashed can hold up the others."""
 
-RENEW_AFTER_S: Final = 0.75
+PAUSE_MIN_S: Final = 0.001
+PAUSE_SHARE_ALONE: Final = 1 / 2
+PAUSE_SHARE_IN_LINE: Final = 1 / 8
+"""The first waiter pauses for such a part of the time since its mark: the smaller one if it has met
+other waiters. The lock is then unused for about a sixteenth of each block."""
+
 ANSWER_S: Final = 1.0
 """Time limit of an operation on the line; with a later answer, the place could be over."""
 
@@ -113,19 +123,21 @@ class LockLine:
         """The reading of the nodes' clock from which the number was drawn."""
         self._place = _Place.UNKNOWN
         self._joins_at = inf
-        self._renews_at = -inf
+        self._has_met_others = False
+        """Whether this waiter has stood behind another one. More are then likely to follow it."""
         self._may_be_first = False
         """Whether the first place may hold this waiter's number."""
         self._marked = b""
         """The value of the last lease that this waiter has marked."""
+        self._marked_at = -inf
 
     async def has_waiter(self, limit_s: float) -> bool:
-        """Whether a waiter has the first place.
+        """Whether a waiter is likely to follow this caller, or has the first place.
 
         Raises:
             ClusterError: no answer came within the time limit.
         """
-        return await self._read(self._key, limit_s) is not None
+        return self._has_met_others or await self._read(self._key, limit_s) is not None
 
     async def try_take(self, lease: Lease, waiting: Waiting) -> bool:
         """Take the lock if it is this caller's turn; returns whether it has the lock now.
@@ -133,30 +145,32 @@ class LockLine:
         Raises:
             ClusterError: as `Lease.try_take`.
         """
-        # A caller looks at the lock if it may have it already, and before it gives up.
-        must_look = lease.is_in_doubt or not waiting.left_s
-        advances = not must_look and self._is_due
-        if advances:
-            await self._advance(waiting)
-        if self._place is _Place.BEHIND and not must_look:
-            if self._clock_stands_still and self._is_unmarked(lease.other):
-                await self._mark(lease, waiting)
-            return False
-        if await lease.try_take():
+        # A waiter, too, looks at the lock if it may have it already, and before it gives up.
+        if self._place is _Place.UNKNOWN or lease.is_in_doubt or not waiting.left_s:
+            if await lease.try_take():
+                return True
+            if not self._number and lease.other is not None:
+                self._draw_number(lease.other)
+            joins = self._is_out_of_patience and waiting.left_s
+            if not joins and not is_reservation(lease.other):
+                return False
+        await self._advance()
+        is_first = self._place is _Place.FIRST
+        if is_first and await self._take_turn(lease):
             return True
-        if not self._number and lease.other is not None:
-            self._draw_number(lease.other)
-        is_reserved = is_reservation(lease.other)
-        marks = self._place is _Place.FIRST and waiting.left_s and self._is_unmarked(lease.other)
-        if (is_reserved or marks) and not advances:
-            await self._advance(waiting)  # an earlier waiter may have taken the place meanwhile
-        if self._place is not _Place.FIRST:
-            return False
-        if is_reserved:
-            return await lease.try_take(is_reserved=True)
-        if marks:
-            await self._mark(lease, waiting)
+        if (is_first or self._clock_stands_still) and self._is_unmarked(lease.other):
+            await self._mark(lease)
         return False
+
+    def next_pause_s(self) -> float | None:
+        """Return the seconds until this waiter's next attempt; None if it is not in the line."""
+        if self._place is _Place.UNKNOWN:
+            return None
+        if self._place is _Place.BEHIND:
+            return self._driver.rng.uniform(0.0, PAUSE_MAX_S)
+        share = PAUSE_SHARE_IN_LINE if self._has_met_others else PAUSE_SHARE_ALONE
+        since_mark_s = self._driver.now() - self._marked_at
+        return min(PAUSE_MIN_S + share * since_mark_s, PAUSE_MAX_S)
 
     def leave_soon(self) -> None:
         """Free the first place in a task of the client, so that the block need not wait."""
@@ -172,16 +186,15 @@ class LockLine:
             await self._driver.finish(self._vacate, VACATE_S)
 
     @property
-    def _is_due(self) -> bool:
-        """Whether it is time to ask for the first place, or to renew it."""
-        due_at = self._renews_at if self._place is _Place.FIRST else self._joins_at
-        return self._place is _Place.BEHIND or self._driver.now() >= due_at
+    def _is_out_of_patience(self) -> bool:
+        """Whether this caller found the lock taken at least `PATIENCE_S` ago."""
+        return self._driver.now() >= self._joins_at
 
     @property
     def _clock_stands_still(self) -> bool:
         """Whether the nodes' clock has hardly moved, although this waiter has joined the line."""
         advanced_ms = (self._driver.core.session.clock - self._drawn_at_clock) >> COUNTER_BITS
-        return self._driver.now() >= self._joins_at and advanced_ms < STANDS_STILL_MS
+        return self._is_out_of_patience and advanced_ms < STANDS_STILL_MS
 
     def _draw_number(self, held: bytes) -> None:
         tie = self._driver.rng.getrandbits(_TIE_BITS)
@@ -189,7 +202,7 @@ class LockLine:
         self._number = waiter_number(self._drawn_at_clock, held, tie)
         self._joins_at = self._driver.now() + PATIENCE_S
 
-    async def _advance(self, waiting: Waiting) -> None:
+    async def _advance(self) -> None:
         """Take or renew the first place, unless an earlier waiter has it.
 
         Raises:
@@ -197,7 +210,6 @@ class LockLine:
         """
         expected = self._number if self._place is _Place.FIRST else b""
         self._place = _Place.UNKNOWN
-        self._renews_at = self._driver.now() + RENEW_AFTER_S
         try:
             is_written, other = await self._write_place(expected)
             if other is not None and is_lease(other) and body_of(other) >= self._number:
@@ -210,7 +222,7 @@ class LockLine:
             self._place = _Place.FIRST
         elif other is not None and is_lease(other):
             self._place = _Place.BEHIND
-            waiting.slow_down()
+            self._has_met_others = True
 
     async def _write_place(self, expected: bytes) -> tuple[bool, bytes | None]:
         """Write this waiter's number in place of another one, or with empty bytes of none.
@@ -230,13 +242,17 @@ class LockLine:
         self._may_be_first = bool(stamp)
         return bool(stamp), None if stamp else other
 
+    async def _take_turn(self, lease: Lease) -> bool:
+        """Take the lock as the first waiter, if it is reserved or free; returns as `try_take`."""
+        if await lease.try_take(is_reserved=True):
+            return True
+        return lease.other is None and await lease.try_take()
+
     def _is_unmarked(self, held: bytes | None) -> bool:
         return held is not None and is_lease(held) and body_of(held) != self._marked
 
-    async def _mark(self, lease: Lease, waiting: Waiting) -> None:
-        """Let the holder know that the lock is wanted, and make the next pauses short.
-
-        The lock will be unused from its release until this waiter's next attempt.
+    async def _mark(self, lease: Lease) -> None:
+        """Let the holder know that the lock is wanted.
 
         Raises:
             Overloaded: this is no time for further requests.
@@ -252,10 +268,9 @@ class LockLine:
         except PASSING:  # the next attempt marks it
             return
         except ClusterError:  # nodes up to release 0.2.0 cannot keep an expiry
-            self._marked = body
-            return
+            pass
         self._marked = body
-        waiting.restart()
+        self._marked_at = self._driver.now()
 
     async def _vacate(self) -> None:
         with suppress(ClusterError):  # the place expires

@@ -1,6 +1,5 @@
 """Pauses between attempts that other clients or failures can spoil, until a time limit."""
 
-import math
 import random
 from typing import TYPE_CHECKING, Final
 
@@ -24,7 +23,6 @@ if TYPE_CHECKING:
 
 PAUSE_FIRST_S: Final = 0.005
 PAUSE_MAX_S: Final = 0.5
-_DOUBLINGS: Final = math.ceil(math.log2(PAUSE_MAX_S / PAUSE_FIRST_S))
 
 OVERLOADED_FIRST_S: Final = 0.25
 OVERLOADED_MAX_S: Final = 4.0
@@ -59,14 +57,6 @@ class AttemptDelays:
             self._overloaded = RetryDelays(OVERLOADED_FIRST_S, OVERLOADED_MAX_S, self._rng)
         return why.retry_after_s + self._overloaded.next_delay()
 
-    def restart(self) -> None:
-        """Begin again with the shortest delay, unless nodes are overloaded."""
-        self._usual.reset()
-
-    def slow_down(self) -> None:
-        """Go on with the longest delays."""
-        self._usual.failures = max(self._usual.failures, _DOUBLINGS)
-
 
 class Waiting:
     """The pauses of one caller between its attempts, until a time limit.
@@ -90,24 +80,21 @@ class Waiting:
         """Seconds until the time limit; never negative."""
         return max(0.0, self._deadline - self._now())
 
-    def restart(self) -> None:
-        """Begin again with short pauses."""
-        self._delays.restart()
-
-    def slow_down(self) -> None:
-        """Go on with the longest pauses."""
-        self._delays.slow_down()
-
-    async def pause(self, why: ClusterError) -> None:
+    async def pause(self, why: ClusterError, delay_s: float | None = None) -> None:
         """Wait before the next attempt; once the time limit has passed, raise the last error.
 
         The last pause ends at the time limit, so that one more attempt follows. `Unavailable` is
         raised at once while no node can be reached, and once the client is closed.
+
+        Args:
+            why: the error of the last attempt.
+            delay_s: seconds to wait; None: longer after each attempt, see `AttemptDelays`.
         """
         left_s = self.left_s
         is_vain = self._driver.is_closed or self._core.all_away
         if not left_s or (isinstance(why, Unavailable) and is_vain):
             raise why
-        delay_s = self._delays.after(why)
+        if delay_s is None:
+            delay_s = self._delays.after(why)
         with waiting_for("contention" if isinstance(why, Contended) else "backoff"):
             await self._sleep(min(delay_s, left_s))

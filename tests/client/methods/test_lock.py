@@ -234,11 +234,11 @@ async def test_it_is_renewed_while_the_block_runs(town):
     async with town.client("a") as one, town.client("b") as other:
         async with one.lock("job", ttl=3) as lock:
             await trio.sleep(60)
+            renewals = [m for m in town.requests(Atomic) if m.kind == AtomicKind.REPLACE]
             with pytest.raises(Contended, match="the lock was held by others") as why:
                 async with other.lock("job", ttl=3, timeout=2):
                     raise AssertionError("two holders")
             assert why.value.executed is False
-        renewals = [m for m in town.requests(Atomic) if m.kind == AtomicKind.REPLACE]
         assert 55 <= len(renewals) <= 65
         async with other.lock("job", ttl=3, timeout=2) as later:
             assert later.token > lock.token
