@@ -3,6 +3,7 @@
 from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import count
+from statistics import median
 from unittest.mock import patch
 
 import pytest
@@ -172,6 +173,54 @@ async def test_many_waiters_get_it_in_the_order_in_which_they_came(town):
                 await trio.sleep(0.03)
     assert order == [*range(9), *range(9)]
     assert tokens == sorted(set(tokens))
+
+
+async def hold_for(cache, block_s, waits):
+    asked_at = trio.current_time()
+    async with cache.lock("job"):
+        waits[asked_at] = trio.current_time() - asked_at
+        await trio.sleep(block_s)
+
+
+@pytest.mark.slow
+@in_time_with((1,), (30,))
+async def test_the_line_ends_after_a_slow_holder(town, clients):
+    """Holders need 70 % of the time, and 21 callers come during the slow block."""
+    waits = {}
+    async with AsyncExitStack() as stack:
+        caches = [await stack.enter_async_context(town.client(f"c{n}")) for n in range(clients)]
+        async with trio.open_nursery() as nursery:
+            for number in range(130):
+                block_s = 0.05 if number else 1.5
+                nursery.start_soon(hold_for, caches[number % clients], block_s, waits)
+                await trio.sleep(1 / 14)
+    in_order = [waits[asked_at] for asked_at in sorted(waits)]
+    assert max(in_order) > 1.25
+    assert median(in_order[-20:]) < 0.05
+
+
+@in_time_with((0.4,), (0.6,))
+async def test_a_lock_with_a_line_is_hardly_unused(town, block_s):
+    waits = {}
+    async with town.client("a") as cache, trio.open_nursery() as nursery:
+        for _ in range(5):
+            nursery.start_soon(hold_for, cache, block_s, waits)
+            await trio.sleep(0.01)
+    assert max(waits.values()) < 4 * block_s * 1.15
+
+
+@in_time_with((False, 55), (True, 110))
+async def test_the_first_waiter_asks_ever_more_rarely(town, has_met_others, requests_max):
+    async with town.client("a") as cache:
+        await cache.add(LOCK, "0123456789abcdef", ttl=60)
+        if has_met_others:
+            await cache.add(PLACE, "0" * 15 + "1", ttl=0.3)
+        async with meanwhile(seconds_to_take, cache):
+            await trio.sleep(5)
+            at_first = kinds(town).total()
+            await trio.sleep(5)
+    assert at_first <= requests_max
+    assert kinds(town).total() - at_first <= 22
 
 
 @in_time
