@@ -163,11 +163,9 @@ class LockLine:
         return False
 
     def next_pause_s(self) -> float | None:
-        """Return the seconds until this waiter's next attempt; None if it is not in the line."""
-        if self._place is _Place.UNKNOWN:
+        """Return the seconds until the first waiter's next attempt; None for other callers."""
+        if self._place is not _Place.FIRST:
             return None
-        if self._place is _Place.BEHIND:
-            return self._driver.rng.uniform(0.0, PAUSE_MAX_S)
         share = PAUSE_SHARE_IN_LINE if self._has_met_others else PAUSE_SHARE_ALONE
         since_mark_s = self._driver.now() - self._marked_at
         return min(PAUSE_MIN_S + share * since_mark_s, PAUSE_MAX_S)
