@@ -188,7 +188,9 @@ async def test_the_line_ends_after_a_slow_holder(town, clients):
     """Holders need 70 % of the time, and 21 callers come during the slow block."""
     waits = {}
     async with AsyncExitStack() as stack:
-        caches = [await stack.enter_async_context(town.client(f"c{n}")) for n in range(clients)]
+        # The sum of a name's bytes seeds the client, and holders need different random numbers.
+        names = ["c" * length for length in range(1, clients + 1)]
+        caches = [await stack.enter_async_context(town.client(name)) for name in names]
         async with trio.open_nursery() as nursery:
             for number in range(130):
                 block_s = 0.05 if number else 1.5
