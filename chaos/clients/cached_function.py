@@ -12,7 +12,7 @@ from typing import Any, Final
 import trio
 
 from chaos.checkers.cached_results import CachedCall, Invalidation
-from chaos.clients.redis.link import RedisLink
+from chaos.clients.redis.link import Command, ErrorReply, RedisLink
 from cluster.client import Cache
 from cluster.client.caching import cached
 from cluster.errors import ClusterError, ConnectionLost, Unavailable
@@ -22,6 +22,10 @@ WRITTEN: Final = "written"
 
 WRITTEN_TTL_S: Final = 0.3
 REDIS_TIMEOUT_S: Final = 1.0
+
+FLUSHED_DATABASE: Final = 8
+FLUSHED_KEY: Final = f"redis-db{FLUSHED_DATABASE}:cached"
+"""The only key of a Redis database, as Python clients and database 0 name it."""
 
 _KEY: Final = ContextVar("key", default="no key")
 
@@ -79,7 +83,11 @@ class CachedProgram:
 
     async def redis_delete(self, link: RedisLink, key: str) -> None:
         """Change the source, and delete the key as a Redis client."""
-        await self._change(key, "DEL", _delete(link, key))
+        await self._change(key, "DEL", _send(link, 0, ("DEL", key)))
+
+    async def redis_flush(self, link: RedisLink) -> None:
+        """Change the source of `FLUSHED_KEY`, and flush its database as a Redis client."""
+        await self._change(FLUSHED_KEY, "FLUSHDB", _send(link, FLUSHED_DATABASE, ("FLUSHDB",)))
 
     async def _change(self, key: str, way: str, invalidating: Awaitable[object]) -> None:
         self._versions[key] += 1
@@ -90,8 +98,9 @@ class CachedProgram:
             self.invalidations.append(Invalidation(key, version, way, invoke_s, self._now_s()))
 
 
-async def _delete(link: RedisLink, key: str) -> None:
+async def _send(link: RedisLink, database: int, command: Command) -> None:
     await link.open()
-    (answer,) = await link.ask([("DEL", key)], REDIS_TIMEOUT_S)
-    if not isinstance(answer, int):
-        raise Unavailable(str(answer))
+    for each in (("SELECT", database), command):
+        (answer,) = await link.ask([each], REDIS_TIMEOUT_S)
+        if isinstance(answer, ErrorReply):
+            raise Unavailable(answer.text)

@@ -10,13 +10,13 @@ from typing import Final
 import trio
 
 from chaos.checkers import cached_results
-from chaos.clients.cached_function import CachedProgram
+from chaos.clients.cached_function import FLUSHED_KEY, CachedProgram
 from chaos.swarm.plan import Plan
 from chaos.world import World
 from cluster.client import Cache
 from cluster.environment import random_stream
 
-KEYS: Final = ("cached-a", "cached-b")
+KEYS: Final = ("cached", FLUSHED_KEY)
 PROCESSES: Final = 2
 CALLERS: Final = 2
 """Tasks of each process."""
@@ -72,11 +72,14 @@ class CachedCalls:
 
     async def _invalidate(self, cache: Cache) -> None:
         program = self._program
-        ways = [partial(way, cache) for way in (program.delete, program.set, program.clear)]
+        by_python = (program.delete, program.set, program.clear)
+        ways = [partial(way, cache, key) for way in by_python for key in KEYS]
         async with AsyncExitStack() as stack:
             if self._has_redis:
                 linking = self._world.redis_link(self._world.new_client())
-                ways.append(partial(program.redis_delete, await stack.enter_async_context(linking)))
+                link = await stack.enter_async_context(linking)
+                ways += [partial(program.redis_delete, link, key) for key in KEYS]
+                ways += [partial(program.redis_flush, link)] * len(KEYS)
             while True:
                 await trio.sleep(self._rng.expovariate(1 / CHANGE_PAUSE_S))
-                await self._rng.choice(ways)(self._rng.choice(KEYS))
+                await self._rng.choice(ways)()

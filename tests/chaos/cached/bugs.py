@@ -10,6 +10,7 @@ from cluster.client.methods.loading.turns import LoadTurns
 from cluster.core.redis import cell
 from cluster.core.storage import record as rec
 from cluster.core.storage import scanning
+from cluster.gateway.redis.keyspace import Keyspace
 
 
 def results_stored_by_a_plain_set():
@@ -36,6 +37,11 @@ def redis_deletes_that_leave_claims():
 
 def clears_that_leave_claims():
     return patch.object(scanning, "_deletable", scanning.visible_keys)
+
+
+def flushes_that_leave_claims():
+    page = Keyspace._page
+    return patch.object(Keyspace, "_page", lambda *arguments, **_: page(*arguments))
 
 
 @contextmanager

@@ -16,6 +16,7 @@ from tests.chaos.kit.search import search_plans
         bugs.late_callers_that_share_a_result,
         bugs.redis_deletes_that_leave_claims,
         bugs.clears_that_leave_claims,
+        bugs.flushes_that_leave_claims,
         bugs.refreshes_in_the_context_of_the_first_caller,
     ],
 )

@@ -3,7 +3,7 @@
 import pytest
 
 from chaos.checkers import cached_results
-from chaos.clients.cached_function import CachedProgram
+from chaos.clients.cached_function import FLUSHED_KEY, CachedProgram
 from chaos.history.violation import CACHED_RESULTS
 from tests.chaos.cached import bugs
 from tests.chaos.scripted.kit import REDIS, shows, under_way
@@ -31,6 +31,17 @@ async def test_a_key_is_invalidated_while_it_is_loaded(world):
                 await world.sleep(0.4)
                 await program.call(cache, key, 0.0)
     assert len(program.invalidations) == 4
+    world.found(cached_results.check(program.calls, program.invalidations))
+
+
+@shows({bugs.flushes_that_leave_claims: CACHED_RESULTS}, **REDIS)
+async def test_a_database_is_flushed_while_its_key_is_loaded(world):
+    program = CachedProgram(world.now_s, 60)
+    async with world.cache() as cache, world.redis_link(world.new_client()) as link:
+        async with under_way(program.call, cache, FLUSHED_KEY, 1.0, for_s=0.2):
+            await program.redis_flush(link)
+        await program.call(cache, FLUSHED_KEY, 0.0)
+    assert len(program.invalidations) == 1
     world.found(cached_results.check(program.calls, program.invalidations))
 
 
