@@ -62,6 +62,16 @@ UNDISTURBED: Final = "undisturbed"
 """While no fault is injected, no operation fails or has an unknown outcome."""
 SATURATION: Final = "saturation"
 """An overloaded cluster serves most of its capacity, takes no node for dead, and recovers."""
+SPARE_MEMORY: Final = "spare memory"
+"""Nothing is evicted or refused for memory while all nodes are well below their limit."""
+POPULAR_KEYS: Final = "popular keys"
+"""A full cache keeps held locks and keys that are read all the time, while unread values can go."""
+WEAKER_LEVELS: Final = "weaker levels"
+"""A call at level ONE succeeds whenever the same call at QUORUM does."""
+LOCK_LINES: Final = "lock lines"
+"""The line behind a slow holder ends, if the other holders need the lock 70 % of the time."""
+LONG_ABSENCE: Final = "long absence"
+"""While an owner is away, memory levels off and calls succeed. The owner then returns by itself."""
 LIVENESS: Final = "liveness"
 NO_CRASH: Final = "no crash"
 
@@ -69,6 +79,7 @@ PROPERTIES: Final = (
     NO_INVENTED_VALUE,
     FAILED_NEVER_HAPPENS,
     APPLIED_ONCE,
+    SPARE_MEMORY,
     DURABILITY,
     NO_RESURRECTION,
     REGULAR_READS,
@@ -98,6 +109,10 @@ PROPERTIES: Final = (
     BOUNDED_QUEUES,
     IDLE_SILENCE,
     SATURATION,
+    POPULAR_KEYS,
+    WEAKER_LEVELS,
+    LOCK_LINES,
+    LONG_ABSENCE,
     LIVENESS,
     NO_CRASH,
 )

@@ -16,6 +16,7 @@ import trio
 from actors import AskError, NoSuchActor, introspection
 from actors.testing import describe_tasks
 from chaos.checkers.nodes.bounds import GaugeSample
+from chaos.checkers.usefulness.memory_samples import MemorySample
 from chaos.simulated.cluster import Life, SimulatedCluster
 from chaos.world.gauges import gauges_of
 from cluster.services.messages.peers import GetMembers
@@ -30,6 +31,15 @@ STUCK_S: Final = 600.0
 """Virtual seconds without an operation or an event until a run is stuck."""
 SLEEP: Final = "sleep_until"
 """The trio function in which a task waits for time to pass; `trio.sleep` calls it, too."""
+
+MEMORY_METRICS: Final = {
+    "hypercache_dist_memory_bytes": "held_bytes",
+    "hypercache_dist_tombstone_bytes": "marker_bytes",
+    "hypercache_dist_evicted_total": "evicted",
+    "hypercache_dist_full_refusals_total": "refused",
+    "hypercache_dist_ordered_refused_full_total": "refused",
+}
+"""The field of `MemorySample` to which each metric is added."""
 
 
 class Stuck(AssertionError):
@@ -92,6 +102,15 @@ def sample_of(cluster: SimulatedCluster, name: str, *, quiet: bool = False) -> G
     disk = cluster.disks.get(name)
     gauges["bytes of failed writes"] = 0 if disk is None else disk.wasted_bytes
     return GaugeSample(at_s=cluster.clock.current_time(), node=name, gauges=gauges, quiet=quiet)
+
+
+def memory_of(cluster: SimulatedCluster, name: str) -> MemorySample:
+    """Sample the metrics of one node's memory. Those of actors that have not started count as 0."""
+    life, fields = cluster[name], dict[str, float]()
+    for family in life.node.registry.families():
+        if field := MEMORY_METRICS.get(family.name):
+            fields[field] = fields.get(field, 0.0) + life.counter(family.name)
+    return MemorySample(at_s=cluster.clock.current_time(), node=name, **fields)
 
 
 async def replicator_counters(life: Life) -> dict[str, float] | None:

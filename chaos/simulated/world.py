@@ -26,6 +26,7 @@ from chaos.simulated.watch import (
     PERIOD_S,
     StuckWatch,
     counters_in,
+    memory_of,
     replicator_counters,
     sample_of,
     unreachable,
@@ -225,6 +226,7 @@ class SimulatedWorld(World):
         for name, life in self.cluster.lives.items():
             if life.node.bound.is_set():
                 self.samples.append(sample_of(self.cluster, name, quiet=quiet))
+                self.memory_samples.append(memory_of(self.cluster, name))
         for name in self.up():
             if name in self.cluster.lives:  # it may end while the others are asked
                 await replicator_counters(self.cluster[name])

@@ -24,7 +24,7 @@ from chaos.swarm.loads.bursts import (
     uneven_steps,
 )
 from chaos.swarm.loads.counts import COUNTING
-from chaos.swarm.loads.deletes import DELETES, deleting_loads
+from chaos.swarm.loads.deletes import DELETES, deleting_loads, loads_beside_limit
 from chaos.swarm.loads.expiry import EXPIRY, TOKENS, expiring_loads, renewals_step
 from chaos.swarm.loads.large import (
     LARGE_LIKELY,
@@ -42,11 +42,16 @@ from chaos.swarm.loads.ordered import (
     ONLY_NODES,
     ONLY_ORDERED,
     ORDERED,
+    OWN_LIMITS,
     WITH_ORDERED,
     ordered_loads,
 )
 from chaos.swarm.loads.saturation import SATURATION, saturation_steps
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, SMALL_NODES_MAX, Load, Outcast, Plan, PlanStep
+from chaos.swarm.trials.full_cache import FULL_CACHE, PAGE_MOVES_FACTOR, full_options
+from chaos.swarm.trials.lock_line import LOCK_LINE
+from chaos.swarm.trials.long_absence import ABSENCE, absence_options
+from chaos.swarm.trials.spare_memory import SPARE, spare_options
 from cluster.core.values import Level
 from cluster.environment import random_stream
 
@@ -106,6 +111,10 @@ LIKELY: Final = {
     ORDERED: 0.25,
     FULL_MEMORY: 0.08,
     DELETES: 0.12,
+    SPARE: 0.3,
+    FULL_CACHE: 0.15,
+    LOCK_LINE: 0.12,
+    ABSENCE: 0.07,
     "ordered_small_pages": 0.8,
 }
 """Probabilities of kinds and sites that differ from the others; see also `LARGE_LIKELY`.
@@ -251,8 +260,9 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
     )
     plan = _with_contention(plan, moments, may_have_redis="redis" in kinds)
     plan = _with_saturation(plan, moments)
-    plan = _with_expiry(plan) if ALONE.isdisjoint(on) else _with_deletes(plan)
-    return _with_counts(plan)
+    plan = _with_expiry(plan) if ALONE.isdisjoint(on) else plan
+    plan = _with_own_limits(plan, may_have_redis="redis" in kinds)
+    return _with_counts(_with_spare_memory(plan))
 
 
 def _with_counts(plan: Plan) -> Plan:
@@ -263,18 +273,46 @@ def _with_counts(plan: Plan) -> Plan:
 
 
 def _compatible(on: tuple[str, ...], *, is_large: bool) -> tuple[str, ...]:
-    """Leave out `deletes` where their small memory limit does not fit."""
+    """Leave out the kinds whose memory limits or trials do not fit the others."""
     fits = not is_large and WITH_ORDERED.isdisjoint(on)
-    return tuple(kind for kind in on if fits or kind != DELETES)
+    own = [kind for kind in OWN_LIMITS if fits and kind in on][:1]
+    left_out = {*OWN_LIMITS} - {*own}
+    if own or FULL_MEMORY in on or ONLY_ORDERED in on:
+        left_out |= {SPARE, LOCK_LINE}
+    if ABSENCE in own:  # the trial needs a node to spare
+        left_out |= {"ring", "crash"}
+    return tuple(kind for kind in on if kind not in left_out)
 
 
-def _with_deletes(plan: Plan) -> Plan:
-    """Give a plan of this kind its clients and its memory limit."""
-    if DELETES not in plan.kinds:
+def _with_own_limits(plan: Plan, *, may_have_redis: bool) -> Plan:
+    """Give a plan with one of `OWN_LIMITS` its clients and its memory limit."""
+    options, kinds = dict(plan.options), plan.kinds
+    if DELETES in kinds:
+        loads = deleting_loads(random_stream(plan.seed, "plan/deletes"), options)
+    elif FULL_CACHE in kinds:
+        options |= full_options(random_stream(plan.seed, "plan/full"))
+        if rate := options.get("rebalance_rate"):
+            options["rebalance_rate"] = rate * PAGE_MOVES_FACTOR
+        loads = loads_beside_limit(may_evict=True)
+    elif ABSENCE in kinds:
+        options |= absence_options(random_stream(plan.seed, "plan/absence"))
+        loads = loads_beside_limit(may_evict=False)
+    else:
         return plan
-    options = dict(plan.options) | ({"resp": RESP} if "redis" in plan.kinds else {})
-    loads = deleting_loads(random_stream(plan.seed, "plan/deletes"), options)
+    # Without Redis clients, `duplicate` repeats whole frames between nodes.
+    trial_has_redis = may_have_redis and DELETES not in kinds and "duplicate" not in kinds
+    if "redis" in kinds or trial_has_redis:
+        options["resp"] = RESP
     return attrs.evolve(plan, options=options, loads=_numbered(loads))
+
+
+def _with_spare_memory(plan: Plan) -> Plan:
+    """Give a plan of this kind a memory limit that it does not reach."""
+    if SPARE not in plan.kinds:
+        return plan
+    rng = random_stream(plan.seed, "plan/spare")
+    options = spare_options(rng, plan.options["value_max_bytes"], is_ordered=ORDERED in plan.kinds)
+    return attrs.evolve(plan, options={**plan.options, **options})
 
 
 def _with_expiry(plan: Plan) -> Plan:

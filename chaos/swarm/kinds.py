@@ -21,6 +21,10 @@ from chaos.swarm.loads.ordered import FULL_MEMORY, ONLY_ORDERED, ORDERED
 from chaos.swarm.loads.saturation import SATURATION
 from chaos.swarm.outage import EMPTY, LATE, NEVER, OLD
 from chaos.swarm.plan import ENDS_A_NODE, PlanStep
+from chaos.swarm.trials.full_cache import FULL_CACHE
+from chaos.swarm.trials.lock_line import LOCK_LINE
+from chaos.swarm.trials.long_absence import ABSENCE
+from chaos.swarm.trials.spare_memory import SPARE
 
 SKEW_MS_MAX: Final = 250
 """Largest error of a wall clock, in milliseconds.
@@ -451,6 +455,10 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     EXPIRY: lambda _: [],
     ONLY_ORDERED: lambda _: [],
     DELETES: lambda _: [],
+    SPARE: lambda _: [],
+    FULL_CACHE: lambda _: [],
+    LOCK_LINE: lambda _: [],
+    ABSENCE: lambda _: [],
 }
 """Functions that draw a fault, by kind, in the order in which they are called."""
 

@@ -4,6 +4,7 @@ Safety: clients work while steps overlap. Then every fault ends except one: if t
 outcast, that node stays cut off or paused. Liveness: the other nodes form a core with a majority of
 the copies of every key, and in it every operation must succeed within a time limit, also in a
 burst on one key. Finally all faults end, the cluster comes to rest, and all promises are checked.
+Then come the `trials` of usefulness.
 
 A step that has become impossible, such as the pause of a node that has crashed, is skipped: a plan
 that is being shrunk must stay playable whatever is missing. A step is also skipped if it would
@@ -52,6 +53,9 @@ from chaos.swarm.plan import (
     Plan,
     PlanStep,
 )
+from chaos.swarm.trials.full_cache import FULL_CACHE
+from chaos.swarm.trials.play import Trials
+from chaos.swarm.trials.weaker_levels import demand_weaker_levels
 from chaos.swarm.watcher import KEY, KeyWatcher
 from chaos.world import World
 from chaos.world.absent_owners import demand_commands_without
@@ -112,11 +116,13 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         locks = [LockLoad(world=world, **x.options) for x in plan.loads if "lock" in x.options]
         counts = [CountLoad(world, **x.options) for x in plan.loads if _is_counting(x)]
         deletes = Deletes(world, plan) if DELETES in plan.kinds else None
-        watcher = await _safety(world, plan, cached_calls, [*locks, *counts], deletes)
+        trials = Trials(world, plan)
+        watcher = await _safety(world, plan, cached_calls, [*locks, *counts, trials], deletes)
         await _liveness(world, plan, watcher)
         buggify_sites.stop()
         await _demand_commands(world, plan)
         await _steady_burst(world, plan)
+        await _compare_levels(world, plan)
         world.heal()
         for node in world.nodes:
             world.resume(node)
@@ -129,6 +135,7 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
             await count.judge()
         if deletes:
             await deletes.judge()
+        await trials.judge()
         for lock in locks:
             await lock.judge()
 
@@ -143,7 +150,7 @@ async def _safety(
     world: World,
     plan: Plan,
     cached_calls: CachedCalls,
-    special_loads: list[LockLoad | CountLoad],
+    special_loads: list[LockLoad | CountLoad | Trials],
     deletes: Deletes | None,
 ) -> KeyWatcher | None:
     async with AsyncExitStack() as stack:
@@ -156,7 +163,7 @@ async def _safety(
         watcher = KeyWatcher(world) if has_near else None
         steps = _Steps(world, plan)
         async with trio.open_nursery() as nursery:
-            if ALONE.isdisjoint(plan.kinds):
+            if ALONE.isdisjoint(plan.kinds) or FULL_CACHE in plan.kinds:
                 nursery.start_soon(cached_calls.run)
             if deletes:
                 nursery.start_soon(deletes.run)
@@ -435,6 +442,14 @@ async def _steady_burst(world: World, plan: Plan) -> None:
         away = plan.outcast.node if plan.outcast else next(iter(plan.lost), "")
         await world.burst(away=away, is_steady=True, **plan.steady_burst)
         busy.stop()
+
+
+async def _compare_levels(world: World, plan: Plan) -> None:
+    """Check that level ONE serves in the core, while the outcast is still broken."""
+    is_changing = any(step.method == CHANGE for step in plan.steps) and await world.rings_apart()
+    if ALONE.isdisjoint(plan.kinds) and not is_changing:
+        await _outlast_sites(world, plan)
+        await demand_weaker_levels(world)
 
 
 async def _end_changes(world: World) -> None:

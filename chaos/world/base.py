@@ -16,6 +16,7 @@ import trio
 from chaos.checkers.nodes.bounds import GaugeSample
 from chaos.checkers.nodes.shares import AtRest, Planned
 from chaos.checkers.power_cuts import Doubt
+from chaos.checkers.usefulness.memory_samples import MemorySample
 from chaos.clients.hypercache import Client
 from chaos.clients.recorder import Recorder
 from chaos.clients.redis.link import RedisLink
@@ -106,6 +107,8 @@ class WorldBase(abc.ABC):
         self.traces: Final = RunTraces()
         self.samples: Final[list[GaugeSample]] = []
         """Gauges of each node, once a second."""
+        self.memory_samples: Final[list[MemorySample]] = []
+        """The memory of each simulated node, once a second."""
         self.members: Final[list[tuple[float, str, str]]] = []
         self.states: Final[dict[str, str]] = {}
         """All nodes so far, by name: `up`, `paused`, `crashed`, `stopped`, `failed` or `starting`.
@@ -119,7 +122,7 @@ class WorldBase(abc.ABC):
         """The copies of each node after these changes, once the cluster was at rest."""
         self.evictions: Final = Evictions()
         self.may_evict = False
-        """Whether nodes have a memory limit, so that they are asked for their evictions."""
+        """Whether nodes may reach a memory limit, so that they are asked for their evictions."""
         self.has_disks = False
         """Whether nodes have disks, so that they are not empty after a restart."""
         self.has_redis = False

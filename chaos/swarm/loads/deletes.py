@@ -66,7 +66,12 @@ def deleting_loads(rng: random.Random, options: dict[str, Any]) -> list[dict[str
     options["value_max_bytes"] = 1024
     if rate := options.get("rebalance_rate"):
         options["rebalance_rate"] = rate * MOVES_FACTOR
-    writes = {"set": 3} if options["eviction"] == "none" else {}
+    return loads_beside_limit(may_evict=options["eviction"] == "lfu")
+
+
+def loads_beside_limit(*, may_evict: bool) -> list[dict[str, Any]]:
+    """Return recorded clients that write no value which nodes could evict."""
+    writes = {} if may_evict else {"set": 3}
     load = {
         "clients": 3,
         "keys": 20,

@@ -6,13 +6,17 @@ from typing import Any, Final
 
 from chaos.clients.ordered.load import MIX
 from chaos.swarm.loads.deletes import DELETES
+from chaos.swarm.trials.full_cache import FULL_CACHE
+from chaos.swarm.trials.long_absence import ABSENCE
 
 ORDERED: Final = "ordered"
 FULL_MEMORY: Final = "full_memory"
 ONLY_ORDERED: Final = "only_ordered"
 WITH_ORDERED: Final = frozenset((ORDERED, FULL_MEMORY, ONLY_ORDERED))
 """Kinds whose plans have clients of ordered databases."""
-ALONE: Final = frozenset((FULL_MEMORY, ONLY_ORDERED, DELETES))
+OWN_LIMITS: Final = (ABSENCE, DELETES, FULL_CACHE)
+"""Kinds whose plans have small limits and loads of their own; a plan has one of them at most."""
+ALONE: Final = frozenset((FULL_MEMORY, ONLY_ORDERED, *OWN_LIMITS))
 """Kinds whose plans lack the usual loads. With a memory limit, no checker of ordinary keys could
 tell a loss from an eviction that a node has made just before it ended."""
 
@@ -47,9 +51,8 @@ def catches_up(kinds: Collection[str]) -> bool:
 
     Commits need the disks of a majority, so faults of disks may stop them nearly throughout.
     """
-    return ("outage" in kinds or "bad_disks" in kinds) and not ALONE.isdisjoint(
-        {*kinds} - {DELETES}
-    )
+    has_disks = "outage" in kinds or "bad_disks" in kinds
+    return has_disks and (FULL_MEMORY in kinds or ONLY_ORDERED in kinds)
 
 
 def ordered_loads(rng: random.Random, options: dict[str, Any], *, is_full: bool) -> list[Any]:

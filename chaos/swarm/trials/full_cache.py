@@ -1,0 +1,184 @@
+"""Plans in which pages that no client reads fill nodes that evict.
+
+Pages are written under all faults. In the trial, more of them come beside sessions that are read
+all the time, and beside held locks. Then a node goes away, and a client reads evicted pages.
+"""
+
+import itertools
+import math
+import random
+from contextlib import suppress
+from typing import Any, Final
+
+import trio
+
+from chaos.checkers.usefulness import popular_keys
+from chaos.checkers.usefulness.popular_keys import WantedKeys
+from chaos.clients.redis.link import ErrorReply, RedisLink
+from chaos.swarm.trials.absence import TIMEOUT_S, WAYS, absent, spare_node
+from chaos.swarm.trials.weaker_levels import compare_levels
+from chaos.world import World
+from cluster.client import Cache
+from cluster.client.caching import cached
+from cluster.errors import ClusterError, Contended, LockLost, Unavailable
+
+FULL_CACHE: Final = "full_cache"
+
+LIMIT_BYTES: Final = 1 << 20
+PAGE: Final = "p" * 8_000
+PAGE_TTL_S: Final = 60.0
+PAGES_OF_A_NODE: Final = LIMIT_BYTES // len(PAGE)
+VALUE_MAX_BYTES: Final = 16 << 10
+TOMBSTONE_MAX_BYTES: Final = (0, 32 << 20)
+"""With the first, markers count for the limit, so that nodes replace them by watermarks."""
+PAGE_MOVES_FACTOR: Final = 1_000
+"""How much faster copies move: pages have that many times the bytes of the keys of other plans."""
+
+BATCH_PAGES: Final = 8
+BATCH_PAUSE_S: Final = 0.25
+"""During the faults, so many pages are written at a time, so often."""
+
+SESSIONS: Final = [f"session:{number}" for number in range(12)]
+SESSION: Final = "s" * 200
+LOCKS: Final = [f"held:{number}" for number in range(4)]
+REDIS_LOCKS: Final = [f"job:{number}" for number in range(8)]
+LOCK_TTLS_S: Final = (50, 600)
+"""Each outlasts the trial."""
+FIRST_READS: Final = 30
+"""Reads of each session before the first page of the trial; one more follows each page."""
+TURNOVER: Final = 1.5
+"""The pages of the trial would fill the cluster so many times."""
+PAGE_PAUSE_S: Final = 0.02
+OLD_PAGES: Final = [f"old-page:{number}" for number in range(10)]
+"""Pages that the reader at `ONE` writes first, so that they are evicted."""
+
+
+def full_options(rng: random.Random) -> dict[str, Any]:
+    """Draw the options of such a plan."""
+    return {
+        "eviction": "lfu",
+        "memory_max_bytes": LIMIT_BYTES,
+        "tombstone_max_bytes": rng.choice(TOMBSTONE_MAX_BYTES),
+        "value_max_bytes": VALUE_MAX_BYTES,
+    }
+
+
+class FullCache:
+    """The clients of such a plan."""
+
+    def __init__(self, world: World, rng: random.Random) -> None:
+        self._world: Final = world
+        self._rng: Final = rng
+        self._pages: Final = (f"page:{number}" for number in itertools.count())
+
+    async def run(self) -> None:
+        """Write pages until cancelled."""
+        world = self._world
+        name = world.new_client()
+        async with world.client(name=name, timeout_s=1.0, patience_s=math.inf) as client:
+            while True:
+                pages = dict.fromkeys(itertools.islice(self._pages, BATCH_PAGES), PAGE)
+                with suppress(ClusterError):  # faults may be in the way
+                    await client.cache.set_many(pages, PAGE_TTL_S)
+                await trio.sleep(BATCH_PAUSE_S)
+
+    async def judge(self) -> None:
+        """Play the trial on a healthy cluster."""
+        world, rng = self._world, self._rng
+        async with world.cache(timeout=TIMEOUT_S) as reader:
+            await reader.set_many(dict.fromkeys(OLD_PAGES, PAGE))
+            await self.demand_popular_keys(rng.choice(("ONE", "QUORUM", "ALL")))
+            if node := await spare_node(world, rng):
+                async with absent(world, node, rng.choice(WAYS)):
+                    await compare_levels(world, reader, OLD_PAGES)
+
+    async def demand_popular_keys(self, level: str) -> None:
+        """Let pages push each other out, and report sessions and locks that go with them."""
+        world = self._world
+        if level == "ALL" and world.up() != list(world.nodes):
+            level = "QUORUM"
+        ttl_s = self._rng.choice(LOCK_TTLS_S)
+        redis_locks = REDIS_LOCKS if world.has_redis else []
+        released, lost_locks = trio.Event(), set[str]()
+        async with world.cache(timeout=TIMEOUT_S) as cache, trio.open_nursery() as nursery:
+            for name in LOCKS:
+                await nursery.start(_hold, cache, name, ttl_s, released, lost_locks)
+            taken = await self._take_by_redis(redis_locks, ttl_s)
+            await self._push_out_pages(cache, level)
+            sessions = await cache.get_many(SESSIONS)
+            lost_locks.update([name for name in LOCKS if await _is_free(cache, name)])
+            taken_again = await self._take_by_redis(taken, ttl_s)
+            unread = len([key async for key in cache.keys("page:")])
+            released.set()
+        lost_sessions = tuple(key for key in SESSIONS if key not in sessions)
+        wanted = [
+            WantedKeys(
+                kind=f"keys that are read at {level} all the time",
+                count=len(SESSIONS),
+                lost=lost_sessions,
+            ),
+            WantedKeys(kind="held locks", count=len(LOCKS), lost=tuple(sorted(lost_locks))),
+            WantedKeys(
+                kind="held locks of Redis clients", count=len(taken), lost=tuple(taken_again)
+            ),
+        ]
+        world.found(popular_keys.check(wanted, unread, world.now_s()))
+
+    async def _push_out_pages(self, cache: Cache, level: str) -> None:
+        """Write sessions, and read them while a cached function replaces all pages."""
+        world = self._world
+
+        @cached(cache, ttl=PAGE_TTL_S, key=str)
+        async def render(_key: str) -> str:
+            return PAGE
+
+        for _ in range(FIRST_READS):  # a key that is not popular yet may be evicted
+            found = await cache.get_many(SESSIONS, consistency=level)
+            await cache.set_many({key: SESSION for key in SESSIONS if key not in found})
+        copies = len((await world.ask(world.someone(), "ring", key="any"))["owners"])
+        capacity = PAGES_OF_A_NODE * len(world.up()) / copies
+        for key in itertools.islice(self._pages, round(TURNOVER * capacity)):
+            await render(key)
+            await cache.get_many(SESSIONS, consistency=level)
+            await world.sleep(PAGE_PAUSE_S)
+
+    async def _take_by_redis(self, names: list[str], ttl_s: int) -> list[str]:
+        """Try to take locks as redis-py does, and return those that were free."""
+        if not names:
+            return []
+        world = self._world
+        ready = [node for node in world.up() if (await world.ask(node, "status"))["ready"]]
+        async with world.redis_link(world.new_client()) as link:
+            await link.open(self._rng.choice(ready))
+            return [name for name in names if await self._set_if_absent(link, name, ttl_s)]
+
+    async def _set_if_absent(self, link: RedisLink, name: str, ttl_s: int) -> bool:
+        token = self._rng.randbytes(16).hex()
+        (answer,) = await link.ask([["SET", name, token, "NX", "PX", ttl_s * 1000]], TIMEOUT_S)
+        if isinstance(answer, ErrorReply):
+            raise Unavailable(answer.text)
+        return answer is not None
+
+
+async def _hold(
+    cache: Cache,
+    name: str,
+    ttl_s: float,
+    released: trio.Event,
+    lost: set[str],
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    try:
+        async with cache.lock(name, ttl_s):
+            task_status.started()
+            await released.wait()
+    except LockLost:
+        lost.add(name)
+
+
+async def _is_free(cache: Cache, name: str) -> bool:
+    try:
+        async with cache.lock(name, timeout=PAGE_PAUSE_S):
+            return True
+    except Contended:
+        return False

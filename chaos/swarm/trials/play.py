@@ -1,0 +1,59 @@
+"""Plays the trials of a plan."""
+
+from typing import Final
+
+from chaos.checkers.usefulness import spare_memory
+from chaos.history.violation import LIVENESS, Violation
+from chaos.swarm.plan import Plan
+from chaos.swarm.trials.full_cache import FULL_CACHE, FullCache
+from chaos.swarm.trials.lock_line import LOCK_LINE, demand_end_of_line
+from chaos.swarm.trials.long_absence import ABSENCE, LongAbsence
+from chaos.swarm.trials.spare_memory import LIMIT_BYTES, SPARE, miss_sessions_and_pages
+from chaos.world import World
+from cluster.environment import random_stream
+from cluster.errors import ClusterError
+
+
+class Trials:
+    """The trials that the kinds of a plan name."""
+
+    def __init__(self, world: World, plan: Plan) -> None:
+        self._world: Final = world
+        self._plan: Final = plan
+        self._rng: Final = random_stream(plan.seed, "trials")
+        self._full_cache: Final = FullCache(world, self._rng)
+        if SPARE in plan.kinds:
+            world.may_evict = False
+
+    async def run(self) -> None:
+        """Play the loads that prepare trials during the faults, until cancelled."""
+        if FULL_CACHE in self._plan.kinds:
+            await self._full_cache.run()
+
+    async def judge(self) -> None:
+        """Play the trials, unless the run has failed already: they need a healthy cluster."""
+        world, plan = self._world, self._plan
+        try:
+            if not world.violations:
+                await self._play()
+        except* ClusterError as errors:
+            text = f"a call fails beside a healthy majority: {_first(errors)}"
+            world.found([Violation(LIVENESS, text, at_s=world.now_s())])
+        if SPARE in plan.kinds:
+            world.found(spare_memory.check(world.memory_samples, plan.options["memory_max_bytes"]))
+
+    async def _play(self) -> None:
+        world, plan, rng = self._world, self._plan, self._rng
+        limit_bytes = plan.options.get("memory_max_bytes", 0)
+        if LOCK_LINE in plan.kinds:
+            await demand_end_of_line(world)
+        if SPARE in plan.kinds and limit_bytes == LIMIT_BYTES:
+            await miss_sessions_and_pages(world, rng)
+        if FULL_CACHE in plan.kinds:
+            await self._full_cache.judge()
+        if ABSENCE in plan.kinds:
+            await LongAbsence(world, rng).judge(has_limit=bool(limit_bytes))
+
+
+def _first(error: BaseException) -> BaseException:
+    return _first(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else error

@@ -1,0 +1,62 @@
+"""Plans whose nodes have a memory limit that their loads come nowhere near.
+
+These plans have the usual loads and checkers, and no eviction excuses a loss. Their trial lets a
+node miss lasting values between values that expire, and gives it both when it returns.
+"""
+
+import random
+from typing import Any, Final
+
+from chaos.swarm.trials.absence import KEEPS_MEMORY, TIMEOUT_S, absent, spare_node
+from chaos.world import World
+from cluster.client import Cache
+
+SPARE: Final = "spare_memory"
+
+LIMIT_BYTES: Final = 2 << 20
+ORDERED_LIMIT_BYTES: Final = 64 << 20
+"""`--memory-max` of such a plan. Pages of ordered databases and their backups take megabytes."""
+VALUE_MAX_BYTES: Final = 64 << 10
+TOMBSTONE_MAX_BYTES: Final = (0, 4 << 10, 32 << 20)
+"""With the first two, markers count for the limit."""
+
+KEYS: Final = 1_500
+"""Sessions, and as many pages: enough for some of them to share a watermark."""
+BATCH_KEYS: Final = 250
+SESSION: Final = "s" * 200
+"""It fits every `--value-max`. With these values, nodes use up to two fifths of `LIMIT_BYTES`."""
+PAGE_TTL_S: Final = 1.0
+RETURNED_S: Final = 15.0
+"""Seconds in which a node that has returned gets what it has missed."""
+
+
+def spare_options(rng: random.Random, value_max_bytes: int, *, is_ordered: bool) -> dict[str, Any]:
+    """Draw the options of such a plan."""
+    return {
+        "eviction": rng.choice(("lfu", "lfu", "lfu", "none")),
+        "memory_max_bytes": ORDERED_LIMIT_BYTES if is_ordered else LIMIT_BYTES,
+        "tombstone_max_bytes": rng.choice(TOMBSTONE_MAX_BYTES),
+        "value_max_bytes": min(value_max_bytes, VALUE_MAX_BYTES),
+    }
+
+
+async def miss_sessions_and_pages(world: World, rng: random.Random) -> None:
+    """Write sessions and pages while a node is away, and let it return when the pages are gone."""
+    node = await spare_node(world, rng)
+    if node is None:
+        return
+    async with (
+        absent(world, node, rng.choice(KEEPS_MEMORY)),
+        world.cache(timeout=TIMEOUT_S) as cache,
+    ):
+        await _write(cache, "page", "page", PAGE_TTL_S)
+        await _write(cache, "session", SESSION, None)
+        await _write(cache, "page", "page", PAGE_TTL_S)
+        await world.sleep(3 * PAGE_TTL_S)
+    await world.sleep(RETURNED_S)
+
+
+async def _write(cache: Cache, prefix: str, value: str, ttl_s: float | None) -> None:
+    for first in range(0, KEYS, BATCH_KEYS):
+        keys = [f"{prefix}:{number}" for number in range(first, first + BATCH_KEYS)]
+        await cache.set_many(dict.fromkeys(keys, value), ttl_s)
