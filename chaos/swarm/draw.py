@@ -111,7 +111,7 @@ LIKELY: Final = {
     ORDERED: 0.25,
     FULL_MEMORY: 0.08,
     DELETES: 0.12,
-    SPARE: 0.3,
+    SPARE: 0.4,
     FULL_CACHE: 0.15,
     LOCK_LINE: 0.12,
     ABSENCE: 0.07,
@@ -311,7 +311,7 @@ def _with_spare_memory(plan: Plan) -> Plan:
     if SPARE not in plan.kinds:
         return plan
     rng = random_stream(plan.seed, "plan/spare")
-    options = spare_options(rng, plan.options["value_max_bytes"], is_ordered=ORDERED in plan.kinds)
+    options = spare_options(rng, plan.options, is_ordered=ORDERED in plan.kinds)
     return attrs.evolve(plan, options={**plan.options, **options})
 
 

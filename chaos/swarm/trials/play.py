@@ -8,7 +8,7 @@ from chaos.swarm.plan import Plan
 from chaos.swarm.trials.full_cache import FULL_CACHE, FullCache
 from chaos.swarm.trials.lock_line import LOCK_LINE, demand_end_of_line
 from chaos.swarm.trials.long_absence import ABSENCE, LongAbsence
-from chaos.swarm.trials.spare_memory import LIMIT_BYTES, SPARE, miss_sessions_and_pages
+from chaos.swarm.trials.spare_memory import SPARE, miss_sessions_and_pages, suits_trial
 from chaos.world import World
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
@@ -44,15 +44,14 @@ class Trials:
 
     async def _play(self) -> None:
         world, plan, rng = self._world, self._plan, self._rng
-        limit_bytes = plan.options.get("memory_max_bytes", 0)
         if LOCK_LINE in plan.kinds:
             await demand_end_of_line(world)
-        if SPARE in plan.kinds and limit_bytes == LIMIT_BYTES:
+        if SPARE in plan.kinds and suits_trial(plan.options):
             await miss_sessions_and_pages(world, rng)
         if FULL_CACHE in plan.kinds:
             await self._full_cache.judge()
         if ABSENCE in plan.kinds:
-            await LongAbsence(world, rng).judge(has_limit=bool(limit_bytes))
+            await LongAbsence(world, rng).judge(has_limit="memory_max_bytes" in plan.options)
 
 
 def _first(error: BaseException) -> BaseException:
