@@ -264,9 +264,9 @@ class WriteRound(RequestRound):
         )
 
     def undecided_readings(self) -> dict[int, int]:
-        """The guesses at `QUORUM` that wait despite enough answers, with their highest readings."""
+        """The guesses below `ALL` that wait despite enough answers, with their highest readings."""
         current = self.joint.current if self.joint else self.owners_at(0)
-        if self.kind is not WriteKind.GUESS or self.is_partial or self.need > quorum(len(current)):
+        if self.kind is not WriteKind.GUESS or self.need > quorum(len(current)):
             return {}
         told = [each.content.higher for each in self.answers.values()]
         return {
@@ -487,13 +487,6 @@ class ReadRound(RequestRound):
     def complete(self) -> bool:
         """Whether enough owners have answered."""
         return len(self.answers) >= self.need and self.answers.is_quorum(self.need, self.joint)
-
-    @property
-    def asks_everyone(self) -> bool:
-        """Whether the round needs an answer from every owner."""
-        if self.joint is not None:
-            return self.joint.is_everyone
-        return self.need == len(self.owners)
 
     def _is_at_quorum(self, nodes: Collection[NodeId]) -> bool:
         """Whether every later read at `QUORUM` meets one of these owners."""
