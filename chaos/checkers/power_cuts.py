@@ -7,7 +7,8 @@ later operation may see them, however much later a disk that has them returns. T
 holds if it does for some choice of the writes that stay.
 
 Operations within the span are judged before anything is taken out of it. All other operations are
-judged as always.
+judged as always. But a session that has seen a lost write gets a miss at ONE instead of the older
+value.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -107,12 +108,16 @@ def _choices(some: Sequence[Operation], doubt: Doubt) -> Iterator[list[Operation
         lost = {one.number for one in gone}
         values = {one.value for one in gone} - {None}
         ends = any(one.action is Action.DELETE for one in gone)
+        ahead = {one.client for one in some if doubt.covers(one) or one.value in values}
         choice = []
         for one in some:
             if doubt.covers(one):
                 if one.number not in lost:
                     choice += _kept(one, doubt)
-            elif not (_is_alone(one) and (one.value in values or (ends and one.value is None))):
+                continue
+            may_miss = ends or (one.client in ahead and one.level == "ONE" and not one.connection)
+            may_show_loss = may_miss if one.value is None else one.value in values
+            if not (_is_alone(one) and may_show_loss):
                 choice.append(one)
         yield choice
 

@@ -2,11 +2,10 @@
 
 n1 is cut off from the other nodes, but not from the clients, so it alone holds what is written
 through it. The other owners answer older values; the session notices this, and asks the next owner.
-Once n1 is killed, such a read fails, since it must never return an older value.
+Once n1 is killed, such a read is a miss: it must neither fail nor return an older value.
 """
 
 from chaos.world import World
-from cluster.errors import Unavailable
 
 NODES = 3
 KEYS = 12
@@ -18,6 +17,8 @@ async def scenario(world: World) -> None:
         world.workload(clients=3, keys=20, rate=150, levels=("ONE", "ONE+QUORUM")),
         world.client(level="ONE", timeout_s=1.0) as client,
     ):
+        for number in range(KEYS):
+            await client.set(f"own{number}", client.new_value(), level="ALL")
         cut = world.partition("n1", ("n2", "n3"))
         await world.sleep(1)
         for _ in range(5):
@@ -29,13 +30,8 @@ async def scenario(world: World) -> None:
             found = await client.get_many([f"own{number}" for number in range(KEYS)])
             assert len(found) == KEYS
         await world.crash("n1")
-        lost = 0
-        for number in range(KEYS):
-            try:
-                await client.get(f"own{number}")
-            except Unavailable:
-                lost += 1
-        assert 0 < lost < KEYS, "n1 alone held some of them"
+        found = await client.get_many([f"own{number}" for number in range(KEYS)])
+        assert 0 < len(found) < KEYS, "n1 alone held some of them"
         cut.stop()
     await world.settle(timeout=30)
     world.check_all()

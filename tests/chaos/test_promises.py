@@ -157,10 +157,8 @@ def test_a_session_at_one_asks_on_until_it_finds_the_holder_and_never_shows_less
     run = run_simulated(load("one_in_a_session"), seed=1, flows=False)
     assert run.error == ""
     assert not run.violations, told(run.violations)
-    refused = [
-        each.error for each in run.history.operations if each.outcome is OperationOutcome.FAILED
-    ]
-    assert any("older than this session has seen" in error for error in refused)
+    own = [each for each in run.history.operations if each.key.startswith("own")]
+    assert {each.outcome for each in own} == {OperationOutcome.OK}
 
 
 @pytest.mark.nightly

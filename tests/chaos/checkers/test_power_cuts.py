@@ -42,6 +42,16 @@ def test_a_write_from_before_the_span_stays(value, stamp):
     assert judged(make, CUT)
 
 
+@pytest.mark.parametrize(("client", "is_excused"), [("c2", True), ("c3", False)])
+def test_only_a_session_that_may_have_seen_a_lost_write_gets_a_miss_at_one(client, is_excused):
+    make = written()
+    make.get("c3", "saved", (8.92, 8.95), "20")
+    make.get("c4", "saved", (20, 21), "20")
+    make.get(client, None, (22, 23), level="ONE")
+    make.get("c2", "older", (2.5, 3), "10")
+    assert (judged(make, CUT) == []) == is_excused
+
+
 def test_a_delete_from_before_the_span_stays():
     make = Maker()
     make.set("c1", "value", (1, 2), "10")
