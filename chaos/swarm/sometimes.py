@@ -9,9 +9,9 @@ Left out are paths that no plan can reach:
 * Stamps that are refused for being too far ahead (`stamps_skewed`, `replica_refused_skewed`). Nodes
   use the clock that most members agree on, so none of them creates such a stamp. Only foreign
   senders do, and `tests/core/requests` plays them.
-* Evictions of keys that are checked, late or not. Evictions that a node makes just before it ends,
+* Evictions of keys that are checked. Evictions that a node makes just before it ends,
   or while it is unreachable, stay unknown, and no checker could tell them from a loss. So plans
-  with such keys have no memory limit; the scenarios `memory_full` and `restarts_when_full` do.
+  with such keys reach no memory limit; the scenarios `memory_full` and `restarts_when_full` do.
 """
 
 from collections.abc import Iterable, Mapping
@@ -62,12 +62,8 @@ RARE_PATHS: Final[Mapping[str, str]] = {
 """Counters, with what has happened if they are above 0."""
 
 
-OUT_OF_REACH: Final = frozenset(("replicator_evicts_late",))
-"""Buggify sites that no plan reaches."""
-
-
 def never_taken(
-    counters: Mapping[str, float], *, sites: Iterable[str] = sorted({*SITES} - OUT_OF_REACH)
+    counters: Mapping[str, float], *, sites: Iterable[str] = sorted(SITES)
 ) -> list[str]:
     """Return the rare paths that no run took, by the sums of their counters."""
     missed = [f"{name}: {text}" for name, text in RARE_PATHS.items() if not counters.get(name)]

@@ -30,7 +30,7 @@ def test_two_of_the_seeds_of_ci_have_twelve_nodes_and_one_of_these_has_redis_cli
 def test_large_clusters_have_several_sizes_and_all_kinds_of_faults():
     plans = [draw(seed) for seed in range(7, 600, 10)]
     assert {plan.nodes for plan in plans} == {8, 10, 12}
-    only_in_small = {"full_memory", "deletes"}
+    only_in_small = {"full_memory", "deletes", "full_cache", "long_absence"}
     assert {kind for plan in plans for kind in plan.kinds} == {*DEFAULT_KINDS} - only_in_small
     assert {plan.options["replication_factor"] for plan in plans} == {3, 5}
 

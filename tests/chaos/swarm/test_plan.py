@@ -9,9 +9,12 @@ from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
 from chaos.swarm.loads.counts import COUNTING
 from chaos.swarm.loads.expiry import EXPIRY, LATE_RENEWALS
 from chaos.swarm.loads.large import large_size
-from chaos.swarm.loads.ordered import WITH_ORDERED
+from chaos.swarm.loads.ordered import ALONE, OWN_LIMITS, WITH_ORDERED
 from chaos.swarm.loads.saturation import FLOOD, SATURATION
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
+from chaos.swarm.trials.lock_line import LOCK_LINE
+from chaos.swarm.trials.long_absence import ABSENCE
+from chaos.swarm.trials.spare_memory import SPARE
 from chaos.world import World
 from chaos.world.faults import Faults
 
@@ -19,7 +22,7 @@ ALL_KINDS = tuple(kind for kind in KINDS if kind != "only_ordered")
 SEEDS = range(300)
 SMALL_SEEDS = [seed for seed in SEEDS if not large_size(seed)]
 """Seeds whose plans have all the usual loads; see `test_large` for the others."""
-ORDINARY = tuple(kind for kind in DEFAULT_KINDS if kind not in (*WITH_ORDERED, EXPIRY, "deletes"))
+ORDINARY = tuple(kind for kind in DEFAULT_KINDS if kind not in (*WITH_ORDERED, EXPIRY, *OWN_LIMITS))
 
 
 def test_a_seed_always_draws_the_same_plan():
@@ -128,7 +131,7 @@ def is_cold(load):
 
 def test_in_half_of_the_plans_locks_counters_and_sessions_expire():
     loads = [load.options for seed in range(100) for load in draw(seed).loads]
-    assert 40 < sum(load.get("lock") == "job" for load in loads) < 70
+    assert 35 < sum(load.get("lock") == "job" for load in loads) < 65
     kinds = {(kind, load.get("redis", False)) for load in loads for kind in load.get("mix", ())}
     assert ("hit", False) in kinds
     for kind in ("add_ttl", "keep_ttl", "incr_ttl", "expire", "delete"):
@@ -205,7 +208,8 @@ def test_three_plans_in_ten_use_ordered_databases_and_the_others_stay_as_they_ar
     plans = [draw(seed) for seed in SEEDS]
     others = [plan for plan in plans if all("database" not in one.options for one in plan.loads)]
     assert 0.6 < len(others) / len(plans) < 0.8
-    assert all(plan == draw(plan.seed, (*ORDINARY, EXPIRY, "deletes")) for plan in others)
+    kinds = tuple(kind for kind in DEFAULT_KINDS if kind not in WITH_ORDERED)
+    assert all(plan == draw(plan.seed, kinds) for plan in others)
 
 
 @pytest.mark.slow
@@ -215,9 +219,22 @@ def test_plans_with_only_ordered_databases_have_no_other_clients_but_all_faults(
     assert all("database" in load.options for plan in plans for load in plan.loads)
     assert {kind for plan in plans for kind in plan.kinds} >= {*DEFAULT_KINDS} - {
         "lost_writes",
-        "deletes",
+        *OWN_LIMITS,
+        SPARE,
+        LOCK_LINE,
     }
     assert 0.1 < sum("memory_max_bytes" in plan.options for plan in plans) / len(plans) < 0.2
+
+
+@pytest.mark.slow
+def test_trials_are_played_by_default_and_have_the_limits_of_their_own_kind():
+    plans = [draw(seed) for seed in SEEDS]
+    for kind in (SPARE, LOCK_LINE, *OWN_LIMITS):
+        assert sum(kind in plan.kinds for plan in plans) > 5
+    assert all(len({SPARE, *OWN_LIMITS}.intersection(plan.kinds)) <= 1 for plan in plans)
+    assert all(ALONE.isdisjoint(plan.kinds) for plan in plans if SPARE in plan.kinds)
+    evictions = {plan.options.get("eviction") for plan in plans if ABSENCE in plan.kinds}
+    assert evictions == {"lfu", "none", None}
 
 
 @pytest.mark.slow
