@@ -18,7 +18,7 @@ from chaos.clients.redis.link import ErrorReply, RedisLink
 from chaos.swarm.trials.absence import TIMEOUT_S, WAYS, absent, spare_node
 from chaos.swarm.trials.weaker_levels import compare_levels
 from chaos.world import World
-from cluster.client import Cache
+from cluster.client import Cache, Consistency
 from cluster.client.caching import cached
 from cluster.errors import ClusterError, Contended, LockLost, Unavailable
 
@@ -40,6 +40,8 @@ BATCH_PAUSE_S: Final = 0.25
 
 SESSIONS: Final = [f"session:{number}" for number in range(12)]
 SESSION: Final = "s" * 200
+LEVELS: Final = (Consistency.ONE, Consistency.QUORUM, Consistency.ALL)
+"""Sessions are read at one of these."""
 LOCKS: Final = [f"held:{number}" for number in range(4)]
 REDIS_LOCKS: Final = [f"job:{number}" for number in range(8)]
 LOCK_TTLS_S: Final = (50, 600)
@@ -87,16 +89,16 @@ class FullCache:
         world, rng = self._world, self._rng
         async with world.cache(timeout=TIMEOUT_S) as reader:
             await reader.set_many(dict.fromkeys(OLD_PAGES, PAGE))
-            await self.demand_popular_keys(rng.choice(("ONE", "QUORUM", "ALL")))
+            await self.demand_popular_keys(rng.choice(LEVELS))
             if node := await spare_node(world, rng):
                 async with absent(world, node, rng.choice(WAYS)):
                     await compare_levels(world, reader, OLD_PAGES)
 
-    async def demand_popular_keys(self, level: str) -> None:
+    async def demand_popular_keys(self, level: Consistency) -> None:
         """Let pages push each other out, and report sessions and locks that go with them."""
         world = self._world
-        if level == "ALL" and world.up() != list(world.nodes):
-            level = "QUORUM"
+        if level is Consistency.ALL and world.up() != list(world.nodes):
+            level = Consistency.QUORUM
         ttl_s = self._rng.choice(LOCK_TTLS_S)
         redis_locks = REDIS_LOCKS if world.has_redis else []
         released, lost_locks = trio.Event(), set[str]()
@@ -113,7 +115,7 @@ class FullCache:
         lost_sessions = tuple(key for key in SESSIONS if key not in sessions)
         wanted = [
             WantedKeys(
-                kind=f"keys that are read at {level} all the time",
+                kind=f"keys that are read at {level.name} all the time",
                 count=len(SESSIONS),
                 lost=lost_sessions,
             ),
@@ -124,7 +126,7 @@ class FullCache:
         ]
         world.found(popular_keys.check(wanted, unread, world.now_s()))
 
-    async def _push_out_pages(self, cache: Cache, level: str) -> None:
+    async def _push_out_pages(self, cache: Cache, level: Consistency) -> None:
         """Write sessions, and read them while a cached function replaces all pages."""
         world = self._world
 

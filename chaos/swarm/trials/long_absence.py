@@ -141,7 +141,7 @@ class LongAbsence:
         world = self._world
         async with world.redis_link(self._redis_client) as link:
             await link.open(self._rng.choice([node for node in world.up() if node != away]))
-            for command in (["SELECT", DATABASE], ["SET", f"row-{number % ROWS}", number]):
+            for command in (("SELECT", DATABASE), ("SET", f"row-{number % ROWS}", number)):
                 (answer,) = await link.ask([command], 2 * TIMEOUT_S)
                 if isinstance(answer, ErrorReply):
                     raise Unavailable(answer.text)

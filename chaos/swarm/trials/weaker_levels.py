@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from chaos.checkers.usefulness import weaker_levels
 from chaos.checkers.usefulness.weaker_levels import LevelCall
@@ -16,6 +16,9 @@ TTL_S: Final = 3600.0
 OTHER_KEY: Final = "weaker-never-written"
 """A read of this key shows that `QUORUM` works, and tells the session nothing of other keys."""
 KEYS: Final = [f"weaker-{number}" for number in range(6)]
+
+_Call: TypeAlias = Callable[..., Awaitable[object]]
+"""A call that still lacks its `consistency`."""
 
 
 async def demand_weaker_levels(world: World) -> None:
@@ -36,9 +39,7 @@ async def compare_levels(world: World, cache: Cache, keys: Sequence[str]) -> Non
     """
     calls: list[LevelCall] = []
 
-    async def succeeds(
-        method: str, key: str, level: str, call: Callable[..., Awaitable[object]]
-    ) -> bool:
+    async def succeeds(method: str, key: str, level: str, call: _Call) -> bool:
         error = ""
         try:
             await call(consistency=level)
@@ -50,7 +51,7 @@ async def compare_levels(world: World, cache: Cache, keys: Sequence[str]) -> Non
         return not error
 
     key, *others = keys
-    planned = [
+    planned: list[tuple[str, str, _Call]] = [
         *(("get", each, partial(cache.get, each)) for each in others),
         ("get_many", key, partial(cache.get_many, keys)),
         ("exists", key, partial(cache.exists, key)),

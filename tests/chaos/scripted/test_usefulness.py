@@ -11,6 +11,7 @@ from chaos.swarm.trials.absence import CRASH, LOSE_DISK, absent
 from chaos.swarm.trials.lock_line import demand_end_of_line
 from chaos.swarm.trials.spare_memory import LIMIT_BYTES, miss_sessions_and_pages
 from chaos.swarm.trials.weaker_levels import compare_levels
+from cluster.client import Consistency
 from tests.chaos.planted.usefulness import usefulness_bugs as bugs
 from tests.chaos.scripted.kit import REDIS, shows
 
@@ -39,7 +40,8 @@ async def test_a_node_misses_sessions_between_pages_that_expire(world):
     **REDIS,
 )
 async def test_cached_pages_fill_the_memory_beside_sessions_and_locks(world):
-    await full_cache.FullCache(world, random.Random(world.seed)).demand_popular_keys("QUORUM")
+    trial = full_cache.FullCache(world, random.Random(world.seed))
+    await trial.demand_popular_keys(Consistency.QUORUM)
 
 
 @shows(
