@@ -115,7 +115,7 @@ LIKELY: Final = {
     SPARE: 0.4,
     FULL_CACHE: 0.15,
     LOCK_LINE: 0.12,
-    ABSENCE: 0.07,
+    ABSENCE: 0.06,
     "ordered_small_pages": 0.8,
 }
 """Probabilities of kinds and sites that differ from the others; see also `LARGE_LIKELY`.

@@ -8,36 +8,38 @@ from chaos.checkers.usefulness.memory_samples import MemorySample
 from chaos.history.result import FailedCall
 from chaos.history.violation import LONG_ABSENCE, Violation
 
-LEVEL_S: Final = 400.0
-"""Seconds for which memory has to stay level. Owners purge in batches, up to 130 s apart."""
+UNPURGED_S: Final = 60.0
+"""Seconds at the start in which nothing is purged, so that memory grows at the pace of the load."""
 
-GROWTH_SHARE_MAX: Final = 1 / 3
-"""Memory is level if its peak rises at no more than this part of its earlier pace."""
+SPAN_S: Final = 150.0
+"""The peaks of the last two such spans are compared. Owners purge in batches, up to 130 s apart."""
+
+GROWTH_SHARE_MAX: Final = 0.1
+"""Memory is level if its peak rises at no more than this part of the pace of the load."""
 
 
 def check_memory(samples: Sequence[MemorySample]) -> list[Violation]:
-    """Return a violation for each node whose memory has still grown in the last `LEVEL_S` seconds.
+    """Return a violation for each node whose memory still grows at the end.
 
     Args:
-        samples: of the nodes that stay, in order of time, from the start of the absence on. They
-            span more than `LEVEL_S` seconds.
+        samples: of the nodes that stay, in order of time, from the start of the load on. The last
+            two spans have to come after the first purges, whose relief would hide a slow growth.
     """
     found = []
     for node in dict.fromkeys(each.node for each in samples):
         own = [each for each in samples if each.node == node]
-        first, last = own[0], own[-1]
-        middle_s = last.at_s - LEVEL_S
-        assert middle_s > first.at_s, "the earlier pace is known"
-        earlier_peak = max(_bytes_of(each) for each in own if each.at_s <= middle_s)
-        peak = max(map(_bytes_of, own))
-        pace = (earlier_peak - _bytes_of(first)) / (middle_s - first.at_s)
-        if peak - earlier_peak > GROWTH_SHARE_MAX * pace * LEVEL_S:
+        start_s, end_s = own[0].at_s, own[-1].at_s
+        assert end_s - start_s > UNPURGED_S + 2 * SPAN_S, "the spans follow the start"
+        pace = (_peak(own, start_s, start_s + UNPURGED_S) - _bytes_of(own[0])) / UNPURGED_S
+        earlier = _peak(own, end_s - 2 * SPAN_S, end_s - SPAN_S)
+        later = _peak(own, end_s - SPAN_S, end_s)
+        if later - earlier > GROWTH_SHARE_MAX * pace * SPAN_S:
             text = (
-                f"the memory of {node} does not level off while an owner is away: its peak was "
-                f"{_bytes_of(first):.0f} bytes at {moment(first.at_s)}, {earlier_peak:.0f} by "
-                f"{moment(middle_s)}, and {peak:.0f} by {moment(last.at_s)}."
+                f"the memory of {node} does not level off while an owner is away: it was "
+                f"{_bytes_of(own[0]):.0f} bytes at {moment(start_s)}, and has risen from "
+                f"{earlier:.0f} to {later:.0f} in the {SPAN_S:g} s before {moment(end_s)}."
             )
-            found.append(Violation(LONG_ABSENCE, text, at_s=last.at_s, nodes=(node,)))
+            found.append(Violation(LONG_ABSENCE, text, at_s=end_s, nodes=(node,)))
     return found
 
 
@@ -51,6 +53,10 @@ def check_calls(away: str, since_s: float, failed: Sequence[FailedCall]) -> list
         )
         for each in failed[:1]
     ]
+
+
+def _peak(samples: Sequence[MemorySample], from_s: float, until_s: float) -> float:
+    return max(_bytes_of(each) for each in samples if from_s <= each.at_s <= until_s)
 
 
 def _bytes_of(sample: MemorySample) -> float:

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from chaos.checkers.usefulness import long_absence
-from chaos.checkers.usefulness.long_absence import LEVEL_S
+from chaos.checkers.usefulness.long_absence import SPAN_S
 from chaos.checkers.usefulness.memory_samples import MemorySample
 from chaos.clients.hypercache import Client
 from chaos.clients.redis.link import ErrorReply
@@ -48,10 +48,10 @@ DATABASE: Final = 16
 ROWS: Final = 5
 """The ordered database, and its number of keys."""
 
-PEAK_WITHIN_S: Final = 800.0
-"""Seconds by which memory has to reach its peak, beside `TOMBSTONE_TTL_S`: the markers have to pile
-up, and a purge takes up to six minutes."""
-FIRST_LOOK_S: Final = LEVEL_S + 200.0
+FIRST_LOOK_S: Final = 400.0 + 2 * SPAN_S
+LAST_LOOK_S: Final = 900.0 + 2 * SPAN_S
+"""Memory has to be level at some look between these times: markers have to pile up first, and a
+purge takes up to six minutes. Without a limit, both come `TOMBSTONE_TTL_S` later."""
 LOOK_EVERY_S: Final = 50.0
 BACK_S: Final = 60.0
 """Seconds within which the node has to serve again."""
@@ -92,15 +92,14 @@ class LongAbsence:
                 await client.delete_many(doomed)
                 await client.set_many(_values(client, kept[::2]))
                 await client.cache.delete_many(seen)
-                longest_s = PEAK_WITHIN_S + LEVEL_S + (0 if has_limit else TOMBSTONE_TTL_S)
-                await self._work_without(node, client.cache, longest_s)
+                await self._work_without(node, client.cache, 0 if has_limit else TOMBSTONE_TTL_S)
                 await compare_levels(world, reader, seen)
             await self._demand_return(node, client, doomed + kept)
 
-    async def _work_without(self, away: str, cache: Cache, longest_s: float) -> None:
+    async def _work_without(self, away: str, cache: Cache, kept_s: float) -> None:
         """Play the load until memory is level. Report it if a call fails or the time is up."""
         world, since_s = self._world, self._world.now_s()
-        look_s, number = since_s + FIRST_LOOK_S, 0
+        look_s, number = since_s + kept_s + FIRST_LOOK_S, 0
         while not self._failed:
             await self._play_round(away, cache, number)
             number += 1
@@ -109,7 +108,7 @@ class LongAbsence:
                 continue
             look_s += LOOK_EVERY_S
             growing = long_absence.check_memory(self._samples(away, since_s))
-            if not growing or world.now_s() >= since_s + longest_s:
+            if not growing or world.now_s() >= since_s + kept_s + LAST_LOOK_S:
                 world.found(growing)
                 break
         world.found(long_absence.check_calls(away, since_s, self._failed))

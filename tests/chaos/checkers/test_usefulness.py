@@ -90,10 +90,11 @@ def test_a_line_has_not_ended_while_one_caller_starves():
     [
         (lambda at_s: 5000 + 100 * at_s, True),
         (lambda at_s: 100 * (at_s if at_s < 300 else at_s - 200), True),
+        (lambda at_s: 100 * at_s if at_s < 300 else 15 * at_s, True),
         (lambda at_s: 100 * min(at_s, 300 + at_s % 130), False),
         (lambda _: 5000, False),
     ],
-    ids=["growing", "purged once", "purged in batches", "flat"],
+    ids=["growing", "purged once", "slowly, below its first peak", "purged in batches", "flat"],
 )
 @pytest.mark.parametrize("field", ["held_bytes", "marker_bytes"])
 def test_memory_has_to_level_off(bytes_at, is_violated, field):
