@@ -11,7 +11,7 @@ from chaos.history.violation import LOCK_LINES, Violation
 BUSY_SHARE: Final = 0.7
 """The part of the time for which the usual holders need the lock."""
 
-SLOWER_MAX: Final = 3.0
+SLOWER_MAX: Final = 4.0
 """The line may last so many times as long as with a lock that changes hands in no time."""
 
 

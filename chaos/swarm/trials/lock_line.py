@@ -2,8 +2,9 @@
 
 import itertools
 import math
+from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
-from typing import Final
+from typing import Any, Final
 
 import trio
 
@@ -19,10 +20,15 @@ LOCK_LINE: Final = "lock_line"
 NAME: Final = "stock"
 CLIENTS: Final = 4
 BLOCK_S: Final = 0.05
-SLOW_S: Final = 2.5
+SLOW_S: Final = 2.0
 TTL_S: Final = 10.0
 WAIT_S: Final = 60.0
 """Longer than the trial: a line that ends because its callers give up has not been served."""
+
+
+def has_quick_locks(options: Mapping[str, Any]) -> bool:
+    """Whether a lock changes hands in a small part of a block: no write waits for a disk."""
+    return options.get("fsync_interval_s") != 0
 
 
 async def demand_end_of_line(world: World) -> None:

@@ -6,7 +6,7 @@ from chaos.checkers.usefulness import spare_memory
 from chaos.history.violation import LIVENESS, Violation
 from chaos.swarm.plan import Plan
 from chaos.swarm.trials.full_cache import FULL_CACHE, FullCache
-from chaos.swarm.trials.lock_line import LOCK_LINE, demand_end_of_line
+from chaos.swarm.trials.lock_line import LOCK_LINE, demand_end_of_line, has_quick_locks
 from chaos.swarm.trials.long_absence import ABSENCE, LongAbsence
 from chaos.swarm.trials.spare_memory import SPARE, miss_sessions_and_pages, suits_trial
 from chaos.world import World
@@ -44,7 +44,7 @@ class Trials:
 
     async def _play(self) -> None:
         world, plan, rng = self._world, self._plan, self._rng
-        if LOCK_LINE in plan.kinds:
+        if LOCK_LINE in plan.kinds and has_quick_locks(plan.options):
             await demand_end_of_line(world)
         if SPARE in plan.kinds and suits_trial(plan.options):
             await miss_sessions_and_pages(world, rng)

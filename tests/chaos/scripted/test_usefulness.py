@@ -34,7 +34,10 @@ async def test_a_node_misses_sessions_between_pages_that_expire(world):
 
 
 @shows(
-    {bugs.reads_make_no_key_popular: violation.POPULAR_KEYS},
+    {
+        bugs.reads_make_no_key_popular: violation.POPULAR_KEYS,
+        bugs.locks_of_redis_clients_are_values: violation.POPULAR_KEYS,
+    },
     memory_max_bytes=full_cache.LIMIT_BYTES,
     value_max_bytes=full_cache.VALUE_MAX_BYTES,
     **REDIS,
@@ -61,6 +64,7 @@ async def test_evicted_keys_are_read_at_one_while_a_node_is_down(world):
             await compare_levels(world, reader, keys)
 
 
+@pytest.mark.nightly
 @shows({bugs.the_first_waiter_sleeps_long: violation.LOCK_LINES})
 async def test_callers_queue_behind_a_slow_holder(world):
     await demand_end_of_line(world)

@@ -4,6 +4,7 @@ from unittest.mock import patch
 
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.methods import lock_line
+from cluster.core.paxos import locks
 from cluster.core.ring.absence import AbsenceWatch
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import is_ballot
@@ -38,6 +39,11 @@ def eviction_begins_far_below_the_limit():
 def reads_make_no_key_popular():
     """The oldest records are evicted first."""
     return patch.object(Popularity, "of", lambda *_: 0)
+
+
+def locks_of_redis_clients_are_values():
+    """`SET NX` does not note that it takes a lock."""
+    return patch.object(locks, "takes_lock", lambda *_: False)
 
 
 def stale_reads_ask_all_owners():
