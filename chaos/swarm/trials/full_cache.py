@@ -44,8 +44,8 @@ LEVELS: Final = (Consistency.ONE, Consistency.QUORUM, Consistency.ALL)
 """Sessions are read at one of these."""
 LOCKS: Final = [f"held:{number}" for number in range(4)]
 REDIS_LOCKS: Final = [f"job:{number}" for number in range(8)]
-LOCK_TTLS_S: Final = (50, 600)
-"""Each outlasts the trial."""
+LOCK_TTL_S: Final = 600
+"""It outlasts the trial, which takes a minute if each write waits for a disk."""
 FIRST_READS: Final = 30
 """Reads of each session before the first page of the trial; one more follows each page."""
 TURNOVER: Final = 1.5
@@ -99,17 +99,16 @@ class FullCache:
         world = self._world
         if level is Consistency.ALL and world.up() != list(world.nodes):
             level = Consistency.QUORUM
-        ttl_s = self._rng.choice(LOCK_TTLS_S)
         redis_locks = REDIS_LOCKS if world.has_redis else []
         released, lost_locks = trio.Event(), set[str]()
         async with world.cache(timeout=TIMEOUT_S) as cache, trio.open_nursery() as nursery:
             for name in LOCKS:
-                await nursery.start(_hold, cache, name, ttl_s, released, lost_locks)
-            taken = await self._take_by_redis(redis_locks, ttl_s)
+                await nursery.start(_hold, cache, name, released, lost_locks)
+            taken = await self._take_by_redis(redis_locks)
             await self._push_out_pages(cache, level)
             sessions = await cache.get_many(SESSIONS)
             lost_locks.update([name for name in LOCKS if await _is_free(cache, name)])
-            taken_again = await self._take_by_redis(taken, ttl_s)
+            taken_again = await self._take_by_redis(taken)
             unread = len([key async for key in cache.keys("page:")])
             released.set()
         lost_sessions = tuple(key for key in SESSIONS if key not in sessions)
@@ -144,7 +143,7 @@ class FullCache:
             await cache.get_many(SESSIONS, consistency=level)
             await world.sleep(PAGE_PAUSE_S)
 
-    async def _take_by_redis(self, names: list[str], ttl_s: int) -> list[str]:
+    async def _take_by_redis(self, names: list[str]) -> list[str]:
         """Try to take locks as redis-py does, and return those that were free."""
         if not names:
             return []
@@ -152,11 +151,11 @@ class FullCache:
         ready = [node for node in world.up() if (await world.ask(node, "status"))["ready"]]
         async with world.redis_link(world.new_client()) as link:
             await link.open(self._rng.choice(ready))
-            return [name for name in names if await self._set_if_absent(link, name, ttl_s)]
+            return [name for name in names if await self._set_if_absent(link, name)]
 
-    async def _set_if_absent(self, link: RedisLink, name: str, ttl_s: int) -> bool:
+    async def _set_if_absent(self, link: RedisLink, name: str) -> bool:
         token = self._rng.randbytes(16).hex()
-        (answer,) = await link.ask([["SET", name, token, "NX", "PX", ttl_s * 1000]], TIMEOUT_S)
+        (answer,) = await link.ask([["SET", name, token, "NX", "PX", LOCK_TTL_S * 1000]], TIMEOUT_S)
         if isinstance(answer, ErrorReply):
             raise Unavailable(answer.text)
         return answer is not None
@@ -165,13 +164,12 @@ class FullCache:
 async def _hold(
     cache: Cache,
     name: str,
-    ttl_s: float,
     released: trio.Event,
     lost: set[str],
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     try:
-        async with cache.lock(name, ttl_s):
+        async with cache.lock(name, LOCK_TTL_S):
             task_status.started()
             await released.wait()
     except LockLost:
