@@ -8,12 +8,14 @@ that the nodes refuse is reported, and the import continues. Keys of ordered dat
 """
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
 from typing import Any, Final
 
 import attrs
 import trio
 
+from cluster.cli.backups.evictions import EvictionWatch
 from cluster.cli.backups.ordered_import import PieceSender
 from cluster.cli.backups.ordered_keys import lacking_databases
 from cluster.cli.backups.retrying import Retry
@@ -64,6 +66,7 @@ class Imported:
         too_large: keys with larger values than this cluster stores.
         refused: keys that the nodes have refused for another reason.
         left_out: bad lines, and keys of Redis that nodes cannot hold.
+        evicted: keys that full nodes have evicted meanwhile, whether imported or not.
         damaged: places of the file that are unreadable.
         incomplete: ordered databases that the export could not read.
         total: keys that the file had when it was written; None: its end is missing.
@@ -77,6 +80,7 @@ class Imported:
     too_large: int = 0
     refused: int = 0
     left_out: int = 0
+    evicted: int = 0
     damaged: int = 0
     incomplete: list[int] = attrs.field(factory=list)
     total: int | None = None
@@ -85,7 +89,7 @@ class Imported:
 
     def counts(self) -> dict[str, int]:
         """Return the numbers of keys by what has become of them."""
-        names = ("written", "expired", "existing", "too_large", "refused", "left_out")
+        names = ("written", "expired", "existing", "too_large", "refused", "left_out", "evicted")
         return {name: getattr(self, name) for name in names}
 
     def lacks(self, *, from_start: bool) -> str:
@@ -126,6 +130,7 @@ class Importer:
     ) -> None:
         self._shell: Final = shell
         self._driver: Final = driver
+        self._control: Final = control
         self.prefix: Final = prefix
         self._skip_existing: Final = skip_existing
         self._named = 0
@@ -146,6 +151,18 @@ class Importer:
     def value_max(self) -> int:
         """Most bytes of a value that the nodes store."""
         return int(min(self._driver.core.value_bytes_max, VALUE_BYTES_MAX))
+
+    @asynccontextmanager
+    async def watching_evictions(self) -> AsyncIterator[None]:
+        """Count the keys that nodes evict during the block, and warn if there are any."""
+        watch = EvictionWatch(self._control)
+        await watch.begin()
+        yield
+        if self.done.written:
+            await watch.end()
+        self.done.evicted = watch.evicted
+        if warning := watch.warning(self.done.written):
+            self._shell.output.remark(warning)
 
     async def run(
         self, parts: Iterable[ExportPart | Damage], size: int, show: Show, retry: Retry

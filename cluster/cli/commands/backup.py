@@ -288,9 +288,10 @@ async def _import_file(
             if is_lines
             else parts_of(data, begin)
         )
-        with _progress(shell, "import") as show:
-            work = partial(importer.run, parts, len(data), show, retrying(shell.output.remark))
-            ended = await _until_interrupted(work)
+        async with importer.watching_evictions():
+            with _progress(shell, "import") as show:
+                work = partial(importer.run, parts, len(data), show, retrying(shell.output.remark))
+                ended = await _until_interrupted(work)
     if ended is not None:
         return _stopped(shell, importer, ended, f"continue with --from-byte {importer.done.end}")
     code = _imported(shell, importer)
@@ -307,10 +308,11 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
     async with _connected(shell) as cache, linked(url) as link:
         status = await cache.control("status")
         importer = _importer(shell, cache, arguments)
-        with _progress(shell, "import") as show:
-            copy = RedisCopy(link, importer, show, retrying(shell.output.remark))
-            work = partial(copy.run, url.database, arguments.database, port)
-            ended = await _until_interrupted(work)
+        async with importer.watching_evictions():
+            with _progress(shell, "import") as show:
+                copy = RedisCopy(link, importer, show, retrying(shell.output.remark))
+                work = partial(copy.run, url.database, arguments.database, port)
+                ended = await _until_interrupted(work)
     if isinstance(ended, ClusterError) and not importer.done.written:
         raise ended
     if ended is not None:
@@ -451,8 +453,9 @@ async def _add_missing(shell: Shell, found: SetAsideRecords) -> dict[str, int]:
         parts = [*parts_with(found.records.items()), *found.ordered]
         numbered = (attrs.evolve(part, end=at) for at, part in enumerate(parts, 1))
         try:
-            with _progress(shell, "restore") as show:
-                await importer.run(numbered, len(parts), show, retrying(shell.output.remark))
+            async with importer.watching_evictions():
+                with _progress(shell, "restore") as show:
+                    await importer.run(numbered, len(parts), show, retrying(shell.output.remark))
         except ClusterError:
             shell.output.remark(
                 f"{importer.done.written} keys were added; run it again for the rest"

@@ -1,0 +1,101 @@
+"""Finds out whether nodes have evicted keys during an import.
+
+A full node takes every write, and evicts other keys for it. So the number of written keys does not
+tell whether a backup has fit. The owners are asked for their counts before and after the import.
+"""
+
+from contextlib import suppress
+from typing import Final
+
+import attrs
+
+from cluster.client.control.answers import copies_per_key, partitions_of
+from cluster.client.control.key_listing import Control
+from cluster.client.control.owner_poll import OwnerPoll
+from cluster.core.values import quorum
+from cluster.errors import ClusterError
+
+_EVICTED: Final = "hypercache_dist_evicted_total"
+
+
+@attrs.frozen
+class _OwnerCounts:
+    """The answers of one owner.
+
+    Attributes:
+        boot: its boot id; `evicted` begins at 0 with each boot.
+        evicted: keys whose eviction it has decided. Two owners rarely choose the same key.
+        keys: those that it holds, without the keys of ordered databases.
+        share: the part of all keys that it owns.
+        has_ordered: whether it holds parts of ordered databases.
+    """
+
+    boot: int
+    evicted: int
+    keys: int
+    share: float
+    has_ordered: bool
+
+
+class EvictionWatch:
+    """Compares the counts of the owners before and after an import. Silent ones are left out.
+
+    Args:
+        control: asks any node.
+
+    Attributes:
+        evicted: keys that were evicted between `begin` and `end`.
+    """
+
+    def __init__(self, control: Control) -> None:
+        self._control: Final = control
+        self._poll: Final = OwnerPoll()
+        self._before: dict[str, _OwnerCounts] = {}
+        self._after: dict[str, _OwnerCounts] = {}
+        self.evicted = 0
+
+    async def begin(self) -> None:
+        """Note the counts before the first write."""
+        self._before = await self._counts()
+
+    async def end(self) -> None:
+        """Count the evictions since `begin`."""
+        self._after = await self._counts()
+        for owner in self._before.keys() & self._after.keys():
+            before, after = self._before[owner], self._after[owner]
+            self.evicted += after.evicted - (before.evicted if before.boot == after.boot else 0)
+
+    def warning(self, written: int) -> str:
+        """Return a warning for an import that has written so many keys; empty: none was evicted."""
+        if not self.evicted:
+            return ""
+        owners = self._after.values()
+        keys = round(sum(each.keys for each in owners) / sum(each.share for each in owners))
+        ordered = " outside ordered databases" if any(x.has_ordered for x in owners) else ""
+        return (
+            f"memory is full: {written} keys were written, but about {self.evicted} were evicted "
+            f"meanwhile, and the cluster now has about {keys}{ordered}: raise --memory-max and "
+            "import again, or select keys with --prefix"
+        )
+
+    async def _counts(self) -> dict[str, _OwnerCounts]:
+        counts = dict[str, _OwnerCounts]()
+
+        async def ask(owner: str) -> None:
+            status = await self._control("status", node=owner)
+            metrics = (await self._control("stats", node=owner))["metrics"]
+            series = metrics[_EVICTED]["series"] if _EVICTED in metrics else ()
+            counts[owner] = _OwnerCounts(
+                boot=status["boot"],
+                evicted=int(sum(each["value"] for each in series)),
+                keys=status["keys"],
+                share=owned[owner] / partitions_of(ring),
+                has_ordered=bool(status.get("ordered_records")),
+            )
+
+        with suppress(ClusterError):  # then the writes of the import fail, and name the cause
+            ring = await self._control("ring")
+            owned = {each["id"]: each["copies"] for each in ring["nodes"] if each["copies"]}
+            copies = copies_per_key(ring)
+            await self._poll([*owned], max(copies - quorum(copies), 0), ask)
+        return counts
