@@ -26,13 +26,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from functools import partial
 from typing import Final
 
+import attrs
 import trio
 from loguru import logger
 
 from cluster.assembly.boots import Boots, leaves_of, shut_down
 from cluster.assembly.node import Node
 from cluster.config import Config, load
-from cluster.core.storage.memory.sizing import MachineMemory
+from cluster.core.storage.memory.sizing import MIB
 from cluster.environment import MachineClock
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.access.exposed_files import exposure
@@ -43,10 +44,10 @@ from cluster.process.huge_pages import use_huge_pages
 from cluster.process.log import set_up_logging
 from cluster.process.memory import (
     MACHINE,
-    machine_memory,
+    SystemLimit,
+    SystemMemory,
     release_memory_when_tight,
     show_memory,
-    system_limits,
 )
 from cluster.process.otlp import check_exporter
 from cluster.process.output import count_dropped, output_in_threads
@@ -63,17 +64,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
     with output_in_threads():
         try:
             given, files = sys.argv[1:] if arguments is None else arguments, list[str]()
-            limit = system_limits()[0]
+            memory = SystemMemory()
+            limit = memory.container
             config = load(given, os.environ, on_file=files.append, container_bytes=limit.size_bytes)
             set_up_logging(config)
             if config.otlp is not None:
                 check_exporter()
             exposed = [exposure("--config", each, is_secret=False) for each in files]
-            misfit = config.misfit(limit.name, limit.size_bytes, is_machine=limit.name == MACHINE)
+            misfit = _misfit(config, limit)
             doubts = (config.doubt(), config.openness(), config.plainness(), misfit, *exposed)
             for doubt in filter(None, doubts):
                 logger.warning("{}", doubt)
-            return trio.run(serve, config, clock=MachineClock())
+            return trio.run(serve, config, memory, clock=MachineClock())
         except ConfigError as error:
             print(f"hypercache: {error}", file=sys.stderr)  # noqa: T201 - there is no log yet
             return EXIT_USAGE
@@ -82,14 +84,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
             return EXIT_FAILED
 
 
-async def serve(config: Config) -> int:
+async def serve(config: Config, memory: SystemMemory) -> int:
     """Run one node in this process until a signal stops it. Returns the exit code."""
     threading.Thread(target=use_huge_pages, name="huge pages", daemon=True).start()
     # Signals still end the process immediately here, since looking up a name may take long.
-    machine = machine_memory(system_limits())
-    boots = await Boots.open(config, make_budget(), machine)
+    boots = await Boots.open(config, make_budget(), memory.for_node(config.memory_max_in))
     with contextlib.closing(boots), receive_signals() as signals:
-        node = await boots.run(partial(_as_process, boots, signals, machine))
+        node = await boots.run(partial(_as_process, boots, signals, memory))
     if node.unsaved:
         logger.error("{}", node.unsaved)
         return EXIT_UNSAVED
@@ -98,7 +99,7 @@ async def serve(config: Config) -> int:
 
 @contextlib.asynccontextmanager
 async def _as_process(
-    boots: Boots, signals: AsyncIterator[int], machine: MachineMemory, node: Node
+    boots: Boots, signals: AsyncIterator[int], memory: SystemMemory, node: Node
 ) -> AsyncIterator[trio.Nursery]:
     """Give one boot the signals, the output and the garbage collector of this process."""
 
@@ -106,6 +107,7 @@ async def _as_process(
         await notify(STOPPING)
         await shut_down(node)
 
+    machine = memory.for_node(node.config.memory_max_in)
     count_dropped(node.registry)
     show_cpu_time(node.registry)
     show_memory(node.registry, machine.container_bytes)
@@ -117,10 +119,26 @@ async def _as_process(
             nursery.start_soon(follow_signals, signals, stop, node.system.stop, boots.reload)
             nursery.start_soon(Pulse(node.system.trace).run)
             nursery.start_soon(collect_rarely_under_load)
-            nursery.start_soon(release_memory_when_tight, machine, node.config.memory_max_bytes)
+            nursery.start_soon(memory.follow, partial(_log_resize, node.config))
+            nursery.start_soon(release_memory_when_tight, machine)
             nursery.start_soon(_stop_if_drained, node, stop)
             nursery.start_soon(_announce, node, boots.is_first)
             yield nursery
+
+
+def _misfit(config: Config, limit: SystemLimit) -> str:
+    """Return a warning if the options do not suit the container's limit; empty: they do."""
+    applied = attrs.evolve(config, memory_max_bytes=config.memory_max_in(limit.size_bytes))
+    return applied.misfit(limit.name, limit.size_bytes, is_machine=limit.name == MACHINE)
+
+
+def _log_resize(config: Config, limit: SystemLimit) -> None:
+    text = f"{limit.name} is {limit.size_bytes // MIB} MiB now"
+    if config.is_memory_max_derived:
+        text += f", and --memory-max {config.memory_max_in(limit.size_bytes) // MIB}MiB"
+    logger.info("{}", text)
+    if misfit := _misfit(config, limit):
+        logger.warning("{}", misfit)
 
 
 async def _stop_if_drained(node: Node, stop: Callable[[], Awaitable[None]]) -> None:

@@ -49,15 +49,17 @@ class ClientBudget:
         config, machine = self._config, self._machine
         if config.client_memory_max_bytes:
             return config.client_memory_max_bytes
-        if config.memory_max_bytes:
+        if machine is None and config.memory_max_bytes:
             return self._left_of(planned_bytes(config.memory_max_bytes))
         if machine is None:
             return BUDGET_BYTES_MAX
+        if config.memory_max_bytes:
+            return self._left_of(machine.planned_bytes())
         now = self._now()
         if now >= self._measure_at:
             self._measure_at = now + MEASURED_S
             self._spared_bytes = spared_for_clients(machine.spare(), self._kept_bytes())
-        return min(self._left_of(machine.container_bytes), self._spared_bytes)
+        return min(self._left_of(machine.planned_bytes()), self._spared_bytes)
 
     def _left_of(self, planned: int) -> int:
         return min(left_for_clients(planned, self._held_bytes()), BUDGET_BYTES_MAX)

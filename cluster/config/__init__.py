@@ -123,6 +123,13 @@ class Config(
         self.check_encryption()
         self._check_addresses()
 
+    def memory_max_in(self, container_bytes: int) -> int:
+        """Return the `--memory-max` that applies in a container of this size."""
+        if not self.is_memory_max_derived:
+            return self.memory_max_bytes
+        least = MEMORY_VALUES_MIN * self.value_max_bytes
+        return max(memory_max_within(container_bytes), least, MIB)
+
     def check_held(self, value_bytes: int) -> None:
         """Check that frames have room for the longest value that this node has loaded.
 
@@ -274,9 +281,8 @@ def _with_memory_defaults(config: Config, given: Collection[str], container_byte
     """Derive the limits for records and hints, unless these keys of options include them."""
     wants_eviction = "eviction" in given and config.eviction != "none"
     if wants_eviction and container_bytes and "memory_max" not in given:
-        least = MEMORY_VALUES_MIN * config.value_max_bytes
-        fitting = max(memory_max_within(container_bytes), least, MIB)
-        config = attrs.evolve(config, memory_max_bytes=fitting)
+        config = attrs.evolve(config, is_memory_max_derived=True)
+        config = attrs.evolve(config, memory_max_bytes=config.memory_max_in(container_bytes))
     if config.memory_max_bytes and "hint_bytes_max" not in given:
         most = min(config.hint_bytes_max, left_for_hints(config.memory_max_bytes))
         config = attrs.evolve(config, hint_bytes_max=most)

@@ -31,7 +31,10 @@ class MemoryOptions:
     )
     """`lfu` evicts the least popular of a sample of records. With `none`, writes that need more
     memory fail with `StoreFull`. If `lfu` is given without `--memory-max`, the node takes the
-    highest limit that fits its container."""
+    highest limit that fits its container, also if that is resized."""
+
+    is_memory_max_derived: bool = False
+    """Whether `--memory-max` was not given, and follows the container's limit. It is no option."""
 
     client_memory_max_bytes: int = option(
         "client-memory-max",

@@ -57,5 +57,6 @@ _CONVERTER: Final = strict_converter()
 
 @_CONVERTER.register_structure_hook_factory(attrs.has)
 def _by_option(kind: type, converter: Converter) -> Any:
-    fields = {each.field: _read(each) for each in options_of(kind)}
+    fields: dict[str, Any] = {each.name: override(omit=True) for each in attrs.fields(kind)}
+    fields |= {each.field: _read(each) for each in options_of(kind)}
     return make_dict_structure_fn(kind, converter, **fields)

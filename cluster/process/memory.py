@@ -3,15 +3,17 @@
 Several limits may apply at once: those of its control group and of each group above that, its own
 resource limits, and the memory of the machine. Each of them counts something else, so each has its
 own measure of use. The smallest one is called the container's limit, whichever kind it is.
+All of them may be changed while the process runs.
 """
 
 import contextlib
 import ctypes
+import errno
 import os
 import resource
 import sys
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import Final
@@ -19,7 +21,7 @@ from typing import Final
 import attrs
 import trio
 
-from cluster.core.storage.memory.sizing import MachineMemory, Spare, planned_bytes, reserve_of
+from cluster.core.storage.memory.sizing import MachineMemory, Spare, reserve_of
 from cluster.core.telemetry.metrics import Registry
 
 RESIDENT_BYTES: Final = "hypercache_dist_resident_memory_bytes"
@@ -27,6 +29,9 @@ CONTAINER_BYTES: Final = "hypercache_dist_container_memory_bytes"
 
 ROOT: Final = Path("/")
 MACHINE: Final = "the machine's memory"
+
+FOLLOW_S: Final = 1.0
+"""How often the limits are read again. The system does not announce a change."""
 
 RELEASE_S: Final = 1.0
 RELEASE_PAUSES: Final = 100
@@ -39,6 +44,11 @@ _SIZE: Final = 0
 _RESIDENT: Final = 1
 _DATA: Final = 5
 """Columns of `/proc/self/statm`."""
+
+_PASSING: Final = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))
+"""Errors that say nothing about the file that was to be read."""
+_INHERITED: Final = "hierarchical_memory_limit"
+"""The line of `memory.stat` in version 1 with the smallest limit of a group and all above it."""
 
 _TASK_INFO: Final = 4
 _TASK_INFO_WORDS: Final = 12
@@ -100,6 +110,9 @@ def system_limits(root: Path = ROOT) -> list[SystemLimit]:
 
     Args:
         root: the directory that has `proc` and `sys`.
+
+    Raises:
+        OSError: the process cannot read any file now.
     """
     machine_bytes = os.sysconf("SC_PHYS_PAGES") * resource.getpagesize()
     machine = SystemLimit(MACHINE, machine_bytes, partial(_machine_used_bytes, root, machine_bytes))
@@ -108,18 +121,49 @@ def system_limits(root: Path = ROOT) -> list[SystemLimit]:
     return sorted([*lower, machine], key=lambda each: each.size_bytes)
 
 
-def machine_memory(limits: Sequence[SystemLimit]) -> MachineMemory:
-    """Return the memory of this process under these limits, the smallest first."""
+class SystemMemory:
+    """The memory of this process, under the limits that were read last.
 
-    def spare() -> Spare:
-        free = {each: each.size_bytes - each.used_bytes() for each in limits}
+    Args:
+        root: see `system_limits`.
+    """
+
+    def __init__(self, root: Path = ROOT) -> None:
+        self._root: Final = root
+        self._limits = system_limits(root)
+
+    @property
+    def container(self) -> SystemLimit:
+        """The smallest limit."""
+        return self._limits[0]
+
+    def spare(self) -> Spare:
+        """Measure how far the process is from the nearest limit."""
+        free = {each: each.size_bytes - each.used_bytes() for each in self._limits}
         nearest = min(free, key=free.__getitem__)
         return Spare(nearest.name, nearest.size_bytes, free[nearest], reserve_of(resident_bytes()))
 
-    return MachineMemory(limits[0].size_bytes, resident_bytes, spare)
+    def for_node(self, memory_max_in: Callable[[int], int]) -> MachineMemory:
+        """Return it as a node sees it, given that node's `--memory-max` for each container."""
+        return MachineMemory(
+            container_bytes=lambda: self.container.size_bytes,
+            memory_max=lambda: memory_max_in(self.container.size_bytes),
+            resident_bytes=resident_bytes,
+            spare=self.spare,
+        )
+
+    async def follow(self, on_change: Callable[[SystemLimit], None]) -> None:
+        """Read the limits again and again until cancelled, and report each new smallest one."""
+        while True:
+            await trio.sleep(FOLLOW_S)
+            before_bytes = self.container.size_bytes
+            with contextlib.suppress(OSError):  # the known limits stay until files can be read
+                self._limits = system_limits(self._root)
+            if self.container.size_bytes != before_bytes:
+                on_change(self.container)
 
 
-async def release_memory_when_tight(machine: MachineMemory, memory_max: int) -> None:
+async def release_memory_when_tight(machine: MachineMemory) -> None:
     """Let glibc give free memory back to the system whenever little is left, until cancelled.
 
     By itself it gives back only the end of its heap. Other C libraries need no such call.
@@ -128,25 +172,22 @@ async def release_memory_when_tight(machine: MachineMemory, memory_max: int) -> 
     if trim is None:
         return
     trim.argtypes = (ctypes.c_size_t,)
-    most = machine.container_bytes
-    if memory_max:
-        most = min(most, planned_bytes(memory_max))
     while True:
         await trio.sleep(RELEASE_S)
         resident, spare = machine.resident_bytes(), machine.spare()
-        if min(most - resident, spare.above_reserve) < resident // TIGHT_SHARE:
+        if min(machine.planned_bytes() - resident, spare.above_reserve) < resident // TIGHT_SHARE:
             began_s = time.thread_time()
             trim(0)
             await trio.sleep((time.thread_time() - began_s) * RELEASE_PAUSES)
 
 
-def show_memory(registry: Registry, container_bytes: int) -> None:
+def show_memory(registry: Registry, container_bytes: Callable[[], int]) -> None:
     """Publish the resident memory and the container's limit in the metrics of a node."""
     registry.gauge(RESIDENT_BYTES, "Resident memory of the process.").follow(resident_bytes)
     registry.gauge(
         CONTAINER_BYTES,
         "Most memory that the process may take: the limit of its container, else the machine's.",
-    ).labels().set(container_bytes)
+    ).follow(container_bytes)
 
 
 def _own_bytes(root: Path, column: int) -> int:
@@ -189,24 +230,37 @@ def _limited_bytes(root: Path, column: int) -> int:
         return resident_bytes(root)
 
 
-def _group_limits(root: Path) -> Iterator[SystemLimit]:
-    """Yield the limits of the control groups of this process, and of the groups above them."""
-    for directory, files in _groups(root):
-        try:
-            size_bytes = int((directory / files.limit).read_text())
-        except (OSError, ValueError):  # it has none, or that is "max"
-            continue
-        used = partial(_group_used_bytes, root, directory, files)
-        yield SystemLimit("the container's limit", size_bytes, used)
-
-
-def _groups(root: Path) -> Iterator[tuple[Path, _GroupFiles]]:
-    """Yield the directories of these groups, as far as this process can see them."""
+def _lines_in(path: Path) -> list[str]:
+    """Read a file that a system may lack, or hide. Raises `OSError` if no file can be read now."""
     try:
-        memberships = (root / "proc/self/cgroup").read_text(errors="replace").splitlines()
-        mounts = (root / "proc/self/mountinfo").read_text(errors="replace").splitlines()
-    except OSError:
-        return
+        return path.read_text(errors="replace").splitlines()
+    except OSError as error:
+        if error.errno in _PASSING:
+            raise
+        return []
+
+
+def _group_limits(root: Path) -> Iterator[SystemLimit]:
+    """Yield the limits of the control groups of this process, and of the groups above them.
+
+    A container sees no group above its own. Version 1 names their limit all the same, but does not
+    tell what the other containers use of it.
+    """
+    for directories, files in _groups(root):
+        for directory in directories:
+            texts = _lines_in(directory / files.limit)  # none or "max" if it has no limit
+            if files is _VERSION_1 and directory == directories[-1]:
+                rows = (line.partition(" ") for line in _lines_in(directory / "memory.stat"))
+                texts += [number for name, _, number in rows if name == _INHERITED]
+            if sizes := [int(text) for text in texts if text.isdecimal()]:
+                used = partial(_group_used_bytes, root, directory, files)
+                yield SystemLimit("the container's limit", min(sizes), used)
+
+
+def _groups(root: Path) -> Iterator[tuple[list[Path], _GroupFiles]]:
+    """Yield the directories of these groups that this process can see, down to its own."""
+    memberships = _lines_in(root / "proc/self/cgroup")
+    mounts = _lines_in(root / "proc/self/mountinfo")
     own: dict[_GroupFiles, PurePosixPath] = {}
     for line in memberships:
         controllers, _, path = line.partition(":")[2].partition(":")
@@ -221,11 +275,9 @@ def _groups(root: Path) -> Iterator[tuple[Path, _GroupFiles]]:
             continue
         mounted_group, mount_point = where.split()[3:5]
         top = root / mount_point.lstrip("/")
-        yield top, files
-        if own[files].is_relative_to(mounted_group):
-            below = own[files].relative_to(mounted_group).parts
-            for depth in range(1, len(below) + 1):
-                yield top.joinpath(*below[:depth]), files
+        is_below = own[files].is_relative_to(mounted_group)
+        below = own[files].relative_to(mounted_group).parts if is_below else ()
+        yield [top.joinpath(*below[:depth]) for depth in range(len(below) + 1)], files
 
 
 def _files_of(mounted: str) -> _GroupFiles | None:

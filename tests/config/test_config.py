@@ -97,7 +97,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
     assert by_flag.seeds == ("b.example:3",)
     assert by_flag.http is None
     assert (by_flag.request_timeout_s, by_flag.value_max_bytes) == (0.25, 65536)
-    changed = [field.name for field in attrs.fields(Config)]
+    changed = [each.field for each in options_of(Config)]
     default = load([], {}, host_name="h")
     assert all(getattr(by_flag, name) != getattr(default, name) for name in changed)
 

@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.config import load
+from cluster.errors import ConfigError
 
 MIB = 1 << 20
 
@@ -26,6 +27,25 @@ def loaded(line):
 def test_limits_that_are_not_given_are_derived(line, memory_mib, hints_mib):
     config = loaded(line)
     assert (config.memory_max_bytes, config.hint_bytes_max) == (memory_mib * MIB, hints_mib * MIB)
+
+
+@pytest.mark.parametrize(
+    ("line", "expected_mib"),
+    [
+        ("--eviction lfu", [16, 200, 600]),
+        ("--eviction lfu --memory-max 200MiB", [200, 200, 200]),
+        ("", [0, 0, 0]),
+    ],
+)
+def test_only_a_derived_limit_follows_the_container(line, expected_mib):
+    config = loaded(line)
+    assert [config.memory_max_in(each * MIB) // MIB for each in (100, 500, 1100)] == expected_mib
+
+
+def test_a_file_cannot_call_a_limit_derived(tmp_path):
+    (tmp_path / "node.toml").write_text("is_memory_max_derived = true")
+    with pytest.raises(ConfigError, match="unknown key"):
+        loaded(f"--config {tmp_path / 'node.toml'}")
 
 
 def test_a_limit_that_is_missing_or_too_high_gets_a_warning_with_the_remedy():

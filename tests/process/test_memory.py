@@ -1,14 +1,21 @@
 """The limits of the system, read from directories that look like those of Linux."""
 
+import errno
 import os
 import resource
+from pathlib import Path
 
 import pytest
+import trio
 
+from actors.testing import virtual
+from cluster.config import load
 from cluster.core.telemetry.metrics import Registry
 from cluster.process.memory import (
     CONTAINER_BYTES,
+    FOLLOW_S,
     RESIDENT_BYTES,
+    SystemMemory,
     resident_bytes,
     show_memory,
     system_limits,
@@ -85,6 +92,53 @@ def test_version_1_is_found_from_the_host_and_from_inside(tmp_path, mounted, dir
     assert found(write(tmp_path, files)) == [(256 * MIB, 98 * MIB)]
 
 
+@pytest.mark.parametrize("own_mib", [1 << 40, 512])
+def test_version_1_names_the_limit_of_a_group_that_is_out_of_sight(tmp_path, own_mib):
+    files = {
+        "proc/self/cgroup": "4:memory:/tasks/one/node\n",
+        "proc/self/mountinfo": V1.format("/tasks/one/node"),
+        "sys/fs/cgroup/memory/memory.limit_in_bytes": own_mib * MIB,
+        "sys/fs/cgroup/memory/memory.usage_in_bytes": 80 * MIB,
+        "sys/fs/cgroup/memory/memory.stat": (
+            f"hierarchical_memory_limit {512 * MIB}\ntotal_inactive_file 0\ntotal_active_file 0\n"
+        ),
+    }
+    assert found(write(tmp_path, files)) == [(512 * MIB, 80 * MIB)]
+
+
+@virtual()
+async def test_limits_are_followed_when_they_are_set_raised_lowered_and_lifted(
+    tmp_path, monkeypatch
+):
+    files = {"proc/self/cgroup": "0::/pod/node\n", "proc/self/mountinfo": V2.format("/")}
+    memory, changes = SystemMemory(write(tmp_path, files)), []
+    derived = memory.for_node(load(["--eviction", "lfu"], {}, container_bytes=1).memory_max_in)
+    given = memory.for_node(load(["--memory-max", "200MiB"], {}).memory_max_in)
+
+    async def set_limit(group, text):
+        write(tmp_path, {f"sys/fs/cgroup/{group}/memory.max": text})
+        await trio.sleep(1.5 * FOLLOW_S)
+        assert derived.spare().limit_bytes == derived.container_bytes()
+        sizes = derived.memory_max(), derived.planned_bytes(), given.planned_bytes()
+        return [each // MIB for each in sizes]
+
+    def no_descriptor(*_, **__):
+        raise OSError(errno.EMFILE, "too many open files")
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(memory.follow, lambda limit: changes.append(limit.size_bytes // MIB))
+        assert await set_limit("pod/node", 500 * MIB) == [200, 500, 500]
+        assert await set_limit("pod/node", 800 * MIB) == [400, 800, 500]
+        assert await set_limit("pod", 350 * MIB) == [100, 350, 350]
+        with monkeypatch.context() as patch:
+            patch.setattr(Path, "read_text", no_descriptor)
+            await trio.sleep(2 * FOLLOW_S)
+        assert await set_limit("pod", "max") == [400, 800, 500]
+        nursery.cancel_scope.cancel()
+    assert changes == [500, 800, 350, 800]
+    assert given.memory_max() == 200 * MIB
+
+
 def test_each_resource_limit_has_its_own_measure(tmp_path, rlimits):
     rlimits.update({resource.RLIMIT_AS: 500 * MIB, resource.RLIMIT_DATA: 300 * MIB})
     assert found(write(tmp_path, {})) == [(300 * MIB, 500 * PAGE), (500 * MIB, 900 * PAGE)]
@@ -106,6 +160,6 @@ def test_a_system_without_these_files_has_the_memory_of_its_machine(tmp_path, rl
 def test_the_gauges_show_the_resident_memory_and_the_limit(tmp_path):
     assert resident_bytes(write(tmp_path, {})) == 200 * PAGE
     registry = Registry()
-    show_memory(registry, 300 * MIB)
+    show_memory(registry, lambda: 300 * MIB)
     assert registry.find(CONTAINER_BYTES).labels().value == 300 * MIB
     assert 10 * MIB < registry.find(RESIDENT_BYTES).labels().value < MACHINE

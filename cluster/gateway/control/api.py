@@ -23,6 +23,7 @@ from cluster.core.membership.restart import LASTING, obstacles
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.telemetry.events import EventLog
+from cluster.core.telemetry.history import total_of
 from cluster.errors import ClusterError, InternalError, InvalidValue, Timeout
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.host_check import WebNames
@@ -425,7 +426,7 @@ class ControlApi(ControlAccess):
             "records": held["records"],
             "bytes": held["records_bytes"],
             "memory_bytes": held["records_held_bytes"],
-            "memory_max": self._config.memory_max_bytes,
+            "memory_max": total_of(self.registry, "memory_limit_bytes"),
             "tombstone_bytes": held["records_marker_bytes"],
             "tombstone_bytes_max": self._config.tombstone_max_bytes,
             "disk": await self._disk(timeout_s),

@@ -98,7 +98,7 @@ async def test_without_a_limit_clients_get_half_of_what_is_free_above_the_reserv
     def spare():
         return Spare("a container", 1000 * MIB, 1000 * MIB - others_bytes - kept_bytes, 100 * MIB)
 
-    machine = MachineMemory(1000 * MIB, int, spare)
+    machine = MachineMemory(lambda: 1000 * MIB, int, int, spare)
     budget = ClientBudget(Config(), machine, trio.current_time, int, lambda: kept_bytes)
     assert budget.size_bytes() == 400 * MIB
     kept_bytes = 400 * MIB

@@ -1,5 +1,6 @@
 """Real nodes whose system gives them little memory."""
 
+import resource
 import sys
 
 import pytest
@@ -8,6 +9,7 @@ import trio
 
 from cluster.launch import launch_cluster
 from cluster.net.addresses import parse_address
+from tests.process.node.test_environment import until
 
 pytestmark = [
     pytest.mark.process,
@@ -15,7 +17,7 @@ pytestmark = [
 ]
 
 LIMITED = (
-    "import resource, runpy; resource.setrlimit(resource.RLIMIT_DATA, (300 << 20, 300 << 20)); "
+    "import resource, runpy; resource.setrlimit(resource.RLIMIT_DATA, (300 << 20, 900 << 20)); "
     "runpy.run_module('cluster.node', run_name='__main__')"
 )
 VALUE = bytes(200_000)
@@ -57,3 +59,22 @@ async def test_a_node_warns_and_refuses_writes_before_its_memory_runs_out():
         assert "there is no --memory-max" in log
         assert "memory is running out" in log
         assert await node.terminate() == 0
+
+
+async def limit_to(node, size_mib):
+    """Change the limit of a running node, and wait until it has seen that."""
+    resource.prlimit(node.pid, resource.RLIMIT_DATA, (size_mib << 20, 900 << 20))
+    line = f"ulimit -d is {size_mib} MiB now"
+    await until(lambda: line in node.log_path.read_text())
+
+
+async def test_a_full_node_takes_writes_again_when_its_limit_is_raised():
+    command, options = (sys.executable, "-c", LIMITED), ("--resp", "127.0.0.1:0")
+    async with launch_cluster(1, command=command, options=options) as cluster:
+        (node,) = cluster.nodes
+        with redis.Redis(*parse_address(node.resp), socket_timeout=60) as client:
+            await trio.to_thread.run_sync(fill, client, "old")
+            await limit_to(node, 400)
+            keys, refusal = await trio.to_thread.run_sync(fill, client, "new")
+        assert len(keys) > 150
+        assert "left of the limit of ulimit -d, 400 MiB" in refusal

@@ -71,14 +71,21 @@ class MachineMemory:
     """The memory of a process that runs one node and nothing else.
 
     Attributes:
-        container_bytes: the smallest limit of the system.
+        container_bytes: returns the smallest limit of the system, which may change at any time.
+        memory_max: returns the node's `--memory-max`, which may be derived from that; 0: none.
         resident_bytes: measures the resident memory of the process.
         spare: measures how far it is from the nearest limit.
     """
 
-    container_bytes: int
+    container_bytes: Callable[[], int]
+    memory_max: Callable[[], int]
     resident_bytes: Callable[[], int]
     spare: Callable[[], Spare]
+
+    def planned_bytes(self) -> int:
+        """Return the planned memory of the node, as far as its container has that much now."""
+        container_bytes, memory_max = self.container_bytes(), self.memory_max()
+        return min(container_bytes, planned_bytes(memory_max)) if memory_max else container_bytes
 
 
 def planned_bytes(memory_max: int) -> int:

@@ -15,6 +15,7 @@ from cluster.core.redis.patterns import glob
 from cluster.core.redis.syntax import described, wrong_subcommand
 from cluster.core.redis.table import COMMANDS, SCRIPT, RedisCommand, kind_of, plan_of
 from cluster.core.telemetry.calls import SLOW_S
+from cluster.core.telemetry.history import total_of
 from cluster.core.values import hash_of
 from cluster.errors import ClusterError
 from cluster.gateway.control.api import is_cut_off
@@ -50,7 +51,6 @@ def settings_of(config: Config, clients_max: int) -> dict[str, str]:
     settings = {
         "appendonly": "no" if config.data_dir is None else "yes",
         "maxclients": str(clients_max),
-        "maxmemory": str(config.memory_max_bytes),
         "maxmemory-policy": "noeviction" if config.eviction == "none" else "allkeys-lfu",
         "proto-max-bulk-len": str(config.value_max_bytes),
     }
@@ -124,6 +124,7 @@ class Reports:
     def settings_for(self, client: RespClient) -> Mapping[str, str]:
         """The settings that hold at the port and in the database of a client."""
         settings = self._settings | {"databases": str(len(client.port.databases))}
+        settings["maxmemory"] = str(total_of(self.log.node.registry, "memory_limit_bytes"))
         if client.database in ORDERED_DATABASES:
             settings["maxmemory-policy"] = "noeviction"
         return settings
