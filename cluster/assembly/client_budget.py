@@ -8,6 +8,7 @@ from cluster.config import Config
 from cluster.core.storage.memory.sizing import (
     MachineMemory,
     left_for_clients,
+    left_for_workers,
     planned_bytes,
     spared_for_clients,
 )
@@ -60,6 +61,12 @@ class ClientBudget:
             self._measure_at = now + MEASURED_S
             self._spared_bytes = spared_for_clients(machine.spare(), self._kept_bytes())
         return min(self._left_of(machine.planned_bytes()), self._spared_bytes)
+
+    def reserve_bytes(self) -> int:
+        """Return by how much workers may let a full ordered database grow now."""
+        config, machine = self._config, self._machine
+        memory_max = config.memory_max_bytes if machine is None else machine.memory_max()
+        return left_for_workers(memory_max, self._held_bytes()) or config.value_max_bytes
 
     def _left_of(self, planned: int) -> int:
         return min(left_for_clients(planned, self._held_bytes()), BUDGET_BYTES_MAX)

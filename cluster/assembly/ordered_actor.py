@@ -9,6 +9,7 @@ import trio
 
 from actors import ChildSpec, MailboxSpec, Overflow
 from cluster.assembly.wiring import Wiring
+from cluster.core.ordered.budget import TRANSACTION_VALUES
 from cluster.core.ordered.flows import OrderedLimits, ScriptCall
 from cluster.core.redis.answers import Answer
 from cluster.environment import Environment
@@ -22,8 +23,6 @@ from cluster.services.messages.peers import GetMembers
 from cluster.services.node_context import NodeContext
 from cluster.services.ordered.actor import OrderedActor
 
-RESERVE_SHARE: Final = 20
-"""Workers may use this part of `--memory-max` beyond it."""
 MESSAGES_MAX: Final = 16_384
 """Transactions, and parts of messages of peers, that may wait in its mailbox."""
 
@@ -50,9 +49,8 @@ def ordered_spec(
     limits = OrderedLimits(
         value_max=config.value_max_bytes,
         timeout_s=config.request_timeout_s,
-        reserve_bytes=config.memory_max_bytes // RESERVE_SHARE or config.value_max_bytes,
         steps_max=config.ordered_steps_max,
-        bytes_max=max(config.ordered_bytes_max, 4 * config.value_max_bytes),
+        bytes_max=max(config.ordered_bytes_max, TRANSACTION_VALUES * config.value_max_bytes),
     )
     most = limits.steps_max, "--ordered-steps-max", limits.bytes_max, "--ordered-bytes-max"
     lua = ScriptLimits(*most, lua_refusals(wiring))
@@ -98,6 +96,7 @@ def ordered_spec(
         lambda: OrderedActor(
             wiring.node,
             limits,
+            wiring.budget_access("ordered"),
             run_lua,
             partial(list_keys, wiring.node),
             has_port=bool(config.resp_addresses),

@@ -1,7 +1,7 @@
 """The parts that all actors of a node share: options, environment, and refs to each other."""
 
 from collections.abc import Callable, Mapping
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Final
 
 from loguru import logger
@@ -11,6 +11,7 @@ from cluster.assembly.client_budget import ClientBudget
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.core.journal.ledger import JournalLedger
+from cluster.core.ordered.budget import BudgetAccess
 from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.log_throttle import LogThrottle
@@ -73,8 +74,8 @@ class Wiring:
             self._emit, environment.random(f"spans/{config.node_id}"), config.otlp_sample
         )
         self.machine: Final = machine
-        budget = ClientBudget(
-            config, machine, environment.now, self.copy_reader.held_bytes, lambda: kept.size
+        budget = self._budget = ClientBudget(
+            config, machine, environment.now, self.copy_reader.held_bytes, lambda: kept.used_bytes
         )
         kept: KeptBytes = KeptBytes(config.value_max_bytes, budget.size_bytes, environment.buggify)
         kept.add_metrics(self.registry)
@@ -99,6 +100,13 @@ class Wiring:
             happened=self.happened,
             spans=self._spans,
             token=self.access_control.authority.own_token,
+        )
+
+    def budget_access(self, actor: str) -> BudgetAccess:
+        """Return the way of an actor to the budget for clients, for work on ordered databases."""
+        kept = self.access_control.kept
+        return BudgetAccess(
+            kept.budget, partial(kept.note_ordered, actor), self._budget.reserve_bytes
         )
 
     def actor(self, name: str) -> Ref[Any]:

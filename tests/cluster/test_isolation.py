@@ -31,7 +31,7 @@ ALLOWED = {
     "access rules and limits hold for all ports at once": (
         "*",
         "AccessControl IdentityResolver Principal Usages InFlight KeptBytes ClientTurns FairLine",
-        "UnreadReplies",
+        "UnreadReplies ClientBudget",
     ),
     "`READONLY` reads need no message": ("replicator resp", "CopyReader"),
     "the node above the actors knows their names and its address, and ends them": (

@@ -16,7 +16,9 @@ import yaml
 
 from cluster.cli.main import parse_line
 from cluster.config import load
-from cluster.core.storage.memory.sizing import planned_bytes
+from cluster.core.ordered.budget import COPIES, transaction_bytes_max
+from cluster.core.storage.memory.limit import HARD_TENTHS
+from cluster.core.storage.memory.sizing import OWN_BYTES, left_for_clients, planned_bytes
 from cluster.gateway.http.actor import HEALTH_CHECKS
 from cluster.parsing.values import duration_s, port_of
 
@@ -45,7 +47,13 @@ def check_for_applications(config, limit_mib):
     assert config.auth_file
     assert config.value_max_bytes == 16 << 20
     assert config.memory_max_bytes
-    assert planned_bytes(config.memory_max_bytes) <= limit_mib << 20
+    planned = planned_bytes(config.memory_max_bytes)
+    assert planned <= limit_mib << 20
+    assert not config.client_memory_max_bytes, "a fixed budget would not shrink as records grow"
+    records_bytes = config.memory_max_bytes * HARD_TENTHS // 10
+    budget_bytes = left_for_clients(planned, records_bytes)
+    largest_bytes = transaction_bytes_max(budget_bytes, config.value_max_bytes)
+    assert OWN_BYTES + records_bytes + COPIES * largest_bytes <= planned
 
 
 def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
@@ -135,10 +143,12 @@ def test_the_service_for_redis_leads_to_the_ordered_port_of_ready_pods():
 
 def test_secure_pods_know_each_other_by_names_of_their_certificate():
     """The service name stands for several addresses, and is not in the certificate."""
-    _, _, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)
+    _, base, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)
     _, container, given = pod_of("kubernetes-secure/patch.yaml", **FIELDS)
     _, below, identities = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
     config = load([], plain | identities | given)
+    assert "resources" not in container | below, "the limit of the base holds"
+    check_for_applications(config, int(base["resources"]["limits"]["memory"].removesuffix("Mi")))
     names = [f"hypercache-{number}.hypercache.shop.svc:7946" for number in range(3)]
     assert config.advertise == given["HYPERCACHE_TARGET"] == names[1]
     assert list(config.seeds) == names

@@ -68,8 +68,11 @@ class OrderedDatabases:
                 if known is None or known[0] != head:
                     tree = LoadedTree(flows, DatabaseStore(flows, database), head)
                     known = head, QueueWatch(flows, database, tree)
-                self._leaderless[database], look = known, known[1].look(None, until)
-            found.append((yield from look))
+                self._leaderless[database] = known
+                found.append((yield from known[1].look(None, until)))
+                known[1].close()  # it remembers the queues, so it needs no page again
+            else:
+                found.append((yield from look))
         return found
 
     def check_leaders(self) -> None:

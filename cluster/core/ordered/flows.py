@@ -21,6 +21,7 @@ from cluster.core.messages.operations import (
     Write,
     chain_of,
 )
+from cluster.core.ordered.budget import BudgetAccess, LeaderBudget
 from cluster.core.ordered.transactions import OrderedMessage, TransactionBatch
 from cluster.core.redis.answers import Answer
 from cluster.core.values import Level, NodeId
@@ -96,8 +97,7 @@ class OrderedLimits:
         page_bytes: about the most bytes of a page of keys.
         checkpoint_bytes: a tail of this size is written into pages, beside further commits.
         tail_bytes_max: a commit with a larger tail waits for that.
-        reserve_bytes: by how much all but pushes may let a database grow whose owners are full.
-        cache_bytes: memory for the pages that the leader of a database keeps loaded.
+        cache_bytes: most memory for the pages that the leader of a database keeps loaded.
         steps_max: most work of a transaction; see `rows`.
         slice_steps: the work of a long one between two pauses.
         copy_bytes: the leader pauses before it copies data of at least this size.
@@ -112,7 +112,6 @@ class OrderedLimits:
     page_bytes: int = 2 * 1024
     checkpoint_bytes: int = 8 * 1024
     tail_bytes_max: int = 256 * 1024
-    reserve_bytes: int = 0
     cache_bytes: int = 32 << 20
     steps_max: int = 10_000_000
     slice_steps: int = 1_000
@@ -145,6 +144,7 @@ class OrderedCounts:
     pages_written: int = 0
     pages_removed: int = 0
     refused_full: int = 0
+    memory_waits: int = 0
     redelivered: int = 0
     unprotected_pops: int = 0
     record_checks: int = 0
@@ -172,6 +172,7 @@ class Flows:
         hand_over_at: by database, when this node may ask another to lead again.
         failed_at: when a request has last lacked a majority; the caller sets it.
         disk_s: how long the last reply has waited for this node's disk alone; the same.
+        budget: the memory for pages and large work; the caller may replace it at the start.
         reachable: the nodes that this one has a link to.
         requests: for the store and the Redis port; the caller takes them.
         messages: for nodes, also for this one, each with receiver and database; the same.
@@ -206,6 +207,7 @@ class Flows:
         self.may_lead = self.has_lua = True
         self.hand_over_at: Final[dict[int, float]] = {}
         self.failed_at, self.disk_s = -inf, 0.0
+        self.budget = LeaderBudget(BudgetAccess())
         self.reachable: Final = reachable
         self.requests: list[FlowRequest] = []
         self.messages: list[tuple[NodeId, int, OrderedMessage]] = []
@@ -328,6 +330,14 @@ class Flows:
         """Pause if these are large. After several copies in a row, others would take over."""
         if sum(map(len, texts)) >= self.limits.copy_bytes:
             yield from self.pause()
+
+    def wait_for_memory(self, database: int, size_bytes: int) -> Flow[None]:
+        """Wait until a database may do large work; `LoadedTree.trim` ends that."""
+        if not self.budget.begin_large(database, size_bytes):
+            self.counts.memory_waits += 1
+            while not self.budget.begin_large(database, size_bytes):
+                yield inf
+            self.nudge()  # the next in the line may fit, too
 
     def sleep(self, seconds: float) -> Flow[None]:
         """Wait, whatever happens."""

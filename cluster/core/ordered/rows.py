@@ -67,6 +67,7 @@ class Rows:
         tail_bytes: the length of `tail`.
         clears: how often `clear` was called and kept.
         steps_left: of those that `allow` has allowed.
+        command_bytes_max: the limit for bytes that applies to the present command.
         names: an index that commands keep here; it is dropped if it may lack a name.
         visits: the times of consumers, which commands keep here, too.
         on_keep: called by `keep` with the keys that have changed, and a map with their values.
@@ -100,11 +101,12 @@ class Rows:
     def allow(self, steps_max: float, bytes_max: float) -> None:
         """Limit the steps from now on, the written bytes, and the bytes that a command reads."""
         self.steps_left = steps_max
-        self._bytes_max = self._read_left = self._written_left = bytes_max
+        self._bytes_max = self.command_bytes_max = self._read_left = bytes_max
+        self._written_bytes = 0
 
-    def begin_command(self) -> None:
-        """Note that the rows which were read so far take no memory any more."""
-        self._read_left = self._bytes_max
+    def begin_command(self, bytes_max: float = inf) -> None:
+        """Note that earlier rows take no memory any more. This command may have a lower limit."""
+        self.command_bytes_max = self._read_left = min(self._bytes_max, bytes_max)
 
     @contextmanager
     def held(self, pause: Pause, slice_steps: int) -> Iterator[None]:
@@ -125,7 +127,11 @@ class Rows:
         steps += size_bytes // STEP_BYTES
         self.steps_left -= steps
         self._read_left -= size_bytes
-        if self.steps_left < 0 or self._read_left < 0 or self._written_left < 0:
+        if (
+            self.steps_left < 0
+            or self._read_left < 0
+            or self._written_bytes > self.command_bytes_max
+        ):
             raise TooManyRowsError("too many steps or bytes")
         if self._pause:
             self._pace(steps)
@@ -249,7 +255,7 @@ class Rows:
 
     def _change(self, key: bytes, value: bytes | None) -> None:
         size_bytes = len(key) + len(value or b"")
-        self._written_left -= size_bytes + CHANGE_BYTES
+        self._written_bytes += size_bytes + CHANGE_BYTES
         self.spend(1 + size_bytes // STEP_BYTES)
         self._undo.append((key, key in self._changes, self._changes.get(key)))
         self._changes[key] = value

@@ -1,10 +1,12 @@
 """The register and the pages of one database, as keys of the store.
 
-A page that is larger than a value lies in several keys. Its id is its name of 12 bytes, and the
-number of its parts. A key is that id and the number of the part. These numbers have 4 bytes.
+A page that is larger than a value or than `PART_BYTES_MAX` lies in several keys. Its id is its name
+of 12 bytes, and the number of its parts. A key is that id and the number of the part. These numbers
+have 4 bytes. Readers join parts of any size.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from math import inf
 from typing import Any, Final
 
 from cluster.core.key_limits import ROUND_KEYS_MAX
@@ -20,6 +22,8 @@ from cluster.core.reserved_keys import ROOM_PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.values import CoreError, Level, Stamp
 
+PART_BYTES_MAX: Final = 1 << 20
+"""Parts are written one after the other, so requests, frames and journals copy only this much."""
 REQUEST_BYTES_MAX: Final = 256 * 1024
 REQUEST_BYTES_MIN: Final = 16 * 1024
 """A request has as many bytes as the largest value, within these bounds, to fit a frame."""
@@ -55,13 +59,13 @@ class PageNames:
     """Names the pages of one leader, counting up from a random number."""
 
     def __init__(self, flows: Flows) -> None:
-        self._value_max: Final = flows.limits.value_max
+        self._part_bytes: Final = _part_bytes(flows)
         self._first = self._last = flows.rng.getrandbits(8 * NAME_BYTES - 1)
 
     def new_id(self, size_bytes: int) -> PageId:
         """The id of a new page."""
         self._last += 1
-        parts = -(-size_bytes // self._value_max)
+        parts = -(-size_bytes // self._part_bytes)
         return self._last.to_bytes(NAME_BYTES) + parts.to_bytes(_NUMBER_BYTES)
 
     def is_after(self, page_id: PageId, root: PageId) -> bool:
@@ -75,6 +79,7 @@ class DatabaseStore:
 
     def __init__(self, flows: Flows, database: int) -> None:
         self._flows: Final = flows
+        self.database: Final = database
         self._register: Final = register_key(database)
         self._prefix: Final = page_prefix(database)
         self._value_max: Final = flows.limits.value_max
@@ -146,30 +151,35 @@ class DatabaseStore:
         parts = range(int.from_bytes(page_id[-_NUMBER_BYTES:]))
         return [self._prefix + page_id + part.to_bytes(_NUMBER_BYTES) for part in parts]
 
+    def least_bytes(self, page_id: PageId) -> int:
+        """The size of a page without its last part, as far as its id tells."""
+        return (int.from_bytes(page_id[-_NUMBER_BYTES:]) - 1) * _part_bytes(self._flows)
+
     def page_of(self, key: bytes) -> PageId:
         """The page that a key is a part of."""
         return key[len(self._prefix) : -_NUMBER_BYTES]
 
-    def load(self, ids: Sequence[PageId]) -> Flow[dict[PageId, bytes]]:
-        """Read pages; returns those that exist."""
+    def load(self, ids: Sequence[PageId], bytes_max: float = inf) -> Flow[dict[PageId, bytes]]:
+        """Read the first page, and others until there are so many bytes; returns those found."""
         left, values = [key for each in ids for key in self.keys_of(each)], dict[bytes, bytes]()
-        while left:
+        while left and (bytes_max > 0 or self.page_of(left[0]) == ids[0]):
             keys, left = left[:READ_KEYS_MAX], left[READ_KEYS_MAX:]
             request_id, deadline = self._flows.new_request()
             reply = yield Read(request_id, Level.QUORUM, deadline, keys)
             if isinstance(reply, Refused) or not _are_left_out(reply.failures):
                 _checked(reply)
-            left += [keys[each.index] for each in reply.failures]
+            left = [keys[each.index] for each in reply.failures] + left
             for key, record in zip(keys, reply.records, strict=True):
                 if value := self._value_in(record):
                     values[key] = value
+                    bytes_max -= len(value)
         whole = [each for each in ids if all(key in values for key in self.keys_of(each))]
         self._flows.counts.pages_loaded += len(whole)
         return {each: b"".join(map(values.__getitem__, self.keys_of(each))) for each in whole}
 
     def save(self, pages: Mapping[PageId, bytes]) -> Flow[None]:
         """Write new pages."""
-        size = self._value_max
+        size = _part_bytes(self._flows)
         values = {
             key: memoryview(data)[part * size : (part + 1) * size]
             for page_id, data in pages.items()
@@ -216,6 +226,10 @@ class DatabaseStore:
     def _value_in(self, record: bytes | None) -> bytes | None:
         is_there = record is not None and rec.is_visible(record, self._flows.wall_ms)
         return rec.value_of(record) if record is not None and is_there else None
+
+
+def _part_bytes(flows: Flows) -> int:
+    return min(flows.limits.value_max, PART_BYTES_MAX)
 
 
 def used_databases(flows: Flows) -> Flow[list[int]]:

@@ -53,6 +53,11 @@ class TreePage:
     values: list[bytes]
     memory_bytes: int
 
+    @property
+    def stored_bytes(self) -> int:
+        """Its size in the store."""
+        return self.memory_bytes - ROW_MEMORY_BYTES * len(self.keys)
+
     def child_at(self, key: bytes) -> int:
         """The position of the child that a key belongs to."""
         return max(0, bisect_right(self.keys, key) - 1)
@@ -197,6 +202,8 @@ class PageCache:
 class TreeRewrite:
     """Makes the tree that results from some changes. Neighbours that both change are merged.
 
+    A row that is larger than a page has one of its own, which stays when keys are added beside it.
+
     Args:
         cache: has the pages of the old tree, and gets the new ones.
         root: of the old tree.
@@ -229,6 +236,8 @@ class TreeRewrite:
         self.written: Final[dict[PageId, bytes]] = {}
         self.replaced: Final[list[PageId]] = []
         self.growth_bytes = 0
+        self._unchanged: Final[dict[bytes, PageId]] = {}
+        """By key, the replaced pages whose only row has not changed."""
         keys = sorted(changes)
         cache.require(root, keys)
         height = 0 if root == EMPTY else cache.page(root).height
@@ -248,9 +257,11 @@ class TreeRewrite:
             return self._changed_leaf({}, keys)
         page = self._cache.page(page_id)
         self.replaced.append(page_id)
-        self.growth_bytes -= page.memory_bytes - ROW_MEMORY_BYTES * len(page.keys)
+        self.growth_bytes -= page.stored_bytes
         before = [*zip(page.keys, page.values, strict=True)]
         if not page.height:
+            if len(before) == 1 and page.keys[0] not in self._changes:
+                self._unchanged[page.keys[0]] = page_id
             return self._changed_leaf(dict(before), keys)
         rows, run, after = list[Row](), list[Row](), 0
         for at, some in _by_child(page, keys):
@@ -287,6 +298,10 @@ class TreeRewrite:
         return [self._write(rows[begin:end], height) for begin, end in pairwise(cuts)]
 
     def _write(self, rows: Sequence[Row], height: int) -> Row:
+        if len(rows) == 1 and not height and (same := self._unchanged.get(rows[0][0])):
+            self.replaced.remove(same)
+            self.growth_bytes += self._cache.page(same).stored_bytes
+            return rows[0][0], same
         keys, values = [key for key, _ in rows], [value for _, value in rows]
         data = b"".join([bytes((height,)), *packed_pieces(keys + values)])
         page_id = self._new_id(len(data))

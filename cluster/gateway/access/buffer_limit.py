@@ -7,6 +7,9 @@ once there is room for the whole of it. These take half of the budget at most, a
 Other bytes cannot wait, such as the messages for a subscriber or the commands of a transaction. A
 client holds them in a `Holding`. Holdings may take all that is left. Beyond that, the party that
 holds the most makes room: it loses its largest holding. One that has stalled counts many times.
+
+Ordered databases keep to their parts of the budget by themselves (`core.ordered.budget`). What they
+use is not left for holdings.
 """
 
 import enum
@@ -42,6 +45,9 @@ STALLED_MESSAGES_BYTES: Final = 32 << 20
 
 SPARED_SHARE: Final = 8
 """Holdings may take this part of the budget even while pinned ones take all of it."""
+ORDERED_EIGHTHS: Final = 3
+"""They may take up to so many eighths more while ordered databases use that. These always work on
+one large command, and its answer must not be lost for its own copies."""
 
 BUGGIFIED_RATE: Final = 0.01
 """How often a holding that grows finds the budget used up, if buggify chooses that."""
@@ -244,6 +250,9 @@ class KeptBytes:
         self._holdings: Final[dict[Holding, None]] = {}
         """Those that are not empty."""
         self._held_bytes = 0
+        self._ordered: Final[dict[str, int]] = {}
+        """By actor, the bytes that it uses for ordered databases."""
+        self._ordered_bytes = 0
         self.losses: Final = Counter[str]()
 
     def add_metrics(self, registry: Registry) -> None:
@@ -251,8 +260,9 @@ class KeptBytes:
         registry.gauge(
             "hypercache_dist_client_memory_bytes",
             "Memory kept for clients: their unfinished commands, transactions, subscriptions, and "
-            "the answers and messages that they have not read.",
-        ).follow(lambda: self.size)
+            "the answers and messages that they have not read; also the cached pages and large "
+            "commands of ordered databases.",
+        ).follow(lambda: self.used_bytes)
         registry.gauge(
             "hypercache_dist_client_memory_limit_bytes", "Most memory that is kept for clients now."
         ).follow(self.budget)
@@ -266,13 +276,23 @@ class KeptBytes:
 
     @property
     def size(self) -> int:
-        """How many bytes are kept now."""
+        """How many bytes are kept now, without those of ordered databases."""
         return self._capacity.taken + self._held_bytes
+
+    @property
+    def used_bytes(self) -> int:
+        """How much of the budget is used now."""
+        return self._capacity.taken + self._held_bytes + self._ordered_bytes
+
+    def note_ordered(self, actor: str, size_bytes: int) -> None:
+        """Count the bytes that an actor uses for ordered databases from now on."""
+        self._ordered_bytes += size_bytes - self._ordered.get(actor, 0)
+        self._ordered[actor] = size_bytes
 
     @property
     def free_bytes(self) -> int:
         """How many more bytes can be kept without a loss for any client; negative: too many are."""
-        return self.budget() - self.size
+        return self.budget() - self.used_bytes
 
     def has_room(self, party: str, size_bytes: int) -> bool:
         """Whether something can be kept without a wait, and without an end for others."""
@@ -414,7 +434,7 @@ class KeptBytes:
         """
         now = trio.current_time()
         pinned = {each for each in self._holdings if each.is_pinned and each is not grown}
-        spared_bytes = Holding.bytes_of(pinned) + self.budget() // SPARED_SHARE if spares else 0
+        spared_bytes = Holding.bytes_of(pinned) + self._least_for_holdings() if spares else 0
         if self._held_bytes <= spared_bytes:
             return
         by_party = defaultdict[str, list[Holding]](list)
@@ -446,6 +466,10 @@ class KeptBytes:
                 before_bytes = self._held_bytes
                 yield loser
                 weights[heaviest] -= (before_bytes - self._held_bytes) * times
+
+    def _least_for_holdings(self) -> int:
+        budget = self.budget()
+        return budget // SPARED_SHARE + min(self._ordered_bytes, budget * ORDERED_EIGHTHS // 8)
 
     def _drop(self, holding: Holding) -> None:
         self.losses[holding.kind] += 1

@@ -183,7 +183,7 @@ class Link(Behaviour[Any]):
                 return
             self._outbox.put(
                 message.header,
-                message.messages,
+                self._without_repeats(message.messages) if message.has_parts else message.messages,
                 ctx.now(),
                 urgent=message.urgent,
                 heartbeat=message.heartbeat,
@@ -199,6 +199,12 @@ class Link(Behaviour[Any]):
             self._on_connected(ctx, message)
         elif isinstance(message, _Ended):
             self._on_ended(ctx, message)
+
+    def _without_repeats(self, parts: list[OrderedPart]) -> list[OrderedPart]:
+        """Leave out large messages whose last copy still waits: copies would pile up for ever."""
+        lasts = (each for each in parts if 0 < each.index == each.count - 1)
+        repeats = {(each.database, each.checksum) for each in lasts if self._outbox.has(each)}
+        return [each for each in parts if (each.database, each.checksum) not in repeats]
 
     def _tell_dropped(self, message: Any, error: ValueError) -> None:
         name = type(message).__name__

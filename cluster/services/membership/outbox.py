@@ -105,6 +105,11 @@ class Outbox:
             self._parts = []
         self._header = header
 
+    def has(self, message: Any) -> bool:
+        """Whether an equal message waits. It must have no deadline, and fit into a frame."""
+        part = self._encode(message, self._put_at)
+        return part in self._parts or any(part in parts for _, parts in self._earlier)
+
     def clear(self) -> None:
         """Drop and count all waiting messages: there is no connection to send them by."""
         earlier = sum(len(parts) for _, parts in self._earlier)

@@ -20,6 +20,8 @@ class Outgoing:
     heartbeat: bool = False
     """Whether they are from the failure detector, which sends them for ever, even in an idle
     cluster."""
+    has_parts: bool = False
+    """Whether they are `OrderedPart`s, of which large messages may be repeats."""
 
 
 @attrs.frozen

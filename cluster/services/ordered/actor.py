@@ -15,6 +15,7 @@ import trio
 
 from actors import Behaviour, Context, Ref, Reply
 from cluster.core.messages.operations import FailureCode, Refused, Settled
+from cluster.core.ordered.budget import BudgetAccess, LeaderBudget
 from cluster.core.ordered.confirmations import WARY_S, PopConfirmations
 from cluster.core.ordered.databases import OrderedDatabases
 from cluster.core.ordered.flows import (
@@ -112,6 +113,7 @@ class OrderedActor(Behaviour[Any]):
     Args:
         node: this node.
         limits: of the databases.
+        budget: the node's memory for clients.
         run_script: runs a Lua script.
         list_keys: for sweeps.
         has_port: whether this node has a Redis port. If not, it may lack what scripts need.
@@ -124,6 +126,7 @@ class OrderedActor(Behaviour[Any]):
         self,
         node: NodeContext,
         limits: OrderedLimits,
+        budget: BudgetAccess,
         run_script: ScriptRunner,
         list_keys: KeyLister,
         *,
@@ -136,6 +139,7 @@ class OrderedActor(Behaviour[Any]):
         self._node: Final = node
         self._path: Final = f"/{node.node_id}/ordered"
         self._limits: Final = limits
+        self._budget: Final = budget
         self._run_script: Final = run_script
         self._list_keys: Final = list_keys
         self._links: Final[dict[str, Ref[Any]]] = {}
@@ -196,6 +200,7 @@ class OrderedActor(Behaviour[Any]):
         flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
         flows.clock, flows.owners_of = environment.now, self._owners_of
         flows.members = self._members
+        flows.budget = LeaderBudget(self._budget)
         flows.wary_until, flows.has_lua = self._wary_until, self._has_lua
         flows.record, flows.session = self._record, self._session_id
         flows.emit_commit, flows.in_turns = self._emit_commit, in_turns
@@ -235,6 +240,7 @@ class OrderedActor(Behaviour[Any]):
 
     async def started(self, ctx: Context[Any]) -> None:
         """Ask for the peers that can be reached, and for the ring."""
+        self._budget.note_use(0)  # the pages of an earlier incarnation are gone
         for source in self._node.present("peers", "ring_keeper"):
             source.tell_control(Republish(ctx.ref))
         if self._has_port and ctx.incarnation > 1:
@@ -473,7 +479,7 @@ class OrderedActor(Behaviour[Any]):
             self._flows.may_lead = self._may_lead
             for node, parts in self._core.run().items():
                 if link := self._links.get(node):
-                    link.hand_over(Outgoing(_HEADER, parts))
+                    link.hand_over(Outgoing(_HEADER, parts, has_parts=len(parts) > 1))
             if not self._flows.requests:
                 self._log_and_arm(ctx)
                 break

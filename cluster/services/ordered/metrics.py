@@ -30,6 +30,10 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     "pages_written": (*_PAGES, "action", "written"),
     "pages_removed": (*_PAGES, "action", "removed"),
     "refused_full": ("ordered_refused_full", "Commands that it has refused for lack of memory."),
+    "memory_waits": (
+        "ordered_memory_waits",
+        "Times that its large commands and pages have waited for those of other databases.",
+    ),
     "redelivered": (
         "ordered_redelivered",
         "Popped elements that it has put back, since their clients may not have got them.",

@@ -8,7 +8,7 @@ import pytest
 from cluster.core.ordered.flows import Flows, OrderedCounts, OrderedLimits
 from cluster.core.ordered.sending.batch import SentBatch
 from cluster.core.ordered.sending.checks import LeaderChecks
-from cluster.core.ordered.sending.deadlines import LONG_MAX_S, BatchDeadlines
+from cluster.core.ordered.sending.deadlines import LONG_MAX_S, RESEND_S, BatchDeadlines
 from cluster.core.ordered.sending.pending import PendingTransaction, TransactionQueue
 from cluster.core.ordered.sending.pops import BlockingPops
 from cluster.core.ordered.sending.relays import DIRECT, Relays
@@ -176,3 +176,15 @@ def test_a_late_copy_has_only_the_writes_of_patient_clients(flows):
     flows.now = 30.0
     assert batch.give_up_abandoned() == [patient]
     assert not batch.is_awaited
+
+
+@pytest.mark.parametrize(
+    ("size_bytes", "expected_s"), [(4 << 20, [1, 2, 4, 8, 8]), (1 << 17, [1 / 32] * 5)]
+)
+def test_each_copy_of_a_large_batch_gets_more_time(flows, size_bytes, expected_s):
+    deadlines, waits_s = BatchDeadlines(flows), []
+    deadlines.begin_batch(size_bytes)
+    for _ in expected_s:
+        deadlines.note_sent()
+        waits_s.append(deadlines.resend_at - RESEND_S)
+    assert waits_s == expected_s

@@ -10,6 +10,7 @@ import trio
 from actors import ActorSystem, ChildSpec, SupervisorSpec
 from actors.testing import Probe, virtual
 from cluster.core.messages.operations import Origin, ReplicaWrite, ReplicaWriteReply
+from cluster.core.messages.ordered import OrderedPart
 from cluster.core.messages.swim import Ping
 from cluster.core.ring.roots import Introduction
 from cluster.environment import SimulatedEnvironment
@@ -166,6 +167,23 @@ async def test_queued_messages_are_sent_in_one_frame_with_urgent_ones_first():
         assert frame.header == FrameHeader(2, 1, 2)
         assert frame.messages[0] == RingRequest()
         assert [each.round_id for each in frame.messages[1:]] == [1, 2, 3]
+
+
+@virtual()
+async def test_a_large_ordered_message_waits_only_once():
+    def send(checksum):
+        parts = [OrderedPart(16, checksum, index, 2, b"part") for index in range(2)]
+        world.link.tell(Outgoing(FrameHeader(0, 0, 0), parts, has_parts=True))
+
+    async with linked() as (world, _):
+        await world.peers.wait_count(1)
+        for checksum in (1, 1, 2):
+            send(checksum)
+        await trio.sleep(0.1)
+        send(1)  # the earlier copy has left, and may be lost
+        await trio.sleep(0.1)
+        sent = [each.checksum for frame in world.frames for each in frame.messages]
+        assert sent == [1, 1, 2, 2, 1, 1]
 
 
 @virtual()

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from itertools import islice
+from math import inf
 from typing import Final
 
 from cluster.core.ordered.commands import (  # noqa: F401 - they add their commands to `ON_ROWS`
@@ -22,12 +23,22 @@ from cluster.core.ordered.rows import Rows
 from cluster.core.redis.answers import OK, Answer
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.hashes import pairs_of
-from cluster.core.redis.table import Join, RedisCommand
+from cluster.core.redis.table import COMMANDS, Join, RedisCommand, Trait
 
 KEY_ROWS: Final = 3
 """The least rows that are written for a new key that expires."""
 DUE_MAX: Final = 10_000
 """So many expired keys are deleted in the order of their rows, so that neighbours share pages."""
+
+_SEARCHES: Final = "keys", "scan", "lpos", "linsert"
+_UNBUDGETED: Final = frozenset(
+    name
+    for name, each in COMMANDS.items()
+    if name in _SEARCHES
+    or Trait.CONSUMES in each.traits
+    or (each.is_write and "denyoom" not in each.flags)
+)
+"""Commands that keep little of what they read, or that have to work when memory is short."""
 
 
 @ON_ROWS.executes("mget")
@@ -72,6 +83,7 @@ class Database:
     Attributes:
         changed: the keys that were written, deleted or found expired.
         stirred: further keys whose readers have to be woken.
+        bytes_max: what the budget allows a command to read and write; the caller sets it.
     """
 
     def __init__(
@@ -86,6 +98,7 @@ class Database:
         self._keys: Final = KeyRows(rows, wall_ms, value_max, seed, tuple(key_prefixes))
         self.changed: Final = self._keys.changed
         self.stirred: Final = self._keys.stirred
+        self.bytes_max = inf
 
     def call(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
         """Execute a command whose arity is right; none waits.
@@ -95,7 +108,7 @@ class Database:
         keys = self._keys
         mark, count = self._rows.mark(), len(self.changed)
         keys.expired.clear()
-        self._rows.begin_command()
+        self._rows.begin_command(inf if command.name in _UNBUDGETED else self.bytes_max)
         try:
             return self._execute(command, words)
         except CommandError as error:

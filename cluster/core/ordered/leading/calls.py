@@ -54,6 +54,7 @@ class TransactionCalls:
         rows: of the database.
         transaction: for its client's rights and protocol.
         time_us: returns the answer to TIME in a script.
+        bytes_max: for the transaction, as far as the budget allows it now.
 
     Attributes:
         database: knows which keys have changed.
@@ -69,6 +70,7 @@ class TransactionCalls:
         rows: Rows,
         transaction: Transaction,
         time_us: Callable[[], int],
+        bytes_max: int,
     ) -> None:
         self._flows: Final = flows
         self._rows: Final = rows
@@ -83,6 +85,7 @@ class TransactionCalls:
         seen = () if b"" in self._own else self._own
         seed = flows.rng.getrandbits(_SEED_BITS)
         self.database: Final = Database(rows, flows.wall_ms, flows.limits.value_max, seed, seen)
+        self.database.bytes_max = bytes_max
         self.messages: Final[list[bytes]] = []
         self.answer_bytes = 0
         self.uses_reserve = self._may_push = False
@@ -98,7 +101,7 @@ class TransactionCalls:
     def _count(self, size_bytes: int, steps: int = 0) -> None:
         self._rows.spend(steps + size_bytes // STEP_BYTES)
         self.answer_bytes += size_bytes
-        if self.answer_bytes > self._flows.limits.bytes_max:
+        if self.answer_bytes > self.database.bytes_max:
             raise TooManyRowsError("the answers are too large")
 
     def call(self, words: Words, *, is_full: bool) -> Answer:

@@ -1,10 +1,13 @@
 """The tree of one leader: loads the pages that are needed, and writes the tail into new ones."""
 
+from bisect import bisect_right
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
+from itertools import accumulate
 from math import inf
 from typing import Final, TypeVar
 
+from cluster.core.ordered.budget import CACHE_BYTES_MIN, LARGE_WORK_BYTES
 from cluster.core.ordered.commands.layout import MEMBER
 from cluster.core.ordered.flows import Flow, Flows
 from cluster.core.ordered.head import Head
@@ -31,7 +34,11 @@ CACHES_MAX: Final = 8
 
 
 class LoadedTree:
-    """The `rows` of a commit with all changes since, and the pages that are loaded for them."""
+    """The `rows` of a commit with all changes since, and the pages that are loaded for them.
+
+    Attributes:
+        is_in_use: whether a leader is executing or committing batches; that leader sets it.
+    """
 
     def __init__(self, flows: Flows, store: DatabaseStore, head: Head) -> None:
         self._flows: Final = flows
@@ -39,6 +46,8 @@ class LoadedTree:
         self._cache: Final = PageCache()
         self.rows: Final = Rows(self._cache, head.root, head.tail)
         self._loaders = 0
+        self._counted_bytes = 0
+        self.is_in_use = False
 
     def loading(self, read: Callable[[], T], *, needs_all: bool = False) -> Flow[T]:
         """Call a function until it misses no page, and return at once after that call.
@@ -68,13 +77,25 @@ class LoadedTree:
             self._loaders -= 1
 
     @property
+    def _cache_bytes(self) -> int:
+        """The size of the cache, as far as the budget allows it now."""
+        allowed_bytes = self._flows.budget.cache_bytes(self._store.database)
+        return min(self._flows.limits.cache_bytes, allowed_bytes)
+
+    @property
     def _is_crowded(self) -> bool:
-        return self._cache.memory_bytes > CACHES_MAX // 2 * self._flows.limits.cache_bytes
+        return self._cache.memory_bytes > CACHES_MAX // 2 * self._cache_bytes
 
     def _load(self, ids: Sequence[PageId]) -> Flow[None]:
+        """Load the first of these pages, and about as many others as the cache holds."""
         if self._cache.memory_bytes > CACHES_MAX * self._flows.limits.cache_bytes:
             raise StoreFailedError("it needs more pages at a time than a node loads")
-        pages = yield from self._store.load(ids)
+        cache_bytes = self._cache_bytes
+        ends = [*accumulate(map(self._store.least_bytes, ids))]
+        count = max(bisect_right(ends, cache_bytes), 1)
+        if ends[count - 1] >= LARGE_WORK_BYTES:
+            yield from self._flows.wait_for_memory(self._store.database, ends[count - 1])
+        pages = yield from self._store.load(ids[:count], cache_bytes)
         yield from self._flows.before_copy(pages.values())
         for page_id, data in pages.items():
             self._cache.load(page_id, data)
@@ -85,10 +106,30 @@ class LoadedTree:
             )
 
     def trim(self) -> None:
-        """Forget pages beyond the size of the cache, unless a flow is collecting them."""
+        """Forget pages beyond the size of the cache, unless a flow is collecting them.
+
+        Call it after any work: it also tells the budget what is still used.
+        """
         if not self._loaders:
             caches = CACHES_MAX - 2 if self.rows.is_held else 1
-            self._cache.trim(caches * self._flows.limits.cache_bytes)
+            is_small = self._cache.memory_bytes <= CACHE_BYTES_MIN  # so the budget allows it
+            size_bytes = self._flows.limits.cache_bytes if is_small else self._cache_bytes
+            self._cache.trim(caches * size_bytes)
+        self._count()
+
+    def close(self) -> None:
+        """Forget all pages, and leave the budget to others."""
+        self._cache.trim(0)
+        self.is_in_use = False
+        self._count()
+
+    def _count(self) -> None:
+        budget, database = self._flows.budget, self._store.database
+        if self._cache.memory_bytes != self._counted_bytes:
+            self._counted_bytes = self._cache.memory_bytes
+            budget.note_cached(database, self._counted_bytes)
+        if not self.is_in_use and budget.end_large(database):
+            self._flows.nudge()
 
 
 class Checkpoints(LoadedTree):
@@ -208,14 +249,28 @@ class Checkpoints(LoadedTree):
     ) -> Flow[dict[bytes, bytes | None]]:
         """Load the pages that the first changes replace, as far as the cache has room for them."""
         keys, cache = sorted(changes), self._cache
-        bytes_max = 2 * self._flows.limits.cache_bytes
+        bytes_max, count = 2 * self._cache_bytes, 0
+
+        def require_more() -> int:
+            """Return how many further keys have their pages; 0: there is no room for those."""
+            try:
+                cache.require(root, keys[count : count + LOADED_KEYS])
+            except MissingPagesError:
+                if cache.memory_bytes <= bytes_max:
+                    raise
+                if count:
+                    return 0
+                cache.require(root, keys[:1])
+                return 1
+            return LOADED_KEYS
+
         self._loaders += 1
         try:
-            for at in range(0, len(keys), LOADED_KEYS):
-                if at and cache.memory_bytes > bytes_max:
-                    return {key: changes[key] for key in keys[:at]}
-                require = partial(cache.require, root, keys[at : at + LOADED_KEYS])
-                yield from self.loading(require, needs_all=True)
+            while count < len(keys):
+                more = yield from self.loading(require_more, needs_all=True)
+                if not more:
+                    return {key: changes[key] for key in keys[:count]}
+                count += more
             yield from self.loading(partial(cache.require, root, ()), needs_all=True)
         finally:
             self._loaders -= 1

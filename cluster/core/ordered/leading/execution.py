@@ -10,6 +10,7 @@ from itertools import count
 from math import inf
 from typing import Any, Final, TypeVar
 
+from cluster.core.ordered.budget import TOO_LARGE, transaction_bytes_max, why_beyond_budget
 from cluster.core.ordered.commands.blocking import group_of, wait_of
 from cluster.core.ordered.commands.database import Database
 from cluster.core.ordered.flows import Flows
@@ -89,7 +90,11 @@ class Executor:
     ) -> TransactionOutcome:
         """Execute a transaction of a node."""
         rows, limits = self._rows, self._flows.limits
-        calls = TransactionCalls(self._flows, self._database, rows, transaction, self._next_time_us)
+        budget_bytes = self._flows.budget.access.size_bytes()
+        bytes_max = min(limits.bytes_max, transaction_bytes_max(budget_bytes, limits.value_max))
+        calls = TransactionCalls(
+            self._flows, self._database, rows, transaction, self._next_time_us, bytes_max
+        )
         calls.uses_reserve, is_full = is_full and has_reserve, is_full and not has_reserve
         if transaction.kind in POPS:
             run = partial(self._pop, node)
@@ -114,17 +119,25 @@ class Executor:
             if rows.steps_left < 0 and steps_max < limits.steps_max:
                 raise NeedsSlicesError from None
             self.waiters.remove((node, transaction.ticket))
-            too_many = "ERR nothing was done: a command, script or transaction has at most " + (
-                f"{limits.steps_max} steps here (--ordered-steps-max)"
-                if rows.steps_left < 0
-                else f"{limits.bytes_max} bytes here (--ordered-bytes-max)"
-            )
-            error = encoded(Problem(limit if isinstance(limit, LimitMetError) else too_many))
+            error = encoded(Problem(self._why_refused(limit, calls)))
             is_pipeline = transaction.kind is TransactionKind.PIPELINE  # only its first one fails
             return TransactionOutcome(Ending.DONE if is_pipeline else Ending.REFUSED, [error])
         finally:
             self.rows_used += steps_max - rows.steps_left
             rows.allow(inf, inf)
+
+    def _why_refused(self, limit: TooManyRowsError, calls: TransactionCalls) -> str:
+        rows, limits = self._rows, self._flows.limits
+        if isinstance(limit, LimitMetError):
+            return str(limit)
+        if rows.steps_left < 0:
+            return f"ERR {TOO_LARGE} {limits.steps_max} steps here (--ordered-steps-max)"
+        allowed_bytes = calls.database.bytes_max
+        is_budgeted = calls.answer_bytes > allowed_bytes or rows.command_bytes_max == allowed_bytes
+        if is_budgeted and allowed_bytes < limits.bytes_max:
+            self._flows.counts.refused_full += 1
+            return why_beyond_budget(int(allowed_bytes))
+        return f"ERR {TOO_LARGE} {limits.bytes_max} bytes here (--ordered-bytes-max)"
 
     def _whole(self, database: Database, change: Callable[[], T]) -> T:
         """Make all of a change or nothing, and tell those that watch or wait."""

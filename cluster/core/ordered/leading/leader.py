@@ -16,6 +16,7 @@ from itertools import count
 from math import inf
 from typing import Final
 
+from cluster.core.ordered.budget import LARGE_WORK_BYTES
 from cluster.core.ordered.flows import Flow, Flows
 from cluster.core.ordered.head import NODE_BYTES, Head
 from cluster.core.ordered.leading import redelivery
@@ -167,29 +168,33 @@ class DatabaseLeader:
         for commits in count(1):
             while not self._waiting and (due_at := term.due_at) > self._flows.now:
                 yield due_at
-            self._under_way, self._waiting = self._waiting, {}
-            outcomes = dict[NodeId, list[TransactionOutcome]]()
-            began = self._began = self._trace_start(is_first=commits == 1)
-            for node, batch in self._under_way.items():
-                outcomes[node] = yield from term.execute(node, batch)
-            for node, batch in self._under_way.items():
-                if self._is_long():  # it may have answered no repeat meanwhile
-                    self.take(node, batch)
-                self._flows.waited(batch.number, "execution", max(began, self._flows.now))
-            term.note_stall(began)
-            sent_at, self._flows.disk_s = self._flows.clock(), 0.0
-            yield from term.commit(has_answers=self._needs_check(term, outcomes))
-            term.note_stall(began)
-            lost_s = self._flows.disk_s - DISK_SHARE * (self._flows.clock() - sent_at)
-            self._disk_lost_s = max(0.0, self._disk_lost_s + min(lost_s, DISK_LOST_S / 4))
-            for trace in [x for batch in self._flows.serving.pop(self._flow) for x in batch.traces]:
-                self._flows.emit_commit(trace, began)
-            for node, batch in self._under_way.items():
-                self._flows.send(node, self._database, term.answer(node, batch, outcomes[node]))
-            self._under_way = {}
+            yield from self._commit_waiting(term, is_first=commits == 1)
             is_slow = self._disk_lost_s >= DISK_LOST_S
             if is_slow or not commits % self._flows.limits.hand_over_commits:
                 self._hand_over(is_slow=is_slow)
+
+    def _commit_waiting(self, term: "_Term", *, is_first: bool) -> Flow[None]:
+        """Execute, commit and answer the batches that wait. Nothing of them is kept afterwards."""
+        self._under_way, self._waiting = self._waiting, {}
+        outcomes = dict[NodeId, list[TransactionOutcome]]()
+        began = self._began = self._trace_start(is_first=is_first)
+        for node, batch in self._under_way.items():
+            outcomes[node] = yield from term.execute(node, batch)
+        for node, batch in self._under_way.items():
+            if self._is_long():  # it may have answered no repeat meanwhile
+                self.take(node, batch)
+            self._flows.waited(batch.number, "execution", max(began, self._flows.now))
+        term.note_stall(began)
+        sent_at, self._flows.disk_s = self._flows.clock(), 0.0
+        yield from term.commit(has_answers=self._needs_check(term, outcomes))
+        term.note_stall(began)
+        lost_s = self._flows.disk_s - DISK_SHARE * (self._flows.clock() - sent_at)
+        self._disk_lost_s = max(0.0, self._disk_lost_s + min(lost_s, DISK_LOST_S / 4))
+        for trace in [x for batch in self._flows.serving.pop(self._flow) for x in batch.traces]:
+            self._flows.emit_commit(trace, began)
+        for node, batch in self._under_way.items():
+            self._flows.send(node, self._database, term.answer(node, batch, outcomes[node]))
+        self._under_way = {}
 
     def _needs_check(
         self, term: "_Term", outcomes: Mapping[NodeId, Sequence[TransactionOutcome]]
@@ -268,6 +273,7 @@ class _Term:
     def end(self) -> list[NodeId]:
         """Stop; returns the nodes whose pops wait here."""
         self._flows.cancel(self._checkpoints)
+        self._tree.close()
         self._space.end()
         return self.executor.waiters.nodes
 
@@ -294,12 +300,16 @@ class _Term:
 
     def execute(self, node: NodeId, batch: TransactionBatch) -> Flow[list[TransactionOutcome]]:
         """Execute a batch, unless that was done before; returns its outcomes."""
+        self._tree.is_in_use = True
         if batch.number == self._head.numbers.get(node):
             self._flows.counts.repeats += 1
             self._must_commit |= node in self._unsaved and not batch.term
             return (yield from self._repeat(node, batch))
         if batch.number <= self._head.last_of(node):
             return [_ANSWERS_GONE] * len(batch.transactions)
+        # A batch takes no further transaction after a large one.
+        if batch.transactions and batch.transactions[-1].size_bytes >= LARGE_WORK_BYTES:
+            yield from self._prepare_large(batch.transactions[-1])
         self._must_commit |= not batch.is_alone
         self._unsaved.discard(node)
         room_bytes = self._flows.limits.value_max - _HEAD_BYTES
@@ -329,6 +339,16 @@ class _Term:
             else:
                 self._keep()
         return outcomes
+
+    def _prepare_large(self, transaction: Transaction) -> Flow[None]:
+        """Wait for memory, store earlier large changes, and learn whether the owners have room.
+
+        Pages are taken beyond the owners' limit, so the next checkpoint would learn that too late.
+        """
+        yield from self._flows.wait_for_memory(self._database, transaction.size_bytes)
+        if transaction.may_write:
+            yield from self._tree.shorten_tail(self._tail_bytes_max())
+            self._space.note_room((yield from self._store.has_room()), self._rows.tail_bytes)
 
     def answer(
         self, node: NodeId, batch: TransactionBatch, outcomes: Sequence[TransactionOutcome]
@@ -387,7 +407,8 @@ class _Term:
             return TransactionOutcome(Ending.DONE, self._tree.kept.keep(transaction))
         if self._tree.damage and transaction.may_write and not _flushes(transaction):
             return _refused(self._tree.damage)
-        room = {"is_full": self._space.is_full, "has_reserve": self._space.reserve_bytes > 0}
+        has_reserve = self._space.is_full and self._space.has_reserve(transaction.size_bytes)
+        room = {"is_full": self._space.is_full, "has_reserve": has_reserve}
         run = partial(self.executor.run, node, transaction, **room)
         outcome = yield from in_slices(self._flows, self._tree, run)
         if self._rows.clears != self._clears:
@@ -400,6 +421,7 @@ class _Term:
     def commit(self, *, has_answers: bool) -> Flow[None]:
         """Do what is due, and replace the register; raises `StoreFailedError`."""
         flows, head, executor = self._flows, self._head, self.executor
+        self._tree.is_in_use = True
         if self._upkeep_at <= flows.now:
             yield from self._upkeep()
         for node, tickets in executor.wake().items():  # asking again does no harm
@@ -428,6 +450,7 @@ class _Term:
         if suspicion and not self.damage:
             self.damage = suspicion
             flows.lines.append(("error", f"ordered database {self._database}: {suspicion}"))
+        self._tree.is_in_use = False
         self._tree.trim()
 
     def _upkeep(self) -> Flow[None]:

@@ -101,6 +101,10 @@ class QueueWatch:
             self._note(rows, rows)
             self._cursor = max(rows) + b"\0" if len(rows) == SEARCH_KEYS else b""
 
+    def close(self) -> None:
+        """Forget the pages of a tree that has no leader."""
+        self._tree.close()
+
     def look(self, waiting: Mapping[Awaited, int] | None, until: float) -> Flow[DatabaseQueues]:
         """Search until some time, and return the queues. `waiting` is None without a leader."""
         flows = self._flows
@@ -111,6 +115,7 @@ class QueueWatch:
                 yield from flows.sleep(SEARCH_PAUSE_S)
             gap = "its keys are still being searched" if self._cursor else ""
         except StoreFailedError as error:
+            self._tree.trim()
             gap = str(error)
         self._note((), {})
         lengths, before = self._lengths(self._rows), self._lengths(self._older[1])

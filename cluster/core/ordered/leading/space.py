@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from math import inf
 from typing import Final
 
+from cluster.core.ordered.budget import LARGE_WORK_BYTES
 from cluster.core.ordered.flows import Flow, Flows
 from cluster.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.core.ordered.tree import PageId
@@ -67,9 +68,13 @@ class DatabaseSpace:
 
     def note_room(self, has_room: bool, tail_bytes: int) -> None:
         """Take the answer of the owners. A tail from before they were full takes no reserve."""
-        most = self._flows.limits.reserve_bytes + tail_bytes
+        most = self._flows.budget.access.reserve_bytes() + tail_bytes
         self.reserve_bytes = min(self.reserve_bytes, most) if self.is_full else most
         self.is_full = not has_room
+
+    def has_reserve(self, size_bytes: int) -> bool:
+        """Whether a worker's transaction may use the reserve. A large one has to fit into it."""
+        return self.reserve_bytes > (size_bytes if size_bytes >= LARGE_WORK_BYTES else 0)
 
     def sweep_soon(self, within_s: float = SWEEP_SOON_S) -> None:
         """Note that there may be unused pages that nobody knows of."""

@@ -100,7 +100,14 @@ class SentBatch:
             return False  # a later leader could still execute that copy, so it needs a commit
         self.trace("answer", "ok", node)
         self.answer = answer
+        if not self._members:
+            self._drop_outcomes()
         return True
+
+    def _drop_outcomes(self) -> None:
+        """Keep only the numbers of the answer: its outcomes may be large."""
+        if self.answer is not None and self.answer.outcomes:
+            self.answer = BatchCommitted(self.answer.number, (), self.answer.last)
 
     def close(self) -> list[PendingTransaction]:
         """Let go of all transactions; returns those that still need an outcome."""
@@ -108,6 +115,7 @@ class SentBatch:
         self._members.clear()
         self._in_time.clear()
         self._overdue.clear()
+        self._drop_outcomes()
         return awaited
 
     def trace(self, kind: str, name: str, node: NodeId) -> None:

@@ -3,11 +3,15 @@
 from math import inf
 from typing import Final
 
+from cluster.core.ordered.budget import LARGE_WORK_BYTES
 from cluster.core.ordered.flows import Flows
 
 RESEND_S: Final = 0.25
 RESEND_BYTES_S: Final = 4 << 20
 """A batch is sent again after that time, and a second more for so many of its bytes."""
+BACKOFF_MAX: Final = 8
+"""Each further copy of a large batch gets twice the time to arrive, up to so many times the first.
+Otherwise copies would pile up before a link that is slower than that."""
 LONG_MAX_S: Final = 600.0
 """The most by which long work extends the deadline of a transaction."""
 USUAL_CLIENT_S: Final = 1.0
@@ -27,6 +31,7 @@ class BatchDeadlines:
         self._began_at = -inf
         self._travel_s = 0.0
         """How long one copy of the batch may take to arrive."""
+        self._next_travel_s = self._travel_max_s = 0.0
         self._works_until = -inf
         """Until then the leader counts as busy, and nothing is given up. It outlives the batch."""
         self._takeover_until = -inf
@@ -48,12 +53,15 @@ class BatchDeadlines:
     def begin_batch(self, size_bytes: int) -> None:
         """Note that a batch begins. However large it is, there is time to send it twice."""
         self._began_at = self._flows.now
-        self._travel_s = size_bytes / RESEND_BYTES_S
+        self._travel_s = self._next_travel_s = size_bytes / RESEND_BYTES_S
+        self._travel_max_s = self._travel_s * (BACKOFF_MAX if size_bytes >= LARGE_WORK_BYTES else 1)
         self._works_until = max(self._works_until, self._began_at + 2 * self._travel_s)
         self._takeover_until = -inf
 
     def note_sent(self) -> None:
         """Note that a copy of the batch has left."""
+        self._travel_s = self._next_travel_s
+        self._next_travel_s = min(2 * self._travel_s, self._travel_max_s)
         self.resend_at = self._flows.now + RESEND_S + self._travel_s
 
     def note_heard(self) -> None:
@@ -64,7 +72,7 @@ class BatchDeadlines:
         """Extend deadlines beyond the leader's next sign of work, given the batch's earliest."""
         give_up_s = self._flows.limits.give_up_s
         # That sign answers the next copy, which both leaves and arrives later if it is large.
-        next_sign_s = RESEND_S + 2 * self._travel_s
+        next_sign_s = RESEND_S + self._travel_s + self._next_travel_s
         self._works_until = self._flows.clock() + (next_sign_s + give_up_s / 2)
         if self._works_until > first_deadline + USUAL_CLIENT_S:
             self._takeover_until = self._works_until + give_up_s

@@ -28,6 +28,12 @@ HINTS_SHARE: Final = 8
 HINTS_BYTES_MIN: Final = 16 * MIB
 """Hints get this part of `--memory-max`, and this many bytes more."""
 
+WORKERS_SHARE: Final = 20
+"""Workers of full ordered databases may use this part of `--memory-max` beyond it."""
+ORDERED_DATABASES: Final = 16
+WORKER_BYTES_MIN: Final = 256 * 1024
+"""Whatever the others have used of that, each database keeps an equal part, or this much."""
+
 RESERVE_SHARE: Final = 6
 RESERVE_BYTES_MIN: Final = 48 * MIB
 RESERVE_BYTES_MAX: Final = 1024 * MIB
@@ -120,6 +126,13 @@ def spared_for_clients(spare: Spare, kept_bytes: int) -> int:
 def left_for_hints(memory_max: int) -> int:
     """The bytes that the hints of a node with this `--memory-max` may take."""
     return memory_max // HINTS_SHARE + HINTS_BYTES_MIN
+
+
+def left_for_workers(memory_max: int, held_bytes: int) -> int:
+    """By how much workers may let one full ordered database grow at a node with these records."""
+    most = memory_max // WORKERS_SHARE
+    least = max(most // ORDERED_DATABASES, WORKER_BYTES_MIN)
+    return min(max(memory_max + most - held_bytes, least), most)
 
 
 def reserve_of(resident_bytes: int) -> int:

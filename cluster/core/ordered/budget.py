@@ -1,0 +1,139 @@
+"""The part of a node's budget for clients that ordered databases use.
+
+* **Cached pages** of all databases share an eighth of it.
+* **Large work** waits in a `CopyLine`, which has a quarter. The port has one line for the large
+  transactions that it sends, and the leaders have another for those that they execute and for the
+  large pages that they load. With one line for both, two nodes could wait for each other.
+* **One transaction** has at most as many bytes as the whole budget has room for with their copies.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import attrs
+
+LARGE_WORK_BYTES: Final = 256 * 1024
+"""Smaller work neither waits nor counts."""
+COPIES: Final = 4
+"""About so many copies of its bytes exist at a node while that works on a transaction."""
+LINE_SHARE: Final = 4
+LINE_BYTES_MAX: Final = 128 << 20
+"""More would be no faster, and would hold up commits and pages on the links between nodes."""
+CACHE_SHARE: Final = 8
+CACHE_BYTES_MIN: Final = 256 * 1024
+"""Each database may cache so much, however small the budget is."""
+TRANSACTION_VALUES: Final = 4
+"""A transaction may always have so many values of the largest size."""
+
+TOO_LARGE: Final = "nothing was done: a command, script or transaction has at most"
+
+_PLENTY_BYTES: Final = 1 << 62
+
+
+@attrs.frozen
+class BudgetAccess:
+    """What one actor knows of the memory of its node. The defaults are those without a limit.
+
+    Attributes:
+        size_bytes: returns the present size of the budget.
+        note_use: called with the bytes that the actor uses of it from now on.
+        reserve_bytes: returns by how much all but pushes may still let a full database grow.
+    """
+
+    size_bytes: Callable[[], int] = lambda: _PLENTY_BYTES
+    note_use: Callable[[int], None] = lambda _: None
+    reserve_bytes: Callable[[], int] = lambda: 0
+
+
+def transaction_bytes_max(budget_bytes: int, value_max: int) -> int:
+    """The most bytes that a transaction may have, write or answer, and that a command may read."""
+    return max(budget_bytes // COPIES, TRANSACTION_VALUES * value_max)
+
+
+def why_beyond_budget(bytes_max: int) -> str:
+    """The error for a transaction that has more bytes than these."""
+    return (
+        f"OOM {TOO_LARGE} {bytes_max} bytes with the memory that is left: use smaller ones, give "
+        "the node more memory, or raise --client-memory-max"
+    )
+
+
+class CopyLine:
+    """Databases with large work, oldest first. The first always begins, and others if they fit.
+
+    Attributes:
+        taken_bytes: of the work that has begun, with its copies.
+    """
+
+    def __init__(self) -> None:
+        self._wanted: Final[dict[int, int]] = {}
+        self._taken: Final[dict[int, int]] = {}
+        self.taken_bytes = 0
+
+    def begin(self, database: int, size_bytes: int, budget_bytes: int) -> bool:
+        """Join the line, or keep the place there; returns whether the work may begin now."""
+        wanted_bytes = max(self._wanted.get(database, 0), COPIES * size_bytes)
+        self._wanted[database] = wanted_bytes
+        more_bytes = wanted_bytes - self._taken.get(database, 0)
+        if more_bytes and not self._has_turn(database, more_bytes, budget_bytes):
+            return False
+        self._taken[database] = wanted_bytes
+        self.taken_bytes += more_bytes
+        return True
+
+    def _has_turn(self, database: int, more_bytes: int, budget_bytes: int) -> bool:
+        line = [*self._wanted]
+        ahead = line[: line.index(database)]
+        is_next = all(self._taken.get(each) == self._wanted[each] for each in ahead)
+        fits = self.taken_bytes + more_bytes <= min(budget_bytes // LINE_SHARE, LINE_BYTES_MAX)
+        return not ahead or (is_next and fits)
+
+    def end(self, database: int) -> bool:
+        """Leave the line; returns whether the database was in it."""
+        self.taken_bytes -= self._taken.pop(database, 0)
+        return self._wanted.pop(database, None) is not None
+
+
+class LeaderBudget:
+    """The cached pages and the large work of all databases at one node.
+
+    Attributes:
+        access: to the node.
+    """
+
+    def __init__(self, access: BudgetAccess) -> None:
+        self.access: Final = access
+        self._line: Final = CopyLine()
+        self._cached: Final[dict[int, int]] = {}
+        """The bytes of pages, by database."""
+        self._cached_bytes = 0
+
+    def cache_bytes(self, database: int) -> int:
+        """The bytes that a database may cache: an equal part, or all that the others leave."""
+        share = self.access.size_bytes() // CACHE_SHARE
+        others_bytes = self._cached_bytes - self._cached.get(database, 0)
+        caches = len(self._cached) + (database not in self._cached)
+        return max(share - others_bytes, share // caches, CACHE_BYTES_MIN)
+
+    def note_cached(self, database: int, size_bytes: int) -> None:
+        """Count the pages that a database has cached now."""
+        self._cached_bytes += size_bytes - self._cached.pop(database, 0)
+        if size_bytes:
+            self._cached[database] = size_bytes
+        self._publish()
+
+    def begin_large(self, database: int, size_bytes: int) -> bool:
+        """Whether a database may work on so many bytes now. If not, it keeps its place."""
+        may_begin = self._line.begin(database, size_bytes, self.access.size_bytes())
+        self._publish()
+        return may_begin
+
+    def end_large(self, database: int) -> bool:
+        """Let others have the room of a database; returns whether it had or wanted any."""
+        was_in_line = self._line.end(database)
+        if was_in_line:
+            self._publish()
+        return was_in_line
+
+    def _publish(self) -> None:
+        self.access.note_use(self._cached_bytes + self._line.taken_bytes)
