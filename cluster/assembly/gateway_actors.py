@@ -3,6 +3,7 @@
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from math import inf
 from typing import Final, TypeVar
 
 import attrs
@@ -15,6 +16,7 @@ from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.config.redis_ports import PortKind
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import BootRows, KnownBoots
+from cluster.core.ring.absence import AbsenceWatch
 from cluster.core.values import Level
 from cluster.environment import Environment
 from cluster.gateway.access.client_slots import ClientSlots
@@ -48,6 +50,7 @@ from cluster.process.descriptors import ConnectionBudget
 from cluster.services.asking import ask
 from cluster.services.history.history_keeper import HistoryKeeper
 from cluster.services.messages.peers import GetMembers, Members
+from cluster.services.ring.absence_tender import ABSENCE_TENDER, AbsenceTender
 from cluster.services.ring.automation import RING_TENDER, RingAutomation
 from cluster.services.ring.ring_keeper import FIRST_STARTUP_WAIT_S
 
@@ -103,6 +106,7 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: BootRows) -> Supe
         specs.append(ChildSpec("resp", lambda: _resp(wiring, gateway, channels)))
     if gateway.faults is not None:
         specs.append(ChildSpec(LAG_INJECTOR, lambda: _lag_injector(wiring, gateway.faults)))
+    specs.append(ChildSpec(ABSENCE_TENDER, lambda: _absence_tender(wiring)))
     if wiring.config.join or wiring.config.remove_dead_after_s is not None:
         specs.append(ChildSpec(RING_TENDER, lambda: _ring_tender(wiring)))
     return SupervisorSpec("", tuple(specs))
@@ -114,6 +118,14 @@ def _control(wiring: Wiring, faults: NodeFaults | None = None) -> ControlAccess:
 
 def _lag_injector(wiring: Wiring, faults: NodeFaults | None) -> LagInjector:
     return LagInjector(partial(_control(wiring, faults).learn, wiring.config.request_timeout_s))
+
+
+def _absence_tender(wiring: Wiring) -> AbsenceTender:
+    config = wiring.config
+    # Without comparisons nothing is purged, with or without an absent member.
+    marker_bytes_max = inf if config.no_anti_entropy else config.tombstone_max_bytes
+    watch = AbsenceWatch(marker_bytes_max, has_memory_limit=bool(config.memory_max_bytes))
+    return AbsenceTender(wiring.node, watch)
 
 
 def _ring_tender(wiring: Wiring) -> RingAutomation:
