@@ -47,7 +47,7 @@ class BudgetAccess:
 
 def transaction_bytes_max(budget_bytes: int, value_max: int) -> int:
     """The most bytes that a transaction may have, write or answer, and that a command may read."""
-    return max(budget_bytes // COPIES, TRANSACTION_VALUES * value_max)
+    return max(budget_bytes // COPIES, TRANSACTION_VALUES * value_max, LARGE_WORK_BYTES)
 
 
 def why_beyond_budget(bytes_max: int) -> str:

@@ -54,7 +54,7 @@ async def test_a_transaction_beyond_the_budget_is_discarded_and_the_next_one_run
         await queue(say, b"key", 8)
         assert await say("EXEC") == ["OK"] * 8
         assert await say("RPUSH list", *[VALUE] * 11) == f"-{parsing.NO_ROOM}"
-        assert metric(cluster, "bytes") == 0
+        assert metric(cluster, "bytes") < 2 * len(VALUE), "only the page of the key is left"
 
 
 @virtual()

@@ -58,10 +58,10 @@ async def test_a_node_waits_for_a_long_script_that_it_repeats_seldom(monkeypatch
 
 @virtual()
 async def test_a_long_script_loads_pages_as_it_goes_or_does_nothing(monkeypatch):
-    def load(store, ids, real=DatabaseStore.load):
+    def load(store, *arguments, real=DatabaseStore.load):
         if counted(cluster, "slices_total", nodes=["n2", "n3"]) > 18:
             raise StoreFailedError("no pages today")
-        return real(store, ids)
+        return real(store, *arguments)
 
     async with ordered(ordered_steps_max=200_000) as (cluster, connect):
         one, two = await connect("n1"), await connect("n2")
