@@ -152,7 +152,10 @@ class Rows:
 
     def _wait_for(self, missing: MissingPagesError) -> None:
         if self._pause is None:
-            raise missing
+            try:
+                raise missing
+            finally:
+                del missing  # a cycle with its traceback would keep the values of all frames
         self._pause(missing)
 
     # ------------------------------------------------------------------ reading

@@ -113,6 +113,10 @@ Handle: TypeAlias = Callable[[str, Sequence[bytes]], Awaitable[Answer]]
 """Executes a command that concerns no key, given its name and arguments."""
 
 
+def _do_nothing() -> None:
+    """Stand for a callback that is not set, or was called."""
+
+
 @attrs.define(eq=False)
 class OrderedCall:
     """A transaction of one client.
@@ -130,7 +134,7 @@ class OrderedCall:
     request: RunTransaction
     is_connected: Callable[[], bool]
     is_allowed: Callable[[], bool] = lambda: True
-    on_done: Callable[[], object] = lambda: None
+    on_done: Callable[[], object] = _do_nothing
     outcome: TransactionOutcome | ClusterError | None = None
     steps: list[Step] = attrs.Factory(list)
     blocked_s: float = 0.0
@@ -252,6 +256,7 @@ class OrderedAccess:
             if len(calls) > 1 and (is_done or (has_lost_one and call.is_connected())):
                 call.outcome = TransactionOutcome(Ending.DONE, answers[at : at + 1])
             call.on_done()
+            call.on_done = _do_nothing  # a cycle would keep its answers until a rare collection
 
     def _count_reads(self, commands: Sequence[Words], answers: Sequence[bytes]) -> None:
         for words, answer in zip(commands, answers, strict=False):

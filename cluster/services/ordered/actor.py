@@ -373,6 +373,7 @@ class OrderedActor(Behaviour[Any]):
 
         def end(outcome: TransactionOutcome) -> None:
             self._open -= 1
+            pending.end = _end_again  # a cycle would keep its values until a rare collection
             then(outcome, pending.blocked_s)
 
         self._open += 1
@@ -547,6 +548,10 @@ class OrderedActor(Behaviour[Any]):
         if wake_at < self._armed_for:  # one that comes too early only sets the next
             self._armed_for = wake_at
             ctx.set_timer("due", max(0.0, wake_at - ctx.now()), _Due())
+
+
+def _end_again(_: TransactionOutcome) -> None:
+    raise AssertionError("a transaction ends once")
 
 
 def _error_of(database: int, outcome: TransactionOutcome) -> ClusterError | None:

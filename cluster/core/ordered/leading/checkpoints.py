@@ -23,6 +23,8 @@ QUIET_S: Final = 10.0
 """A short tail is written after this time, too: its deletes may free large values."""
 RETRY_S: Final = 1.0
 """The same if the owners are full, and the pause after a checkpoint has failed."""
+SHRINK_S: Final = 1.0
+"""How often a cache is compared with the budget, which shrinks while its database is idle, too."""
 CHECKPOINT_STEPS: Final = 1_000
 """A longer tail takes several checkpoints, so that none holds up the node."""
 MEMBER_PAGES: Final = 4
@@ -205,6 +207,15 @@ class Checkpoints(LoadedTree):
             except StoreFailedError as error:
                 self._not_before = flows.now + RETRY_S
                 flows.lines.append(("warning", f"pages cannot be written now: {error}"))
+
+    def follow_budget(self) -> Flow[None]:
+        """Trim the cache of an idle database. One that is busy does so after each commit."""
+        while True:
+            while self._counted_bytes <= CACHE_BYTES_MIN:
+                yield inf
+            yield from self._flows.sleep(SHRINK_S)
+            if not (self.is_in_use or self.is_running or self._loaders):
+                self.trim()
 
     def _checkpoint(self) -> Flow[None]:
         rows, store = self.rows, self._store

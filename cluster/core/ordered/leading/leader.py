@@ -269,10 +269,12 @@ class _Term:
         space.begin()
         tail_bytes = min(flows.limits.checkpoint_bytes, self._tail_bytes_max() // 2)
         self._checkpoints: Final = flows.start(self._tree.run(tail_bytes))
+        self._trims: Final = flows.start(self._tree.follow_budget())
 
     def end(self) -> list[NodeId]:
         """Stop; returns the nodes whose pops wait here."""
         self._flows.cancel(self._checkpoints)
+        self._flows.cancel(self._trims)
         self._tree.close()
         self._space.end()
         return self.executor.waiters.nodes

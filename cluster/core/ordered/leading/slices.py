@@ -46,7 +46,10 @@ def _sliced(
 
     def run_slice() -> None:
         if missing := next(turns, None):
-            raise missing
+            try:
+                raise missing
+            finally:
+                del missing  # as in `Rows`
 
     assert flows.in_turns is not None, "else no transaction needs slices"
     with closing(flows.in_turns(run_held)) as turns:

@@ -1,12 +1,15 @@
 """The memory of ordered databases: what counts in the budget, and what full nodes take."""
 
 import gc
+from functools import partial
 
 import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.assembly import ordered_actor
 from cluster.core.ordered import storing
+from cluster.core.ordered.flows import OrderedLimits
 from cluster.core.ordered.names import DATABASES
 from cluster.core.ordered.tree import TreePage
 from cluster.core.storage.memory.sizing import MIB
@@ -28,7 +31,6 @@ def holders_of_values():
     def is_copy(each):
         return type(each) is bytes and len(each) >= len(VALUE) and each.count(b"v") >= len(VALUE)
 
-    gc.collect()
     objects = gc.get_objects()
     cached = {id(each.values) for each in objects if type(each) is TreePage}
     others = (each for each in objects if id(each) not in cached)
@@ -72,19 +74,40 @@ async def test_the_pages_of_all_databases_count_and_keep_to_their_part():
 
 
 @virtual()
+async def test_an_idle_database_gives_up_pages_when_records_take_the_budget():
+    async with ordered(1, memory_max_bytes=64 * MIB) as (cluster, connect):
+        link = await connect("n1")
+        for number in range(18):
+            await ask(link, "SET", f"key{number}", VALUE)
+        assert metric(cluster, "client_memory_bytes") > 15 * MIB
+        async with cluster.client() as cache:
+            for number in range(50):
+                await cache.set(f"key{number}", VALUE)
+        await trio.sleep(2)
+        share = metric(cluster, "client_memory_limit_bytes") // 8
+        assert 7 * MIB < metric(cluster, "client_memory_bytes") <= share < 10 * MIB
+
+
+@virtual()
 async def test_large_commands_of_several_nodes_take_turns_and_leave_nothing_behind(monkeypatch):
     async def write_and_read(link):
         assert await ask(link, "SET", "key", VALUE) == "OK"
         assert await ask(link, "GET", "key") == VALUE
 
+    monkeypatch.setattr(ordered_actor, "OrderedLimits", partial(OrderedLimits, slice_steps=100))
     monkeypatch.setattr(storing, "PART_BYTES_MAX", 300_000)
     async with ordered(3, client_memory_max_bytes=8 * MIB) as (cluster, connect):
         for database in DATABASES[:6]:  # each node sends to leaders at both others
             await ask(await connect(f"n{database % 3 + 1}", database), "SET", "a", "1")
         links = [await connect(f"n{x // 2 % 3 + 1}", x) for x in DATABASES[:6]]
-        await for_each(links, write_and_read)
-        await trio.sleep(1)
-        assert holders_of_values() == []
+        gc.collect()
+        gc.disable()  # a busy node seldom collects cycles
+        try:
+            await for_each(links, write_and_read)
+            await trio.sleep(1)
+            assert holders_of_values() == []
+        finally:
+            gc.enable()
         assert counted(cluster, "memory_waits_total")
         assert max(metric(cluster, "client_memory_bytes", x) for x in cluster.names) < MIB
 
