@@ -209,12 +209,12 @@ class Checkpoints(LoadedTree):
                 flows.lines.append(("warning", f"pages cannot be written now: {error}"))
 
     def follow_budget(self) -> Flow[None]:
-        """Trim the cache of an idle database. One that is busy does so after each commit."""
+        """Trim the cache between commits, too: a database may be idle, or wait for its turn."""
         while True:
             while self._counted_bytes <= CACHE_BYTES_MIN:
                 yield inf
             yield from self._flows.sleep(SHRINK_S)
-            if not (self.is_in_use or self.is_running or self._loaders):
+            if self.is_in_use or not (self.is_running or self._loaders):  # these keep their turn
                 self.trim()
 
     def _checkpoint(self) -> Flow[None]:
