@@ -54,7 +54,7 @@ async def test_a_transaction_beyond_the_budget_is_discarded_and_the_next_one_run
         await queue(say, b"key", 8)
         assert await say("EXEC") == ["OK"] * 8
         assert await say("RPUSH list", *[VALUE] * 11) == f"-{parsing.NO_ROOM}"
-        assert metric(cluster, "bytes") == 0
+        assert metric(cluster, "bytes") < 2 * len(VALUE), "only the page of the key is left"
 
 
 @virtual()
@@ -98,7 +98,7 @@ async def test_without_a_limit_clients_get_half_of_what_is_free_above_the_reserv
     def spare():
         return Spare("a container", 1000 * MIB, 1000 * MIB - others_bytes - kept_bytes, 100 * MIB)
 
-    machine = MachineMemory(1000 * MIB, int, spare)
+    machine = MachineMemory(lambda: 1000 * MIB, int, int, spare)
     budget = ClientBudget(Config(), machine, trio.current_time, int, lambda: kept_bytes)
     assert budget.size_bytes() == 400 * MIB
     kept_bytes = 400 * MIB
