@@ -136,11 +136,7 @@ class Evictor:
         self._draw: Final = VictimSampler(
             table, popularity, rng, registers.may_evict, registers.under_way
         )
-        self._look_from: Final = memory_limit.bytes_max * LOOK_FORTIETHS // 40
-        self._low: Final = memory_limit.bytes_max * LOW_FORTIETHS // 40
-        self._start_at: Final = memory_limit.bytes_max * START_FORTIETHS // 40
-        self._high: Final = memory_limit.bytes_max * HIGH_FORTIETHS // 40
-        self._markers_max: Final = memory_limit.bytes_max // MARKERS_SHARE // MARKER_BYTES
+        self._follow_limit()
         self.forgotten = 0
         """How many markers were dropped."""
         self._next_partition = 0
@@ -155,6 +151,15 @@ class Evictor:
         self._own: list[int] = []
         self._others: list[int] = []
 
+    def _follow_limit(self) -> None:
+        """Derive the levels of eviction from the limit, which follows a resized container."""
+        bytes_max = self._registers.bytes_max = self._memory_limit.bytes_max
+        self._look_from = bytes_max * LOOK_FORTIETHS // 40
+        self._low = bytes_max * LOW_FORTIETHS // 40
+        self._start_at = bytes_max * START_FORTIETHS // 40
+        self._high = bytes_max * HIGH_FORTIETHS // 40
+        self._markers_max = bytes_max // MARKERS_SHARE // MARKER_BYTES
+
     @property
     def evicted(self) -> int:
         """How many records this node decided to evict."""
@@ -168,6 +173,8 @@ class Evictor:
     def is_due(self) -> bool:
         """Whether `step` may have something to do now; a cheap check."""
         memory_limit = self._memory_limit
+        if memory_limit.bytes_max != self._registers.bytes_max:
+            self._follow_limit()
         table = self._table
         wants = self._quota or memory_limit.wanted or memory_limit.missing or table.queued_markers
         held = memory_limit.held_bytes

@@ -71,7 +71,7 @@ class RegisterEvictions:
         """
         self._context: Final = context
         self._table: Final = table
-        self._bytes_max: Final = bytes_max
+        self.bytes_max = bytes_max
         self._end: Final = end
         self.under_way: Final[dict[bytes, float]] = {}
         self._share = 0.0
@@ -89,7 +89,7 @@ class RegisterEvictions:
 
     @property
     def _reserve_bytes(self) -> int:
-        return int(self._share * self._bytes_max) // RESERVE_SHARE
+        return int(self._share * self.bytes_max) // RESERVE_SHARE
 
     @property
     def _uncounted_room_bytes(self) -> int:

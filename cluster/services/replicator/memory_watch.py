@@ -69,6 +69,7 @@ class MemoryWatch:
             self._warn_early(spare)
             self.look_at = context.now + pause_s(spare)
         else:
+            limit.resize(machine.memory_max())
             self._count_waste(limit, machine.resident_bytes())
             self.look_at = context.now + LOOK_S
 

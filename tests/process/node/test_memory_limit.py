@@ -78,3 +78,27 @@ async def test_a_full_node_takes_writes_again_when_its_limit_is_raised():
             keys, refusal = await trio.to_thread.run_sync(fill, client, "new")
         assert len(keys) > 150
         assert "left of the limit of ulimit -d, 400 MiB" in refusal
+
+
+async def test_a_derived_limit_for_records_follows_the_container():
+    def write(prefix, count):
+        for number in range(count):
+            client.set(f"{prefix}{number}", VALUE)
+
+    def memory_mib(name):
+        return client.info("memory")[name] >> 20
+
+    command = sys.executable, "-c", LIMITED
+    options = "--resp", "127.0.0.1:0", "--eviction", "lfu"
+    async with launch_cluster(1, command=command, options=options) as cluster:
+        (node,) = cluster.nodes
+        with redis.Redis(*parse_address(node.resp), socket_timeout=60) as client:
+            assert memory_mib("maxmemory") == 66
+            await limit_to(node, 500)
+            await trio.to_thread.run_sync(write, "old", 600)
+            assert (memory_mib("maxmemory"), client.dbsize()) == (200, 600)
+            await limit_to(node, 350)
+            await until(lambda: memory_mib("used_memory") < 100)
+            await trio.to_thread.run_sync(write, "new", 100)
+            assert memory_mib("maxmemory") == 100
+            assert 400 < client.dbsize() < 525

@@ -83,12 +83,8 @@ class MemoryLimit:
             bytes_max: the limit, above 0; in terms of `RecordTable.held_bytes`.
             evicts: whether the node evicts records when the limit is reached.
         """
-        assert bytes_max > 0, "without a limit there is no need for a room"
         self._table: Final = table
-        self.bytes_max = bytes_max
-        self.hard_max = bytes_max * HARD_TENTHS // 10
-        self.begins_max: Final = bytes_max * BEGINS_FORTIETHS // 40
-        """Bytes above which a node that evicts lets clients' writes wait (`backlog`)."""
+        self.resize(bytes_max)
         self.evicts: Final = evicts
         self.has_victims = evicts
         """False if the node may not evict, or is above `bytes_max` and finds nothing to evict."""
@@ -102,6 +98,14 @@ class MemoryLimit:
         """Bytes of the limit that are left unused; see `sizing.wasted_bytes`."""
         self.begun = 0
         """Bytes that the admitted writes need that are not in the table yet."""
+
+    def resize(self, bytes_max: int) -> None:
+        """Set the limits. A `--memory-max` that is derived from the container's may change."""
+        assert bytes_max > 0, "without a limit there is no need for a room"
+        self.bytes_max = bytes_max
+        self.hard_max = bytes_max * HARD_TENTHS // 10
+        self.begins_max = bytes_max * BEGINS_FORTIETHS // 40
+        """Bytes above which a node that evicts lets clients' writes wait (`backlog`)."""
 
     @property
     def held_bytes(self) -> int:
