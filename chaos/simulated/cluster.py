@@ -320,6 +320,7 @@ class SimulatedCluster:
             replication_factor=config.replication_factor,
             warn=logger.bind(node=config.node_id).error,
             evicts_above=config.evicts_above,
+            uncounted_bytes_max=config.tombstone_max_bytes,
         )
 
     def _make(

@@ -264,6 +264,7 @@ async def _load(config: Config, directory: Directory) -> LoadedJournal:
             replication_factor=config.replication_factor,
             warn=partial(logger.error, "{}"),
             evicts_above=config.evicts_above,
+            uncounted_bytes_max=config.tombstone_max_bytes,
         )
     except OSError as error:
         text = f"--data-dir: cannot read the journal in {config.data_dir}: {error.strerror}"

@@ -28,8 +28,10 @@ PROTOCOL_VERSION: Final = 1
 
 REQUEST_TAG_MAX: Final = 18
 """The highest tag of client requests that this release knows."""
-PEER_TAG_MAX: Final = 93
-"""The same for messages between nodes."""
+POPULAR_KEYS_TAG: Final = 94
+"""The tag of a message between nodes that release 0.4.0 does not know."""
+PEER_TAG_MAX: Final = 94
+"""The highest tag of messages between nodes that this release knows."""
 
 NONCE_BYTES: Final = 32
 

@@ -22,6 +22,7 @@ from cluster.core.messages import operations as op
 from cluster.core.messages import paxos as register
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.ordered import OrderedPart
+from cluster.core.messages.popularity import PopularKeys
 from cluster.core.ring import messages as ring
 from cluster.core.transfer.source import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.wire.client_messages import (
@@ -69,6 +70,7 @@ NODE_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
         91: OrderedPart,
         92: Published,
         93: PublishedReply,
+        94: PopularKeys,
     }
 )
 """Types of the messages that only nodes exchange, by their tags on the wire."""

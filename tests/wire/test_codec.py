@@ -96,6 +96,7 @@ def test_tags_and_fields_are_part_of_the_protocol():
         91: "OrderedPart",
         92: "Published",
         93: "PublishedReply",
+        94: "PopularKeys",
     }  # fmt: skip
 
 

@@ -17,11 +17,9 @@ from cluster.cli.shell import Shell
 from cluster.cli.terminal.progress import Show
 from cluster.client.control.key_listing import Control, KeyListing, ListedPage
 from cluster.client.control.owner_poll import OwnerPoll
-from cluster.client.methods.loading.loads import LOADING_SUFFIX
-from cluster.client.methods.lock import LOCK_SUFFIX
 from cluster.core.journal.frames import Damage, Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.storage.record import is_lease, is_visible
+from cluster.core.storage.record import LEASE_SUFFIXES, is_lease, is_visible
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.own_client import ClientStore
 from cluster.services.journal.exports import PART_BYTES, check_start, parts_of
@@ -30,8 +28,6 @@ KEYS_FIRST: Final = 16
 """Keys that are read first, while it is unknown how large values are."""
 FEWER: Final = 8
 """By how much fewer keys are read together after an error: it may have been a timeout."""
-LEASE_SUFFIXES: Final = (LOCK_SUFFIX, LOADING_SUFFIX)
-"""The endings of the keys that clients lease. Values of other keys may only look like leases."""
 
 
 def is_lock(key: bytes, record: bytes) -> bool:

@@ -26,7 +26,7 @@ from cluster.client.control.key_listing import Control
 from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.journal.frames import Damage
-from cluster.core.messages.operations import AtomicKind
+from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.ordered.pieces import name_of
 from cluster.core.replication.admission import TTL_MS_MAX
 from cluster.core.storage import record as rec
@@ -263,8 +263,10 @@ class Importer:
         left_ms = min(max(1, expiry_ms - self.wall_ms()), TTL_MS_MAX)
         ttl_ms = expiry_ms and (rec.FIXED_EXPIRY + expiry_ms if self._is_exact else left_ms)
         if self._skip_existing:
-            kind = AtomicKind.ADD
-            return AtomicOperation(Level.LINEARIZABLE, deadline, keys, kind, bodies, ttl_ms=ttl_ms)
+            kind, conditions = AtomicKind.ADD, [NO_LOCK] * len(keys)
+            return AtomicOperation(
+                Level.LINEARIZABLE, deadline, keys, kind, bodies, conditions, ttl_ms
+            )
         return WriteOperation(Level.QUORUM, deadline, keys, bodies, ttl_ms)
 
     def _stored(self, key: bytes, outcome: Any) -> bool:

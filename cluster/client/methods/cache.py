@@ -20,7 +20,7 @@ from cluster.client.methods.atomic import AtomicCache
 from cluster.client.methods.calls import one_call, single
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.loading.load_request import Loading
-from cluster.client.methods.lock import LOCK_SUFFIX, Lock, LockBlock, hold
+from cluster.client.methods.lock import Lock, LockBlock, hold
 from cluster.client.methods.lock_line import LockLine, place_key
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.values import (
@@ -31,6 +31,7 @@ from cluster.client.values import (
     encode_key,
     seconds_of,
 )
+from cluster.core.storage.record import LOCK_SUFFIX
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError
 

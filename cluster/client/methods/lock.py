@@ -38,11 +38,6 @@ from cluster.errors import ClusterError, Contended, LockLost, WrongContext
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
 
-LOCK_SUFFIX: Final = b":lock"
-"""Added to a lock's name to make its key. So the lock does not touch a value stored under that
-name, and has the same prefix.
-"""
-
 
 @attrs.frozen
 class Lock:

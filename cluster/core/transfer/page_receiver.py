@@ -25,6 +25,7 @@ from cluster.core.values import (
     CoreError,
     NodeId,
     check_key,
+    hash_of,
     partition_of,
     partition_shift,
 )
@@ -96,7 +97,7 @@ class PageReceiver:
             self._table.recover_retired(key, retired)
         if isinstance(self._table, EvictingTable):
             self._table.queue_markers(page.keys, page.records, lost)
-            self._table.popularity.learn(page.keys, page.uses)
+            self._table.popularity.learn(map(hash_of, page.keys), page.uses)
             self._take_watermarks(self._table, sender, page)
 
     def _take_watermarks(self, table: EvictingTable, sender: NodeId, page: TransferReply) -> None:

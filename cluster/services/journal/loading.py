@@ -66,6 +66,7 @@ async def load_journal(
     replication_factor: int,
     warn: Callable[[str], object],
     evicts_above: int = 0,
+    uncounted_bytes_max: int = 0,
 ) -> LoadedJournal:
     """Read all segments of a node's journal.
 
@@ -77,6 +78,7 @@ async def load_journal(
         replication_factor: number of owners of a partition in its ring.
         warn: called with a line about damaged segments.
         evicts_above: `--memory-max` of a node that evicts; 0: all records are loaded.
+        uncounted_bytes_max: memory of markers that does not count for that limit.
 
     Raises:
         ConfigError: the journal is not one of this node, or a later release has written it.
@@ -87,7 +89,7 @@ async def load_journal(
     upkeep.set_aside_bytes = await files.set_aside_bytes()
     if not sizes:
         return LoadedJournal(ledger, upkeep, files)
-    limit = LoadedLimit(partitions, evicts_above) if evicts_above else None
+    limit = LoadedLimit(partitions, evicts_above, uncounted_bytes_max) if evicts_above else None
     numbers = [number for number, _ in sizes]
     check = partial(_check, cluster=cluster, node_id=node_id, partitions=partitions)
     while True:

@@ -27,6 +27,7 @@ from cluster.core.messages.paxos import (
     RegisterPrepare,
     RegisterPromise,
 )
+from cluster.core.messages.popularity import PopularKeys
 from cluster.core.owners.known_boots import BootRows
 from cluster.core.storage.counting import KeyCount, KeySelection
 from cluster.core.telemetry.slow_requests import SlowRequest
@@ -40,7 +41,7 @@ RecoveryMessage: TypeAlias = TransferRead | WarmBits | WarmBitsHeard
 RegisterMessage: TypeAlias = RegisterPrepare | RegisterPromise | RegisterAccept | RegisterAccepted
 RepairMessage: TypeAlias = DigestRequest | RecordsRequest | DirectMissed
 PeerMessage: TypeAlias = (
-    ReplicaRequest | ReplicaReply | RegisterMessage | RepairMessage | RecoveryMessage
+    ReplicaRequest | ReplicaReply | RegisterMessage | RepairMessage | RecoveryMessage | PopularKeys
 )
 
 

@@ -30,6 +30,7 @@ from cluster.services.replicator.messaging.client_frames import ClientFrames
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox
 from cluster.services.replicator.messaging.peer_frames import PeerFrames
+from cluster.services.replicator.messaging.popularity_reports import PopularityReports
 from cluster.services.replicator.messaging.readiness import Readiness
 from cluster.services.replicator.messaging.ring_follower import RingFollower
 from cluster.services.replicator.messaging.timers import ReplicatorTimers
@@ -55,7 +56,8 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     readiness = Readiness(coordinator, voting, options.on_serving)
     recovering = CopyRecovery(node, dispatcher, mail, on_change=readiness.check, journal=ledger)
     digests = DigestAnswers(node, context, mail, voting, options)
-    timers = ReplicatorTimers(node, coordinator, memory, recovering)
+    popular = PopularityReports(node, context, mail)
+    timers = ReplicatorTimers(node, coordinator, memory, popular, recovering)
 
     # These parts send the output, and measure it.
     pushes = Pushes(
@@ -100,6 +102,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
         digests=digests,
         recovering=recovering,
         readiness=readiness,
+        popular=popular,
         spans=spans,
     )
     ring = RingFollower(coordinator, mail, digests, recovering, readiness, journal)
@@ -117,7 +120,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
         GetSlowRequests: lambda ctx, _: ctx.reply(metrics.slow.slowest(context.wall_ms)),
         SlowRequest: lambda _, call: metrics.slow.add(call),
     }
-    for part in (peers, ring, timers, digests, recovering, queries, followers):
+    for part in (peers, ring, timers, digests, recovering, popular, queries, followers):
         assert handlers.keys().isdisjoint(part.handlers), "each message has one handler"
         handlers.update(part.handlers)
     if journal is None:

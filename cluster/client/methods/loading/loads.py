@@ -37,16 +37,12 @@ from cluster.client.methods.loading.turns import Failed, Loaded, LoadTurns, Turn
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.client.values import expires_at
-from cluster.core.storage import record as rec
-from cluster.core.storage.record import body_of
+from cluster.core.storage.record import LOADING_SUFFIX, body_of
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Contended, StoreFull
 
 if TYPE_CHECKING:
     from cluster.client.methods.calls import Calls
-
-LOADING_SUFFIX: Final = rec.LOADING_SUFFIX
-"""Added to the key of a value to make the key of its lease."""
 
 VAIN_LOADS_MAX: Final = 2
 """How many loaders that store no value a caller waits for."""

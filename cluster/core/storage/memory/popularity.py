@@ -12,11 +12,15 @@ Policy", ACM Transactions on Storage 13, 2017), with two differences:
 * **Ageing is incremental.** A few counters are halved whenever keys are counted. Halving all at
   once would block the event loop if the table is large.
 
+Other owners see other uses of a key. So a key is noted as **risen** whenever its count reaches a
+power of two, and they are told. Ageing lets a key that stays popular rise again and again.
+
 The sketch takes `_ROWS` bytes for each counter of a row, and no memory for each key. It reads no
 clock, has no randomness, and decides nothing.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from itertools import islice
 from typing import Final
 
 from cluster.core.values import hash_of
@@ -27,7 +31,12 @@ NOTED_MAX: Final = 1024
 SAMPLED: Final = 3
 """One use in this many is counted."""
 
+RISEN_MAX: Final = 10_000
+"""Most risen keys that wait for their report. Further ones wait until they rise again."""
+
 _COUNT_MAX: Final = 255
+_STEPS: Final = frozenset(1 << bits for bits in range(1, 8))
+"""The counts at which a key has risen. A count of 1 may come from its write alone."""
 _HALVES: Final = bytes(count >> 1 for count in range(_COUNT_MAX + 1))
 _ROW_SHIFT: Final = 32
 
@@ -41,7 +50,17 @@ PACE_MAX: Final = 1024
 class Popularity:
     """A count-min sketch of how often keys are used; see the module."""
 
-    __slots__ = ("_aged_to", "_first", "_mask", "_offset", "_owed", "_pace", "_second", "noted")
+    __slots__ = (
+        "_aged_to",
+        "_first",
+        "_mask",
+        "_offset",
+        "_owed",
+        "_pace",
+        "_second",
+        "noted",
+        "risen",
+    )
 
     def __init__(self, counters: int) -> None:
         """Create the counters.
@@ -62,6 +81,8 @@ class Popularity:
         self._offset = 0
         self.noted: list[bytes] = []
         """Keys that were used and are not counted yet."""
+        self.risen: Final[dict[int, int]] = {}
+        """The counts of the keys that have risen and are not reported yet, by hash."""
 
     def age_for(self, keys: int) -> None:
         """Age at the pace for a cache that is full with so many keys.
@@ -95,16 +116,20 @@ class Popularity:
         second = self._second[(hashed >> _ROW_SHIFT) & mask]
         return min(first, second)
 
-    def learn(self, keys: Sequence[bytes], uses: bytes) -> None:
+    def take_risen(self, most: int) -> dict[int, int]:
+        """Count the noted uses, and take the counts of so many risen keys at most, by hash."""
+        self.count_noted()
+        return {each: self.risen.pop(each) for each in list(islice(self.risen, most))}
+
+    def learn(self, hashes: Iterable[int], uses: bytes) -> None:
         """Raise keys to the popularity that they have at another node.
 
         Args:
-            keys: the keys.
+            hashes: the hashes of the keys.
             uses: one byte for each key; it may be shorter, then nothing is known of the last keys.
         """
         mask = self._mask
-        for key, count in zip(keys, uses, strict=False):
-            hashed = hash_of(key)
+        for hashed, count in zip(hashes, uses, strict=False):
             for row, at in ((self._first, hashed), (self._second, hashed >> _ROW_SHIFT)):
                 row[at & mask] = max(row[at & mask], count)
 
@@ -113,13 +138,15 @@ class Popularity:
         for hashed in map(hash_of, keys):
             at_1, at_2 = hashed & mask, (hashed >> _ROW_SHIFT) & mask
             first, second = row_1[at_1], row_2[at_2]
-            if first <= second:
-                if first < _COUNT_MAX:
-                    row_1[at_1] = first + 1
-                    if first == second:
-                        row_2[at_2] = second + 1
-            else:
-                row_2[at_2] = second + 1
+            count = (first if first < second else second) + 1  # noqa: FURB136 - min() is slower
+            if count > _COUNT_MAX:
+                continue
+            if first < count:
+                row_1[at_1] = count
+            if second < count:
+                row_2[at_2] = count
+            if count in _STEPS and len(self.risen) < RISEN_MAX:
+                self.risen[hashed] = count
         self._age(len(keys))
 
     def _age(self, uses: int) -> None:

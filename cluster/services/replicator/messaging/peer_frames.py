@@ -14,6 +14,7 @@ from cluster.core.messages.paxos import (
     RegisterAccepted,
     RegisterPromise,
 )
+from cluster.core.messages.popularity import PopularKeys
 from cluster.core.replication.context import NodeRequest
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import (
@@ -27,6 +28,7 @@ from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox, outcome_of
+from cluster.services.replicator.messaging.popularity_reports import PopularityReports
 from cluster.services.replicator.messaging.readiness import Readiness
 from cluster.services.replicator.request_spans import RequestSpans
 
@@ -46,6 +48,7 @@ class PeerFrames:
         digests: DigestAnswers,
         recovering: CopyRecovery,
         readiness: Readiness,
+        popular: PopularityReports,
         spans: RequestSpans | None,
     ) -> None:
         self._node: Final = node
@@ -56,6 +59,7 @@ class PeerFrames:
         self._digests: Final = digests
         self._recovering: Final = recovering
         self._readiness: Final = readiness
+        self._popular: Final = popular
         self._spans: Final = spans
         self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
             PeerBatch: self._on_frame,
@@ -86,6 +90,8 @@ class PeerFrames:
             elif isinstance(message, RecoveryMessage):
                 for answer in self._recovering.on_peer(ctx, batch, message, same_ring=same_ring):
                     self._mail.answer(sender, answer)
+            elif isinstance(message, PopularKeys):
+                self._popular.take(message)
             else:
                 self._serve_round(ctx, sender, message, same_ring=same_ring)
 
@@ -115,12 +121,14 @@ class PeerFrames:
     def _on_peer_up(self, _ctx: Context[Any], message: PeerUp) -> None:
         """Use the link to a peer that has become reachable; it may complete a quorum."""
         self._mail.links[message.node_id] = message.link
+        self._popular.peer_up(message)
         self._dispatcher.peer_up(message.node_id, message.boot)
         self._readiness.check()
 
     def _on_peer_down(self, _ctx: Context[Any], message: PeerDown) -> None:
         """Stop sending to a peer that is no longer reachable."""
         self._mail.links.pop(message.node_id, None)
+        self._popular.peer_down(message.node_id)
         self._dispatcher.peer_down(message.node_id)
 
     def _on_peers_reset(self, _ctx: Context[Any], _: PeersReset) -> None:

@@ -11,6 +11,7 @@ from cluster.services.messages.failure_detector import ProbeNow
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.replicator.memory_manager import MemoryManager
+from cluster.services.replicator.messaging.popularity_reports import PopularityReports
 
 EXPIRE_INTERVAL_S: Final = 0.5
 EXPIRE_INTERVAL_MAX_S: Final = 5.0
@@ -46,11 +47,13 @@ class ReplicatorTimers:
         node: NodeContext,
         coordinator: Coordinator,
         memory: MemoryManager,
+        popular: PopularityReports,
         recovering: CopyRecovery,
     ) -> None:
         self._node: Final = node
         self._coordinator: Final = coordinator
         self._memory: Final = memory
+        self._popular: Final = popular
         self._recovering: Final = recovering
         self._context: Final = coordinator.context
         self._table: Final = coordinator.context.table
@@ -73,6 +76,7 @@ class ReplicatorTimers:
             ctx.set_timer("tick", wanted - self._context.now + late_s, _TICK)
         if self._memory.evictor is not None:
             self._memory.arm(ctx)
+            self._popular.arm(ctx)
         if self._table.expiring and not self._is_sweep_planned:
             self._plan_sweep(ctx, EXPIRE_INTERVAL_S)
 

@@ -9,6 +9,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import NOTED_MAX, SAMPLED, USES_PER_KEY, Popularity
 from cluster.core.storage.record import make
 from cluster.core.storage.table import RecordTable
+from cluster.core.values import hash_of
 from tests.measure.eviction import hits_of_lfu, hits_of_lru, loop, scan, zipf
 
 KEYS = [b"key %d" % number for number in range(20)]
@@ -60,10 +61,10 @@ def test_popularity_learned_from_another_node_only_raises_local_counts():
     for times, key in enumerate(KEYS):
         used(source, key, times)
     used(popularity, KEYS[0], 5)
-    popularity.learn(KEYS, bytes(map(source.of, KEYS)))
+    popularity.learn(map(hash_of, KEYS), bytes(map(source.of, KEYS)))
     assert popularity.of(KEYS[0]) >= 5, "it has counted that itself"
     assert all(popularity.of(key) >= source.of(key) for key in KEYS)
-    popularity.learn(KEYS, b"")
+    popularity.learn(map(hash_of, KEYS), b"")
 
 
 def test_counts_end_at_a_bound():
@@ -117,3 +118,11 @@ def test_the_figures_for_which_it_was_chosen_hold():
     trace = list(zipf(rng, count))
     lfu, lru = hits_of_lfu(trace, random.Random(8)), hits_of_lru(trace, random.Random(8))
     assert lfu > 0.98 * lru
+
+
+def test_a_key_is_reported_whenever_its_count_doubles():
+    popularity, reported = Popularity(1 << 16), []
+    for _ in range(3 * 100):
+        popularity.note([b"read"])
+        reported += popularity.take_risen(10).items()
+    assert reported == [(hash_of(b"read"), count) for count in (2, 4, 8, 16, 32, 64)]
