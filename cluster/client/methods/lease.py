@@ -214,6 +214,10 @@ class Lease:
         self._in_doubt = False
         return True
 
+    def assume_marked(self) -> None:
+        """Go on as if a waiter had marked the lease. This saves the request that would find out."""
+        self._version = b""
+
     async def leave(self) -> None:
         """Release the lease unless that was done, so that no client waits for an unused lease.
 

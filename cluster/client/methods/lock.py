@@ -111,6 +111,8 @@ async def hold(
         with one_call(driver, "lock"):
             await _take(lease, line, new_waiting())
         line.leave_soon()
+        if line.has_met_others:
+            lease.assume_marked()
         assert lease.token is not None, "it was taken"
         with driver.new_block() as block:
             async with lease.held(on_loss=block.cancel, has_waiter=line.has_waiter):

@@ -123,7 +123,7 @@ class LockLine:
         """The reading of the nodes' clock from which the number was drawn."""
         self._place = _Place.UNKNOWN
         self._joins_at = inf
-        self._has_met_others = False
+        self.has_met_others = False
         """Whether this waiter has stood behind another one. More are then likely to follow it."""
         self._may_be_first = False
         """Whether the first place may hold this waiter's number."""
@@ -137,7 +137,7 @@ class LockLine:
         Raises:
             ClusterError: no answer came within the time limit.
         """
-        return self._has_met_others or await self._read(self._key, limit_s) is not None
+        return self.has_met_others or await self._read(self._key, limit_s) is not None
 
     async def try_take(self, lease: Lease, waiting: Waiting) -> bool:
         """Take the lock if it is this caller's turn; returns whether it has the lock now.
@@ -166,7 +166,7 @@ class LockLine:
         """Return the seconds until the first waiter's next attempt; None for other callers."""
         if self._place is not _Place.FIRST:
             return None
-        share = PAUSE_SHARE_IN_LINE if self._has_met_others else PAUSE_SHARE_ALONE
+        share = PAUSE_SHARE_IN_LINE if self.has_met_others else PAUSE_SHARE_ALONE
         since_mark_s = self._driver.now() - self._marked_at
         return min(PAUSE_MIN_S + share * since_mark_s, PAUSE_MAX_S)
 
@@ -220,7 +220,7 @@ class LockLine:
             self._place = _Place.FIRST
         elif other is not None and is_lease(other):
             self._place = _Place.BEHIND
-            self._has_met_others = True
+            self.has_met_others = True
 
     async def _write_place(self, expected: bytes) -> tuple[bool, bytes | None]:
         """Write this waiter's number in place of another one, or with empty bytes of none.

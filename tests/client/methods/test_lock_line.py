@@ -211,6 +211,19 @@ async def test_a_lock_with_a_line_is_hardly_unused(town, block_s):
     assert max(waits.values()) < 4 * block_s * 1.15
 
 
+@in_time
+async def test_a_holder_that_has_stood_behind_others_hands_over_with_one_request(town):
+    async with town.client("a") as cache:
+        await cache.add(LOCK, "0123456789abcdef", ttl=1)
+        await cache.add(PLACE, "0" * 15 + "1", ttl=1)
+        async with cache.lock("job"):
+            await trio.sleep(0.1)
+            before = kinds(town)
+        assert kinds(town) - before == {"REPLACE": 1}
+        assert not town.requests(Read)
+        assert await cache.get(LOCK) == "0" * 16
+
+
 @in_time_with((False, 55), (True, 110))
 async def test_the_first_waiter_asks_ever_more_rarely(town, has_met_others, requests_max):
     async with town.client("a") as cache:
