@@ -45,7 +45,7 @@ LEVELS: Final = (Consistency.ONE, Consistency.QUORUM, Consistency.ALL)
 LOCKS: Final = [f"held:{number}" for number in range(4)]
 REDIS_LOCKS: Final = [f"job:{number}" for number in range(8)]
 LOCK_TTL_S: Final = 600
-"""It outlasts the trial, which takes a minute if each write waits for a disk."""
+"""It outlasts the trial, which can take a minute on nodes with disks."""
 FIRST_READS: Final = 30
 """Reads of each session before the first page of the trial; one more follows each page."""
 TURNOVER: Final = 1.5
