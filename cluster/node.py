@@ -64,8 +64,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     with output_in_threads():
         try:
             given, files = sys.argv[1:] if arguments is None else arguments, list[str]()
-            memory = SystemMemory()
-            limit = memory.container
+            limit = SystemMemory().container
             config = load(given, os.environ, on_file=files.append, container_bytes=limit.size_bytes)
             set_up_logging(config)
             if config.otlp is not None:
@@ -75,7 +74,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             doubts = (config.doubt(), config.openness(), config.plainness(), misfit, *exposed)
             for doubt in filter(None, doubts):
                 logger.warning("{}", doubt)
-            return trio.run(serve, config, memory, clock=MachineClock())
+            return trio.run(serve, config, clock=MachineClock())
         except ConfigError as error:
             print(f"hypercache: {error}", file=sys.stderr)  # noqa: T201 - there is no log yet
             return EXIT_USAGE
@@ -84,10 +83,11 @@ def main(arguments: Sequence[str] | None = None) -> int:
             return EXIT_FAILED
 
 
-async def serve(config: Config, memory: SystemMemory) -> int:
+async def serve(config: Config) -> int:
     """Run one node in this process until a signal stops it. Returns the exit code."""
     threading.Thread(target=use_huge_pages, name="huge pages", daemon=True).start()
     # Signals still end the process immediately here, since looking up a name may take long.
+    memory = SystemMemory()
     boots = await Boots.open(config, make_budget(), memory.for_node(config.memory_max_in))
     with contextlib.closing(boots), receive_signals() as signals:
         node = await boots.run(partial(_as_process, boots, signals, memory))
