@@ -12,7 +12,12 @@ from cluster.environment import random_stream
 from cluster.errors import ClusterError
 
 NODES = 3
-OPTIONS = {"memory_max_bytes": 65_536, "value_max_bytes": 4_096, "virtual_nodes": 256}
+OPTIONS = {
+    "memory_max_bytes": 65_536,
+    "tombstone_max_bytes": 0,  # so that markers take room, and become watermarks
+    "value_max_bytes": 4_096,
+    "virtual_nodes": 256,
+}
 KEYS = 200
 HOT = 20
 CLIENTS = 4
