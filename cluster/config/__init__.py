@@ -198,6 +198,7 @@ class Config(
         from cluster.parsing.converter import plain  # noqa: PLC0415 - as in `load`
 
         shown: dict[str, Any] = plain(self)
+        del shown["is_memory_max_derived"]  # it is no option
         return shown
 
 

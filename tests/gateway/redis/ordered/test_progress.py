@@ -51,7 +51,7 @@ async def test_a_cut_link_leaves_one_leader(cuts):
         cluster.network.faults.clear()
         await cluster.wait_reachable(*cluster.names)
         await say(two, "INCR n")
-        await trio.sleep(2)
+        await trio.sleep(4)  # a probe in each second finds the direct link
         relayed = counted(cluster, "relayed_total")
         await say(two, "INCR n")
         assert counted(cluster, "relayed_total") == relayed > 0

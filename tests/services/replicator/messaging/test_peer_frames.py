@@ -38,6 +38,7 @@ class Peers:
             digests=self.parts.digests,
             recovering=self.parts.recovering,
             readiness=self.parts.readiness,
+            popular=Mock(),
             spans=None,
         )
 

@@ -4,11 +4,19 @@ from cluster.services.replicator.messaging.readiness import Readiness
 
 
 def test_a_node_reports_once_that_it_has_quorums_and_copies():
-    coordinator = SimpleNamespace()
+    settings = SimpleNamespace(node_id="n1")
+    coordinator = SimpleNamespace(context=SimpleNamespace(settings=settings))
     voting = SimpleNamespace()
     reports = []
     readiness = Readiness(coordinator, voting, lambda: reports.append("serving"))
-    for has_quorums, missing, expected in [(True, 1, 0), (False, 0, 0), (True, 0, 1), (True, 0, 1)]:
+    for has_quorums, missing, void, expected in [
+        (True, 1, (), 0),
+        (False, 0, (), 0),
+        (True, 0, ("n1",), 0),
+        (True, 0, ("n2",), 1),
+        (True, 0, (), 1),
+    ]:
+        coordinator.view = SimpleNamespace(void=void)
         coordinator.serving = has_quorums
         voting.recovering_bits = missing
         readiness.check()

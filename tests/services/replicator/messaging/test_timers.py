@@ -15,7 +15,7 @@ class World:
         self.recovering = SimpleNamespace(is_clock_trusted=False)
         node = SimpleNamespace(environment=SimpleNamespace(buggify=lambda _: False))
         memory = SimpleNamespace(evictor=None, expired=lambda _: None)
-        self.timers = ReplicatorTimers(node, self.coordinator, memory, self.recovering)
+        self.timers = ReplicatorTimers(node, self.coordinator, memory, None, self.recovering)
 
     def set_timer(self, name, wait_s, message):
         self.waits.append(wait_s)
