@@ -33,7 +33,6 @@ from cluster.gateway.redis.actor import RedisActor
 from cluster.gateway.redis.command_log import CommandLog
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
-from cluster.gateway.redis.large_transactions import LargeTransactions
 from cluster.gateway.redis.lua.bridge import ScriptLimits
 from cluster.gateway.redis.ordered import OrderedAccess
 from cluster.gateway.redis.port import RespPort
@@ -213,13 +212,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
         access_control=wiring.access_control,
         publisher=publisher,
         scripts=scripts,
-        ordered=OrderedAccess(
-            wiring.node,
-            scripts,
-            publisher,
-            config.resp_redeliver,
-            LargeTransactions(wiring.budget_access("resp"), config.value_max_bytes),
-        ),
+        ordered=OrderedAccess(wiring.node, scripts, publisher, config.resp_redeliver),
         reports=Reports(
             store,
             CommandLog(wiring.node),

@@ -96,7 +96,7 @@ def ordered_spec(
         lambda: OrderedActor(
             wiring.node,
             limits,
-            wiring.budget_access("ordered"),
+            wiring.budget_access(),
             run_lua,
             partial(list_keys, wiring.node),
             has_port=bool(config.resp_addresses),

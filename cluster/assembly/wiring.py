@@ -1,7 +1,7 @@
 """The parts that all actors of a node share: options, environment, and refs to each other."""
 
 from collections.abc import Callable, Mapping
-from functools import cached_property, partial
+from functools import cached_property
 from typing import Any, Final
 
 from loguru import logger
@@ -102,12 +102,10 @@ class Wiring:
             token=self.access_control.authority.own_token,
         )
 
-    def budget_access(self, actor: str) -> BudgetAccess:
-        """Return the way of an actor to the budget for clients, for work on ordered databases."""
+    def budget_access(self) -> BudgetAccess:
+        """Return the way of the ordered databases to the budget for clients."""
         kept = self.access_control.kept
-        return BudgetAccess(
-            kept.budget, partial(kept.note_ordered, actor), self._budget.reserve_bytes
-        )
+        return BudgetAccess(kept.budget, kept.note_ordered, self._budget.reserve_bytes)
 
     def actor(self, name: str) -> Ref[Any]:
         """Return an actor by name, even one that has ended, if it was looked up before.

@@ -1,9 +1,8 @@
 """The part of a node's budget for clients that ordered databases use.
 
 * **Cached pages** of all databases share an eighth of it.
-* **Large work** waits in a `CopyLine`, which has a quarter. The port has one line for the large
-  transactions that it sends, and the leaders have another for those that they execute and for the
-  large pages that they load. With one line for both, two nodes could wait for each other.
+* **Large work** waits in a `CopyLine`, which has a quarter: the large transactions that the leaders
+  execute, and the large pages that they load.
 * **One transaction** has at most as many bytes as the whole budget has room for with their copies.
 """
 

@@ -327,7 +327,10 @@ def _commanded(
     if outcome.body is None:
         return rec.tombstone(stamp), rec.make(stamp, told, expiry_ms=1)
     after = rec.make(stamp, outcome.body, outcome.expiry_ms)
-    is_lock = locks.is_renewal(seen, after) if seen else locks.takes_lock(calls, version)
+    if seen:
+        is_lock = locks.keeps_lock(seen, after, calls, version)
+    else:
+        is_lock = locks.takes_lock(calls, version)
     after = locks.noted(after, is_lock=is_lock)
     return after, rec.make(rec.stamp_of(after), told, outcome.expiry_ms)
 

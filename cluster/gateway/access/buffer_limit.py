@@ -250,8 +250,6 @@ class KeptBytes:
         self._holdings: Final[dict[Holding, None]] = {}
         """Those that are not empty."""
         self._held_bytes = 0
-        self._ordered: Final[dict[str, int]] = {}
-        """By actor, the bytes that it uses for ordered databases."""
         self._ordered_bytes = 0
         self.losses: Final = Counter[str]()
 
@@ -284,10 +282,9 @@ class KeptBytes:
         """How much of the budget is used now."""
         return self._capacity.taken + self._held_bytes + self._ordered_bytes
 
-    def note_ordered(self, actor: str, size_bytes: int) -> None:
-        """Count the bytes that an actor uses for ordered databases from now on."""
-        self._ordered_bytes += size_bytes - self._ordered.get(actor, 0)
-        self._ordered[actor] = size_bytes
+    def note_ordered(self, size_bytes: int) -> None:
+        """Count the bytes that ordered databases use from now on."""
+        self._ordered_bytes = size_bytes
 
     @property
     def free_bytes(self) -> int:

@@ -20,7 +20,6 @@ import trio
 
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity import Identity
-from cluster.core.ordered.budget import LARGE_WORK_BYTES
 from cluster.core.ordered.commands.blocking import wait_of
 from cluster.core.ordered.commands.database import runs
 from cluster.core.ordered.commands.streams import read_in
@@ -56,7 +55,6 @@ from cluster.errors import ClusterError, Draining, Effect, Overloaded, Timeout, 
 from cluster.gateway.redis.batches import LARGE_BYTES
 from cluster.gateway.redis.command_log import RunningCall, add_steps
 from cluster.gateway.redis.keyspace import prefix_of
-from cluster.gateway.redis.large_transactions import LargeTransactions
 from cluster.gateway.redis.publisher import Pairs, Publisher
 from cluster.gateway.redis.records.repeats import (
     AFTER_REFUSAL,
@@ -149,7 +147,6 @@ class OrderedAccess:
         scripts: knows the scripts by their names.
         publisher: passes messages on.
         redeliver: the pops whose elements may be put back: `kombu`, `all` or `none`.
-        large: lets large transactions wait for memory.
         port_closed: set when this node stops, and refuses connections.
         reads: how many keys its clients have found (True) and missed (False).
         confirmed: the pops that the next `send` confirms.
@@ -159,7 +156,6 @@ class OrderedAccess:
     scripts: Scripts
     publisher: Publisher
     redeliver: str
-    large: LargeTransactions
     port_closed: trio.Event = attrs.field(factory=trio.Event, init=False)
     reads: Counter[bool] = attrs.field(factory=Counter, init=False)
     confirmed: list[ConfirmPop] = attrs.field(factory=list, init=False)
@@ -410,12 +406,7 @@ class OrderedCommands:
                 call = make(*arguments, **more)
             except ClusterError as error:  # its identity has ended
                 raise CommandError(problem_of(error)) from None
-            size_bytes = call.request.transaction.size_bytes
-            if size_bytes < LARGE_WORK_BYTES or call.request.blocks_s:
-                await access.run(call)
-            else:
-                async with access.large.under_way(call.request.database, size_bytes):
-                    await access.run(call)
+            await access.run(call)
         add_steps(*self._note(call))
         outcome, transaction = call.outcome, call.request.transaction
         if isinstance(outcome, TransactionOutcome):

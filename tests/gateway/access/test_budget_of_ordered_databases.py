@@ -124,3 +124,14 @@ async def test_a_transaction_beyond_the_budget_does_nothing_but_deletes_and_sear
         assert len(await ask(link, "LRANGE", "list", "0", "3")) == 4
         assert await ask(link, "LPOS", "list", "absent") is None
         assert await ask(link, "LREM", "list", "0", element) == 12
+
+
+@virtual()
+async def test_a_backlog_that_is_larger_than_the_budget_can_be_popped_at_once():
+    task = "v" * 90_000
+    async with ordered(1, client_memory_max_bytes=2 << 20, value_max_bytes=100_000) as (_, connect):
+        link = await connect("n1")
+        for _ in range(8):
+            await ask(link, "RPUSH", "q", task)
+        assert (await ask(link, "LRANGE", "q", "0", "-1")).text.startswith("OOM")
+        assert await ask(link, "LPOP", "q", "8") == [task] * 8

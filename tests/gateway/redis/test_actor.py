@@ -13,7 +13,6 @@ from redis.retry import Retry
 from actors import ChildSpec
 from cluster.config.redis_ports import PortKind
 from cluster.core.identity.proofs import digest_of
-from cluster.core.ordered.budget import BudgetAccess
 from cluster.core.values import Level
 from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.own_client import OwnDriver
@@ -22,7 +21,6 @@ from cluster.gateway.redis.actor import RedisActor
 from cluster.gateway.redis.command_log import CommandLog
 from cluster.gateway.redis.handlers import Services
 from cluster.gateway.redis.keyspace import Keyspace
-from cluster.gateway.redis.large_transactions import LargeTransactions
 from cluster.gateway.redis.ordered import OrderedAccess
 from cluster.gateway.redis.port import SocketPort, open_resp
 from cluster.gateway.redis.publisher import Publisher
@@ -66,13 +64,7 @@ async def port(connections_max=10, certificates=None, identities=None, request_m
                     access_control=node.control.access_control,
                     publisher=publisher,
                     scripts=scripts,
-                    ordered=OrderedAccess(
-                        node.context,
-                        scripts,
-                        publisher,
-                        "none",
-                        LargeTransactions(BudgetAccess(), VALUE_MAX),
-                    ),
+                    ordered=OrderedAccess(node.context, scripts, publisher, "none"),
                     reports=Reports(store, CommandLog(node.context), trio.current_time),
                     value_max=VALUE_MAX,
                     request_max=request_max,

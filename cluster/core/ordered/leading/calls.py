@@ -60,6 +60,7 @@ class TransactionCalls:
         database: knows which keys have changed.
         messages: that scripts have published: channels and messages in turn.
         answer_bytes: of all answers and messages so far.
+        answer_bytes_max: the most that these may have.
         uses_reserve: whether producers are refused; the caller sets it.
     """
 
@@ -88,6 +89,7 @@ class TransactionCalls:
         self.database.bytes_max = bytes_max
         self.messages: Final[list[bytes]] = []
         self.answer_bytes = 0
+        self.answer_bytes_max = bytes_max
         self.uses_reserve = self._may_push = False
 
     def written(self, answer: Answer) -> bytes:
@@ -101,7 +103,7 @@ class TransactionCalls:
     def _count(self, size_bytes: int, steps: int = 0) -> None:
         self._rows.spend(steps + size_bytes // STEP_BYTES)
         self.answer_bytes += size_bytes
-        if self.answer_bytes > self.database.bytes_max:
+        if self.answer_bytes > self.answer_bytes_max:
             raise TooManyRowsError("the answers are too large")
 
     def call(self, words: Words, *, is_full: bool) -> Answer:
@@ -153,6 +155,8 @@ class TransactionCalls:
         if self.uses_reserve and Trait.PUSHES in command.traits and not self._may_push:
             self._flows.counts.refused_full += 1
             raise LimitMetError(FULL)
+        if Trait.CONSUMES in command.traits:  # whatever the budget: else a backlog could not drain
+            self.answer_bytes_max = self._flows.limits.bytes_max
         mark, answer = self._rows.mark(), self.database.call(command, words)
         # A transaction that pushes is a producer's, unless it has taken something before.
         self._may_push |= Trait.CONSUMES in command.traits and self._rows.mark() > mark

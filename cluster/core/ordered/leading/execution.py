@@ -133,7 +133,8 @@ class Executor:
         if rows.steps_left < 0:
             return f"ERR {TOO_LARGE} {limits.steps_max} steps here (--ordered-steps-max)"
         allowed_bytes = calls.database.bytes_max
-        is_budgeted = calls.answer_bytes > allowed_bytes or rows.command_bytes_max == allowed_bytes
+        answers_too_much = calls.answer_bytes > allowed_bytes == calls.answer_bytes_max
+        is_budgeted = answers_too_much or rows.command_bytes_max == allowed_bytes
         if is_budgeted and allowed_bytes < limits.bytes_max:
             self._flows.counts.refused_full += 1
             return why_beyond_budget(int(allowed_bytes))

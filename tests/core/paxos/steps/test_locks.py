@@ -105,6 +105,8 @@ def test_a_redis_client_takes_a_lock_by_setting_a_key_only_if_it_is_absent(takin
         (step(Act.UPDATE, TOKEN, b"\x011"), True),
         (command("pexpire 9000"), True),
         (command("set 1 xx px 9000"), True),
+        (command("set other xx px 9000"), True),
+        (command("set other px 9000"), False),
         (step(Act.SET, TOKEN, ttl_ms=TTL_MS), False),
         (step(Act.INCREMENT, body_of_integer(1)), False),
         (command("incr"), False),
