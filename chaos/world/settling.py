@@ -61,9 +61,9 @@ REPAIR_S: Final = 5.0
 PROBES_MAX: Final = 2_000
 """Keys to try in search of one for each set of owners; most sets have one among the first 100."""
 MARKERS_FACTOR: Final = 20
-"""How many more frames comparisons may take beside an ordered database or many locks. Removed pages
-and released locks leave markers. An owner that was away is not sent these, so comparisons go down
-to keys until the purge."""
+"""How many more frames comparisons may take beside markers, which removed pages, released locks and
+evictions leave. An owner that was away is not sent these, so comparisons go down to keys until the
+purge."""
 PURGED_S: Final = 600.0
 """Seconds after which markers are purged, so that comparisons have to be as short as ever."""
 NAMED_MAX: Final = 5
@@ -453,7 +453,8 @@ class Settling(Transacting):
 
     async def _moved_at_rest(self, idle_s: float) -> list[Violation]:
         """Watch the counters. If only comparisons of markers move them, wait for their purge."""
-        purged_at_s = self.now_s() + (PURGED_S if self._used or self._has_many_locks else 0.0)
+        has_markers = self._used or self._has_many_locks or self.may_evict
+        purged_at_s = self.now_s() + (PURGED_S if has_markers else 0.0)
         frames_max = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
         while True:
             before = await self.traffic()

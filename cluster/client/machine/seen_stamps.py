@@ -29,7 +29,6 @@ from typing import Final
 
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
-from cluster.core.storage.sealing import ends_by_its_ballot
 from cluster.core.values import COUNTER_BITS
 
 KEYS_REMEMBERED: Final = 10_000
@@ -197,7 +196,7 @@ def _ending_without_value(record: bytes) -> bytes:
     """Return what follows the stamp in the mark of a tombstone or an expiry marker."""
     if rec.is_tombstone(record):
         return _TOMBSTONE
-    if is_ballot(record) and not ends_by_its_ballot(record):
+    if is_ballot(record) and not rec.ends_by_its_ballot(record):
         return _UNSEALED
     return _EXPIRES + record[rec.HEADER_BYTES : _EXPIRY_END]
 

@@ -257,6 +257,15 @@ def is_lease(record: bytes) -> bool:
     return has_owner and not is_no_lock_stamp(value_stamp_of(record))
 
 
+def ends_by_its_ballot(record: bytes) -> bool:
+    """Whether a record is a register's, and has no expiry after its ballot.
+
+    A value can be such a record if its life is shorter than clocks differ. Owners keep it until it
+    is sealed or purged, since its marker would pass for a seal.
+    """
+    return is_ballot(record) and expiry_of(record) <= hlc_of(record) >> COUNTER_BITS
+
+
 def is_token(record: bytes) -> bool:
     """Whether a record has a value that is short enough for a lock."""
     flags = record[FLAGS_AT]

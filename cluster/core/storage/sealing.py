@@ -21,18 +21,9 @@ def seal(ballot: Stamp, expiry_ms: int) -> bytes:
     return rec.absent(ballot, min(expiry_ms, hlc_of(ballot) >> COUNTER_BITS))
 
 
-def ends_by_its_ballot(record: bytes) -> bool:
-    """Whether a record is a register's, and has no expiry after its ballot.
-
-    A value can be such a record if its life is shorter than clocks differ. Owners keep it until it
-    is sealed or purged, since its marker would pass for a seal.
-    """
-    return is_ballot(record) and rec.expiry_of(record) <= hlc_of(record) >> COUNTER_BITS
-
-
 def is_seal(record: bytes) -> bool:
     """Whether a record is a seal."""
-    return rec.flags_of(record) == rec.EXPIRES and ends_by_its_ballot(record)
+    return rec.flags_of(record) == rec.EXPIRES and rec.ends_by_its_ballot(record)
 
 
 def aging_from_ms(record: bytes) -> int:
@@ -53,7 +44,7 @@ def is_unsealed(record: bytes, wall_ms: int) -> bool:
     if not is_ballot(record):
         return bool(rec.expiry_of(record))
     # An owner whose clock is ahead drops a value early, so the marker's expiry may still lie ahead.
-    return not ends_by_its_ballot(record) and not is_open(record, wall_ms)
+    return not rec.ends_by_its_ballot(record) and not is_open(record, wall_ms)
 
 
 def is_unsealed_register(record: bytes | None, wall_ms: int) -> TypeGuard[bytes]:

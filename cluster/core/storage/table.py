@@ -48,6 +48,7 @@ from cluster.core.storage.record import (
     FLAGS_AT,
     HEADER_BYTES,
     TOMBSTONE,
+    ends_by_its_ballot,
     expiry_marker,
     flags_of,
     is_lock,
@@ -55,7 +56,6 @@ from cluster.core.storage.record import (
     version,
 )
 from cluster.core.storage.retired_registers import RetiredRegisters
-from cluster.core.storage.sealing import ends_by_its_ballot
 from cluster.core.storage.unsaved import Unsaved
 from cluster.core.values import (
     VIRTUAL_NODES_DEFAULT,

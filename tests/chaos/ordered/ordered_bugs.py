@@ -73,7 +73,7 @@ def answers_wait_for_no_disk():
 
 
 def pages_are_evicted():
-    return patch.object(victims, "any_reserved", lambda _: False)
+    return patch.object(victims, "PREFIX", b"no key begins so")
 
 
 def nobody_is_woken():

@@ -19,9 +19,9 @@ def story_of(scenario, folder, capsys, **options):
 
 def test_hints_that_expire_are_made_up_for_by_a_comparison(tmp_path, capsys):
     async def scenario(world):
+        fault = world.isolate("n3")
+        await world.sleep(5)
         async with world.cache() as cache:
-            fault = world.isolate("n3")
-            await world.sleep(5)
             await cache.set_many({f"user:{number}": number for number in range(30)})
             await world.sleep(6)
             fault.stop()

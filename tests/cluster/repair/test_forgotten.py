@@ -4,7 +4,6 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.errors import Unavailable
 from tests.cluster.kit.memory_cluster import ONE, memory_cluster
 
 FORGOTTEN_S = 100
@@ -51,10 +50,8 @@ async def test_an_evicted_key_is_a_miss():
 
 @pytest.mark.slow
 @virtual(horizon_s=1000)
-async def test_a_key_lost_with_its_only_replica_is_unavailable_to_its_writer():
-    """It is absent everywhere, too; but the session has written it, and it was neither deleted
-    nor expired.
-    """
+async def test_a_key_lost_with_its_only_replica_is_a_miss_for_its_writer_too():
+    """The session has written it, but a read at QUORUM would find it absent."""
     async with memory_cluster(3, virtual_nodes=256) as cluster, cluster.client() as cache:
         await trio.sleep(2)
         cut = cluster.network.faults.partition("n1", ["n2", "n3"])
@@ -67,13 +64,7 @@ async def test_a_key_lost_with_its_only_replica_is_unavailable_to_its_writer():
         await trio.sleep(10)
         await cluster.start("n1", seeds=("n2",))
         await trio.sleep(FORGOTTEN_S)
-        lost = 0
-        for key in keys:
-            try:
-                assert await cache.get(key, consistency=ONE) == "v"
-            except Unavailable:
-                lost += 1
-        assert 0 < lost < len(keys)
+        found = [key for key in keys if await cache.get(key, consistency=ONE) == "v"]
+        assert 0 < len(found) < len(keys)
         async with cluster.client() as another:
-            found = await another.get_many(keys, consistency=ONE)
-            assert len(found) == len(keys) - lost, "for other sessions it is a miss"
+            assert list(await another.get_many(keys)) == found
