@@ -214,7 +214,7 @@ class Evictor:
         held = memory_limit.held_bytes
         taken = held + self._registers.to_keep_free
         wanted_max = memory_limit.begins_max
-        if memory_limit.wanted and held + wanted <= wanted_max and taken <= self._start_at:
+        if memory_limit.wanted and held + wanted <= wanted_max:
             wanted_max = self._start_at  # only writes of registers still wait: they begin below it
         if wanted and held + wanted > wanted_max:
             has_own = self._share_left() >= WAITING_SHARE

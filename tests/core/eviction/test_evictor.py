@@ -330,6 +330,20 @@ def test_many_small_values_do_not_make_it_the_turn_of_a_node_that_has_no_large_o
     assert evictor.step() == 0
 
 
+def test_the_write_of_a_register_does_not_wait_for_the_turn_of_its_node():
+    cluster = Cluster(3)
+    evictor = limited(cluster, LIMIT)["n1"]
+    table, view = cluster.nodes["n1"].table, cluster.view
+    keys = [b"key %d" % number for number in range(300)]
+    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"]
+    values = own[:35] + [key for key in keys if key not in own][:118]
+    table.apply_many(values, [record(1, value=bytes(100))] * len(values))
+    assert 0.95 * LIMIT < table.held_bytes < 0.97 * LIMIT
+    assert evictor.step() == 0
+    cluster.nodes["n1"].coordinator.context.memory_limit.wanted = 26
+    assert evictor.step() > 0
+
+
 def test_a_draw_finds_all_values_of_a_table_whose_partitions_are_mostly_empty():
     table = make_table(1024, 1 << 20, evicts=True)
     keys = [b"key %d" % number for number in range(30)]
