@@ -524,7 +524,7 @@ def test_version(capsys):
 
 def test_as_json_is_plain():
     shown = load(["--seed", "a:1"], {}, host_name="h").as_json()
-    assert set(shown) == {field.name for field in attrs.fields(Config)}
+    assert set(shown) == {field.name for field in attrs.fields(Config)} - {"is_memory_max_derived"}
     assert shown["seeds"] == ["a:1"]
     assert shown["bootstrap_expect"] is None
     assert shown["read_consistency"] == "QUORUM"

@@ -50,8 +50,9 @@ async def test_a_cut_link_leaves_one_leader(cuts):
             assert await waiter.receive() == ["q", "a"]
         cluster.network.faults.clear()
         await cluster.wait_reachable(*cluster.names)
-        await say(two, "INCR n")
-        await trio.sleep(4)  # a probe in each second finds the direct link
+        for _ in range(3):  # a probe follows each batch, and the relay may win one by chance
+            await say(two, "INCR n")
+            await trio.sleep(2)
         relayed = counted(cluster, "relayed_total")
         await say(two, "INCR n")
         assert counted(cluster, "relayed_total") == relayed > 0
