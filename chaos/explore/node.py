@@ -12,6 +12,14 @@ from chaos.explore.schedule import Setup
 from cluster.core.dispatch import Dispatcher
 from cluster.core.messages import operations as messages
 from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.transfer import (
+    PAGE_BYTES_MAX,
+    TransferRead,
+    TransferReply,
+    WarmBits,
+    WarmBitsHeard,
+)
+from cluster.core.redis.register_steps import KEY_COMMANDS
 from cluster.core.replication.admission import RETRY_AFTER_MS
 from cluster.core.replication.context import Effects, NodeReply, NodeRequest, Settings
 from cluster.core.requests.coordinator import Coordinator
@@ -22,13 +30,6 @@ from cluster.core.storage.memory.limit import make_memory_limit, make_table
 from cluster.core.transfer.pulling.pace import MovePace
 from cluster.core.transfer.pulling.pulls import Pulls
 from cluster.core.transfer.pulling.wanted import Pulled
-from cluster.core.transfer.source import (
-    PAGE_BYTES_MAX,
-    TransferRead,
-    TransferReply,
-    WarmBits,
-    WarmBitsHeard,
-)
 from cluster.wire.client_messages import FrameHeader, RingRequest, RingState
 
 OWN_SESSION: Final = 0
@@ -70,7 +71,7 @@ class NodeHost:
         self.network, self.name, self.boot, self.skew_ms = network, name, boot, skew_ms
         self.view, self.wake_at, self._options = view, inf, setup.options
         told: dict[str, Any] = {k: value for k, value in setup.options.items() if k in _SETTINGS}
-        settings = Settings(name, boot, **told)
+        settings = Settings(name, boot, commands=KEY_COMMANDS, **told)
         self.table = make_table(view.virtual_nodes, settings.memory_max, evicts=settings.evicts)
         limit = make_memory_limit(self.table, settings.memory_max, evicts=settings.evicts)
         clock = HybridClock(setup.options.get("offset_max_ms", OFFSET_MAX_MS_DEFAULT))

@@ -11,10 +11,10 @@ from chaos.explore.network import START_S, QueuedFrame
 from chaos.explore.schedule import Step
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.operations import FailureCode, Origin
+from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, is_ballot, is_final
 from cluster.core.storage.record import expiry_of
-from cluster.core.transfer.source import WarmBits, WarmBitsHeard
 from cluster.core.values import COUNTER_BITS
 
 _LEFT_OUT: Final = frozenset((

@@ -30,6 +30,7 @@ from chaos.explore.network import Network, Signal
 from chaos.explore.node import NodeHost
 from chaos.explore.schedule import ScheduleError, Setup, Step, parse_steps
 from cluster.core.messages.operations import FailureCode, Origin
+from cluster.core.messages.transfer import WarmBitsHeard
 from cluster.core.requests.replica import ROOM_BYTES_MAX
 from cluster.core.ring import absence, decisions
 from cluster.core.ring.placement import limits
@@ -37,7 +38,6 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage import overwritten
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.transfer.source import WarmBitsHeard
 from cluster.core.values import COUNTER_BITS, quorum
 
 CALLS: Final = frozenset(KINDS)

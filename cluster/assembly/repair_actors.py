@@ -6,7 +6,7 @@ from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring
 from cluster.core.anti_entropy.differences import PurgeAges
 from cluster.core.hints.store import HintLedger, HintLimits
-from cluster.core.transfer.source import PAGE_BYTES_MAX
+from cluster.core.messages.transfer import PAGE_BYTES_MAX
 from cluster.services.anti_entropy.anti_entropy import AntiEntropy, AntiEntropyOptions
 from cluster.services.hints.hint_queue import HintQueue, weigh
 from cluster.services.transfer.rebalancer import Rebalancer, RebalancerOptions

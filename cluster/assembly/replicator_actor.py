@@ -7,6 +7,7 @@ from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring
 from cluster.config.requests import USUAL_FRAME_BYTES
 from cluster.core.journal.ledger import JournalLedger
+from cluster.core.redis.register_steps import KEY_COMMANDS
 from cluster.core.replication.context import Settings
 from cluster.services.journal.journal import Journal, JournalOptions
 from cluster.services.journal.loading import LoadedJournal
@@ -94,6 +95,7 @@ def _replicator(
         round_bytes_max=min(ROUND_BYTES, config.frame_max_bytes // 2),
         reply_bytes_max=min(REPLY_BYTES, config.frame_max_bytes // 2),
         client_reply_bytes_max=config.frame_max_bytes // 2,
+        commands=KEY_COMMANDS,
         hedging=not config.no_hedging,
         read_repair=not config.no_read_repair,
         memory_max=config.memory_max_bytes,

@@ -2,7 +2,7 @@
 
 from enum import StrEnum
 
-from cluster.core.ordered.names import DATABASES
+from cluster.core.reserved_keys import DATABASES
 
 
 class PortKind(StrEnum):

@@ -9,6 +9,7 @@ from typing import Final
 
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import ReplicaRead, ReplicaWrite
+from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replication.context import NodeReply, NodeRequest
 from cluster.core.requests.coordinator import Coordinator
@@ -16,7 +17,6 @@ from cluster.core.requests.direct import DirectOwner
 from cluster.core.requests.paxos_replica import PaxosReplica
 from cluster.core.requests.replica import TOMBSTONE_TTL_MS_DEFAULT, Replica
 from cluster.core.transfer.recovery import Recovery
-from cluster.core.transfer.source import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.values import BootId, NodeId
 
 OTHER_RING_AGAIN_S: Final = 0.1

@@ -34,6 +34,9 @@ WHY_CLOSED: Final = (
     "Redis port, as databases 16 to 31"
 )
 
+DATABASES: Final = range(16, 32)
+"""The numbers of the ordered databases."""
+
 
 def any_reserved(keys: Sequence[bytes]) -> bool:
     """Whether any of these keys is reserved; quick if none is."""

@@ -48,6 +48,10 @@ _NODE_ID: Final = re.compile(rf"[A-Za-z0-9._:-]{{1,{NODE_ID_CHARS_MAX}}}")
 hash_of = xxhash.xxh3_64_intdigest
 """The hash that places keys: 64-bit xxh3 of the key with seed 0. The same on every machine."""
 
+ITEM_BYTES: Final = 32
+"""Added to the size of each key and its record, for the other fields of a message. With it, an
+encoded message takes at most twice the sum, in every format."""
+
 
 class CoreError(ValueError):
     """Base class of the core's errors about data from outside. Never raised itself."""

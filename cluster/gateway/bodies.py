@@ -5,7 +5,9 @@ decides which topic gets which body.
 """
 
 import base64
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from functools import reduce
+from operator import and_
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
@@ -16,6 +18,10 @@ from cluster.core.telemetry.metrics import Histogram, MetricFamily, Registry
 from cluster.core.values import Stamp
 from cluster.errors import ClusterError
 from cluster.services.messages.peers import Members, UnreachableAddress
+from cluster.services.messages.replicator import (
+    CountedKeys,
+    RecordPage,
+)
 
 if TYPE_CHECKING:
     from actors.tracing import TraceRecord
@@ -128,4 +134,13 @@ def _shown(histogram: Histogram) -> dict[str, Any]:
         "p50_s": histogram.percentile(0.5),
         "p95_s": histogram.percentile(0.95),
         "p99_s": histogram.percentile(0.99),
+    }
+
+
+def state_of(pages: Sequence[RecordPage | CountedKeys]) -> dict[str, Any]:
+    """Return what a listing has to know about the copies from which these slices were read."""
+    return {
+        "epoch": max((page.epoch for page in pages), default=0),
+        "recovering": any(page.is_recovering for page in pages),
+        "voting": f"{reduce(and_, [page.voting for page in pages] or [0]):x}",
     }

@@ -23,8 +23,8 @@ from cluster.core.messages import paxos as register
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.messages.popularity import PopularKeys
+from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.ring import messages as ring
-from cluster.core.transfer.source import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.wire.client_messages import (
     CLIENT_MESSAGES,
 )

@@ -6,7 +6,7 @@ from cluster.core.messages import digests
 from cluster.core.messages import operations as op
 from cluster.core.messages import paxos as register
 from cluster.core.messages.channels import Published
-from cluster.core.transfer.source import TransferReply
+from cluster.core.messages.transfer import TransferReply
 from cluster.wire.family import MessageFamily
 from cluster.wire.formats.values import Columns
 from cluster.wire.messages import NODE_MESSAGES

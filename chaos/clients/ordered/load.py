@@ -25,7 +25,7 @@ from chaos.clients.redis.client import PLAIN, RUSH_EVERY_S, RUSH_S, SCRIPT, TRAN
 from chaos.clients.redis.link import Command
 from chaos.errors import ScenarioError
 from chaos.history.operations import OperationOutcome
-from cluster.core.ordered.names import DATABASES
+from cluster.core.reserved_keys import DATABASES
 from cluster.errors import ClusterError
 
 MIX: Final[Mapping[str, float]] = {

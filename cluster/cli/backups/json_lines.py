@@ -26,7 +26,6 @@ from cluster.client.typed_values import unpacked
 from cluster.client.values import ValueCodec
 from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.ordered.names import DATABASES
 from cluster.core.ordered.pieces import STREAM, STRING, TYPES, KeyPiece, Member, checked, name_of
 from cluster.core.redis.packed import (
     TYPE_NAMES,
@@ -38,6 +37,7 @@ from cluster.core.redis.packed import (
     body_of_collection,
     collection_of,
 )
+from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage import record as rec
 from cluster.core.values import VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, check_key
 from cluster.errors import InvalidValue

@@ -13,12 +13,12 @@ from cluster.cli.backups.ordered_keys import may_have, piece_parts
 from cluster.cli.terminal.quoting import harmless
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.ordered.head import head_of
-from cluster.core.ordered.names import DATABASES, page_prefix, register_key
+from cluster.core.ordered.names import page_prefix, register_key
 from cluster.core.ordered.packing import SIZE_BYTES, UnpackError
 from cluster.core.ordered.pieces import name_of, weight_max
 from cluster.core.ordered.snapshots import Snapshot
 from cluster.core.ordered.tree import PageCache
-from cluster.core.reserved_keys import PREFIX
+from cluster.core.reserved_keys import DATABASES, PREFIX
 from cluster.core.storage.record import is_tombstone, is_visible, value_of
 from cluster.diagnosis.answers import time_text
 from cluster.errors import ConfigError

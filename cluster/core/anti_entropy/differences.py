@@ -22,8 +22,8 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.anti_entropy.tombstone_gc import EARLY_AGE_MS, MESSAGE_LIFETIME_MS
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
+from cluster.core.storage.purge_cutoffs import EARLY_AGE_MS, MESSAGE_LIFETIME_MS
 from cluster.core.storage.record import EXPIRES, EXPIRY_BYTES, TOMBSTONE
 from cluster.core.values import COUNTER_BITS
 

@@ -14,6 +14,8 @@ from cluster.core.anti_entropy.differences import (
     is_version,
 )
 from cluster.core.messages.digests import (
+    ITEMS_MAX,
+    RECORDS_MAX,
     Answer,
     DigestReply,
     DigestRequest,
@@ -22,16 +24,11 @@ from cluster.core.messages.digests import (
     RecordsRequest,
 )
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAF_BITS, LEAVES
-from cluster.core.values import CoreError, NodeId, hash_of
+from cluster.core.values import CoreError, hash_of
 
-ITEMS_MAX: Final = {1: 64, 2: 128, 3: 128}
-"""By level: most items of one question. For levels 1 and 2 they take a sixteenth of a frame of the
-smallest size."""
 LEAF_PARTITIONS_MAX: Final = 8
 """Most partitions in which the leaves of one question lie: to answer, each has to be read as a
 whole."""
-RECORDS_MAX: Final = 256
-"""Most records to ask for, or to push, at a time."""
 
 
 class InvalidAnswerError(CoreError):
@@ -120,22 +117,6 @@ class Geometry:
     """A key's hash shifted right by this is its partition."""
     ring: int | None = None
     """Digest of the ring in which the partitions are shared."""
-
-
-def shared_with_all(own: NodeId, rows: Sequence[Sequence[NodeId]]) -> dict[NodeId, list[int]]:
-    """Return, by other node, the partitions that both own, ascending; one pass finds them all.
-
-    Args:
-        own: this node.
-        rows: the owners of each partition.
-    """
-    found: dict[NodeId, list[int]] = {}
-    for partition, owners in enumerate(rows):
-        if own in owners:
-            for owner in owners:
-                found.setdefault(owner, []).append(partition)
-    found.pop(own, None)
-    return found
 
 
 def chunks_of(level: int, items: Sequence[int]) -> list[list[int]]:

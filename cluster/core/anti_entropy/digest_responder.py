@@ -15,22 +15,23 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.core.anti_entropy.digest_queries import ITEMS_MAX, RECORDS_MAX, shared_with_all
 from cluster.core.messages.digests import (
+    ITEMS_MAX,
+    RECORDS_MAX,
     Answer,
     DigestReply,
     DigestRequest,
     Question,
     RecordsReply,
     RecordsRequest,
+    shared_with_all,
 )
 from cluster.core.messages.operations import FailureCode
-from cluster.core.replication.context import ITEM_BYTES
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import FAN_OUT, LEAVES, Held, packed, root_sum
 from cluster.core.storage.record import version
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import BootId, NodeId
+from cluster.core.values import ITEM_BYTES, BootId, NodeId
 
 _ITEMS_MAX: Final = (0, *(ITEMS_MAX[level] for level in (1, 2, 3)))
 """By level: most items of one question, which is what comparisons ask for."""

@@ -56,6 +56,7 @@ from cluster.core.storage.clock import is_ballot, reading_of
 from cluster.core.storage.memory.formerly_evicting_table import FormerlyEvictingTable
 from cluster.core.storage.merkle import LEAVES
 from cluster.core.storage.promises import Promises
+from cluster.core.storage.purge_cutoffs import EARLY_AGE_MS, MESSAGE_LIFETIME_MS
 from cluster.core.storage.record import (
     EXPIRES,
     EXPIRY_BYTES,
@@ -66,13 +67,6 @@ from cluster.core.storage.record import (
 from cluster.core.storage.sealing import aging_from_ms
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS, BootId, NodeId, hash_of
-
-MESSAGE_LIFETIME_MS: Final = 65_000
-"""Longer than any message between nodes is valid, which is 60 s at most."""
-
-EARLY_AGE_MS: Final = 15_000
-"""Age limit of tombstones for early purging. The stamp of a register may be 10 s old when it is
-written, and must not be past its age limit by then."""
 
 BATCH_MS: Final = 2 * MESSAGE_LIFETIME_MS
 """Leaves time for all owners to retire a batch of registers, and then to compare twice."""

@@ -15,9 +15,8 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.core.replication.context import ITEM_BYTES
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import NodeId
+from cluster.core.values import ITEM_BYTES, NodeId
 
 HINT_BYTES: Final = 160
 """Memory of a hint besides its key and its stamp: two objects and a dict entry."""

@@ -11,9 +11,18 @@ answering node limits its own time and the size of the frame, and the asking nod
 there.
 """
 
-from typing import TypeAlias
+from collections.abc import Sequence
+from typing import Final, TypeAlias
 
 import attrs
+
+from cluster.core.values import NodeId
+
+ITEMS_MAX: Final = {1: 64, 2: 128, 3: 128}
+"""By level: most items of one question. For levels 1 and 2 they take a sixteenth of a frame of the
+smallest size."""
+RECORDS_MAX: Final = 256
+"""Most records to ask for, or to push, at a time."""
 
 
 @attrs.frozen
@@ -117,3 +126,19 @@ class Compared:
 
 Question: TypeAlias = DigestRequest | RecordsRequest
 Answer: TypeAlias = DigestReply | RecordsReply
+
+
+def shared_with_all(own: NodeId, rows: Sequence[Sequence[NodeId]]) -> dict[NodeId, list[int]]:
+    """Return, by other node, the partitions that both own, ascending; one pass finds them all.
+
+    Args:
+        own: this node.
+        rows: the owners of each partition.
+    """
+    found: dict[NodeId, list[int]] = {}
+    for partition, owners in enumerate(rows):
+        if own in owners:
+            for owner in owners:
+                found.setdefault(owner, []).append(partition)
+    found.pop(own, None)
+    return found

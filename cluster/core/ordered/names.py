@@ -1,10 +1,6 @@
 """The keys of the store in which ordered databases lie."""
 
-from typing import Final
-
 from cluster.core.reserved_keys import PREFIX
-
-DATABASES: Final = range(16, 32)
 
 
 def register_key(database: int) -> bytes:

@@ -13,12 +13,12 @@ from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused, Write
 from cluster.core.ordered.flows import Flow, Flows, ListKeys
 from cluster.core.ordered.head import Head, head_of, leader_field
-from cluster.core.ordered.names import DATABASES, page_prefix, register_key
+from cluster.core.ordered.names import page_prefix, register_key
 from cluster.core.ordered.packing import UnpackError
 from cluster.core.ordered.tree import PageId
 from cluster.core.redis.answers import Problem, decoded
 from cluster.core.redis.calls import body_of_calls
-from cluster.core.reserved_keys import ROOM_PREFIX
+from cluster.core.reserved_keys import DATABASES, ROOM_PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.values import CoreError, Level, Stamp
 

@@ -24,3 +24,8 @@ def partitions_without_quorum(
         for group, partitions in Counter(view.groups).items()
         if not JointQuorum.of(*view.owner_sets[group], Level.QUORUM).is_met(reachable, recovering)
     )
+
+
+def is_cut_off(without_quorum: int, partitions: int) -> bool:
+    """Whether a node lacks a quorum for most partitions, so that clients should use another."""
+    return 2 * without_quorum > partitions

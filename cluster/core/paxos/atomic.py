@@ -15,6 +15,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.commands import ExecuteCalls
 from cluster.core.messages.operations import (
     NO_LOCK,
     AtomicKind,
@@ -27,17 +28,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.paxos import locks
 from cluster.core.paxos.ancestry import is_of
-from cluster.core.redis.calls import (
-    answer_body,
-    calls_of_body,
-    discarded,
-    execute,
-    has_version,
-    limit_in,
-    limited,
-    unchanged,
-)
-from cluster.core.redis.cell import cell_of
+from cluster.core.replication.context import Settings
 from cluster.core.replication.request import EXPIRE, GET, TOUCH, PendingRequest
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
@@ -98,9 +89,6 @@ ACT_OF_ENDING: Final = {TOUCH: Act.TOUCH, EXPIRE: Act.EXPIRE}
 ENDINGS: Final = frozenset(ACT_OF_ENDING.values())
 """Steps that change the expiry of the held value."""
 
-_UNWRITTEN: Final = bytes(STAMP_BYTES - 1) + b"\1"
-"""The stamp of answers if the calls have written nothing."""
-
 _PUTS: Final = frozenset((Act.SET, Act.DELETE, Act.ADOPT))
 
 
@@ -112,7 +100,7 @@ class AtomicStep:
         request: the request that the step belongs to.
         index: of the key in the request.
         act: the kind of the step.
-        body: the value to write, the amount of an increment, or calls of commands.
+        body: the value to write, or the amount of an increment.
         condition: the stamp or body that the key must have, see `operations.Atomic`. For `ADOPT`,
             the latest clock reading of a held record that may be replaced. For `EVICT`, the stamp
             of the record to evict. For `TOUCH` and `EXPIRE`, the stamp of the value whose expiry
@@ -122,6 +110,7 @@ class AtomicStep:
         open: whether the step waits for its outcome.
         is_blocked: for a read, whether a ballot has blocked its write-back. That may be the ballot
             of a retired register, which a look does not show.
+        calls: for `COMMAND`, executes the calls of commands.
     """
 
     request: PendingRequest
@@ -133,10 +122,11 @@ class AtomicStep:
     tried: Sequence[Stamp] = ()
     open: bool = True
     is_blocked: bool = False
+    calls: ExecuteCalls | None = None
 
 
 def steps_of(
-    pending: PendingRequest, request: ClientRequest, wall_ms: int, value_max: int
+    pending: PendingRequest, request: ClientRequest, wall_ms: int, settings: Settings
 ) -> list[AtomicStep]:
     """The steps of a request of level LINEARIZABLE, one for each of its keys."""
     size = range(len(request.keys))
@@ -153,9 +143,14 @@ def steps_of(
         return [AtomicStep(pending, at, Act.EXPIRE, expiry_ms=expiry_ms) for at in size]
     act, nothing = _ACTS[AtomicKind(request.kind)], [b""] * len(request.keys)
     bodies = request.bodies or nothing
-    if act is Act.COMMAND:
-        bodies = [limited(body, value_max) for body in bodies]
     columns = zip(size, bodies, request.conditions or nothing, strict=True)
+    if act is Act.COMMAND:
+        assert settings.commands is not None, "admission refuses commands otherwise"
+        prepare, value_max = settings.commands.prepare, settings.value_max
+        return [
+            AtomicStep(pending, at, act, body, calls=prepare(body, given, value_max))
+            for at, body, given in columns
+        ]
     return [AtomicStep(pending, at, act, body, given, expiry_ms) for at, body, given in columns]
 
 
@@ -219,8 +214,8 @@ def execute_steps(
     results: list[tuple[AtomicStep, StepResult]] = []
     for at, step in enumerate(steps, 1 - len(steps)):  # the last step has the ballot itself
         stamp = below(ballot, -at) if at else ballot
-        if step.act is Act.COMMAND:
-            after, told = _commanded(step, now, stamp, wall_ms)
+        if step.calls is not None:
+            after, told = step.calls(now, stamp, wall_ms)
             results.append((step, StepResult(_written(now, after), told)))
             now = after
             continue
@@ -302,37 +297,6 @@ def _after_absent(
     if act is Act.REMOVE and has_claim:
         return seal(stamp, wall_ms), ""
     return held, ""
-
-
-def _commanded(
-    step: AtomicStep, held: bytes | None, stamp: Stamp, wall_ms: int
-) -> tuple[bytes | None, bytes | None]:
-    """Execute the calls of a step; returns the record after it, and one with the answers.
-
-    If the calls have written, the second has stamp and expiry of the first, so that a client knows
-    when the key may be absent.
-    """
-    seen = held if held is not None and rec.is_visible(held, wall_ms) else None
-    if step.condition and step.condition != unchanged(seen, wall_ms):
-        return held, None
-    calls, value_max, version = calls_of_body(step.body)
-    if version and not has_version(held, version, wall_ms):
-        return held, None
-    outcome = execute(calls, cell_of(held, wall_ms, value_max, stamp), is_sent=True)
-    if version is not None and (limit := limit_in(outcome.answers)):
-        return held, rec.make(_UNWRITTEN, answer_body([discarded(limit)]))
-    told = answer_body(outcome.answers)
-    if not outcome.is_changed:
-        return held, rec.make(_UNWRITTEN, told)
-    if outcome.body is None:
-        return rec.tombstone(stamp), rec.make(stamp, told, expiry_ms=1)
-    after = rec.make(stamp, outcome.body, outcome.expiry_ms)
-    if seen:
-        is_lock = locks.keeps_lock(seen, after, calls, version)
-    else:
-        is_lock = locks.takes_lock(calls, version)
-    after = locks.noted(after, is_lock=is_lock)
-    return after, rec.make(rec.stamp_of(after), told, outcome.expiry_ms)
 
 
 def _with_end(step: AtomicStep, held: bytes, stamp: Stamp) -> bytes:

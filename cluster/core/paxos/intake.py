@@ -69,7 +69,7 @@ class StepIntake:
             groups: indices of its keys by group of partitions.
             asked: the client's request.
         """
-        steps = steps_of(request, asked, self._context.wall_ms, self._context.settings.value_max)
+        steps = steps_of(request, asked, self._context.wall_ms, self._context.settings)
         request.records = [None] * len(request.keys)
         admitted: list[AtomicStep] = []
         for group, indices in groups.items():

@@ -23,8 +23,7 @@ from cluster.core.messages.operations import (
     Write,
 )
 from cluster.core.owners.routes import Route, recovering
-from cluster.core.redis.calls import OVERHEAD_BYTES_MAX, CallError, calls_of_body
-from cluster.core.replication.context import CoordinatorContext
+from cluster.core.replication.context import CoordinatorContext, Settings
 from cluster.core.replication.request import GET, PendingRequest
 from cluster.core.reserved_keys import WHY_CLOSED, any_reserved, reserved_prefix
 from cluster.core.storage import record as rec
@@ -83,7 +82,7 @@ def refusal(
         counters.requests_overloaded += 1
         text = f"{context.settings.node_id} has {context.pending} requests pending: try again later"
         return Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
-    invalid = _invalid(request, context.settings.value_max)
+    invalid = _invalid(request, context.settings)
     if invalid is None and any_reserved(request.keys):
         invalid = _invalid_reserved(request.keys, is_ordered=is_ordered)
     if invalid is not None:
@@ -133,7 +132,7 @@ def fail_as_full(
     request.fail(indices, FailureCode.FULL, f"{request.verb}: nothing was done, as {why}")
 
 
-def _invalid(request: ClientRequest, value_max: int) -> tuple[FailureCode, str] | None:
+def _invalid(request: ClientRequest, settings: Settings) -> tuple[FailureCode, str] | None:
     """The error of a request that is invalid in itself; None if it is valid."""
     keys = request.keys
     if not Level.ONE <= request.level <= Level.LINEARIZABLE:
@@ -149,9 +148,9 @@ def _invalid(request: ClientRequest, value_max: int) -> tuple[FailureCode, str] 
     if isinstance(request, (Write, Delete)) and request.tried and not _is_tried(request):
         return FailureCode.INVALID, f"a write was tried with 1 to {TRIED_MAX} stamps"
     if type(request) is Write:
-        return _invalid_write(request, value_max)
+        return _invalid_write(request, settings.value_max)
     if isinstance(request, Atomic):
-        return _invalid_atomic(request, value_max)
+        return _invalid_atomic(request, settings)
     if isinstance(request, Touch) and not 0 < request.ttl_ms <= TTL_MS_MAX:
         return FailureCode.INVALID, f"a ttl is 1 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
     if isinstance(request, Expire) and not 0 <= request.ttl_ms <= TTL_MS_MAX:
@@ -196,7 +195,7 @@ def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCod
     return None
 
 
-def _invalid_atomic(request: Atomic, value_max: int) -> tuple[FailureCode, str] | None:
+def _invalid_atomic(request: Atomic, settings: Settings) -> tuple[FailureCode, str] | None:
     if request.level != Level.LINEARIZABLE:
         return FailureCode.INVALID, "an atomic operation has level 4 LINEARIZABLE"
     if len(set(request.keys)) != len(request.keys):
@@ -209,24 +208,25 @@ def _invalid_atomic(request: Atomic, value_max: int) -> tuple[FailureCode, str] 
     if len(request.bodies) != (len(request.keys) if needs_bodies else 0):
         return FailureCode.INVALID, f"{len(request.bodies)} bodies for {len(request.keys)} keys"
     if request.kind == AtomicKind.COMMAND:
-        return _invalid_calls(request, value_max)
+        return _invalid_calls(request, settings)
     if not all(map(_is_condition, request.conditions)):
         return FailureCode.INVALID, "a condition is a zero byte and a stamp, a body, or nothing"
     if request.kind == AtomicKind.INCREMENT and None in map(integer_of_body, request.bodies):
         return FailureCode.INVALID, "an amount is an integer of 64 bits, as msgpack encodes it"
-    return _invalid_bodies(request.bodies, value_max) if needs_bodies else None
+    return _invalid_bodies(request.bodies, settings.value_max) if needs_bodies else None
 
 
-def _invalid_calls(request: Atomic, value_max: int) -> tuple[FailureCode, str] | None:
+def _invalid_calls(request: Atomic, settings: Settings) -> tuple[FailureCode, str] | None:
     """The error of invalid calls of commands, or None; calls may be larger than a value."""
-    try:
-        for body in request.bodies:
-            calls_of_body(body)
-    except CallError as error:
-        return FailureCode.INVALID, str(error)
+    commands = settings.commands
+    if commands is None:
+        return FailureCode.INVALID, f"{settings.node_id} executes no commands of Redis"
+    for body in request.bodies:
+        if why := commands.why_invalid(body):
+            return FailureCode.INVALID, why
     if not all(map(_is_condition, request.conditions)):
         return FailureCode.INVALID, "a condition is a zero byte and a stamp, a body, or nothing"
-    return _invalid_bodies(request.bodies, value_max + OVERHEAD_BYTES_MAX)
+    return _invalid_bodies(request.bodies, settings.value_max + commands.overhead_bytes)
 
 
 def _is_condition(condition: bytes) -> bool:

@@ -10,6 +10,7 @@ from typing import Final, Protocol, TypeAlias
 
 import attrs
 
+from cluster.core.commands import KeyCommands
 from cluster.core.messages.operations import (
     ClientReply,
     ReplicaReply,
@@ -27,7 +28,7 @@ from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import is_lease, value_stamp_of
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import BootId, NodeId, Stamp
+from cluster.core.values import ITEM_BYTES, BootId, NodeId, Stamp
 
 NodeRequest: TypeAlias = ReplicaRequest | RegisterRequest
 """A message from a coordinator to owners."""
@@ -35,9 +36,6 @@ NodeRequest: TypeAlias = ReplicaRequest | RegisterRequest
 NodeReply: TypeAlias = ReplicaReply | RegisterReply
 """The answer of an owner."""
 
-ITEM_BYTES: Final = 32
-"""Added to the size of each key and its record, for the other fields of a message. With it, an
-encoded message takes at most twice the sum, in every format."""
 
 IDLE_AFTER_S: Final = 1.0
 """After this time without clients, background work need not leave room for them."""
@@ -71,6 +69,7 @@ class Settings:
         read_repair: whether owners that a read finds behind are repaired in the background.
         repair_keys: most keys in one batch of such repairs.
         clock_doubt: says why this node should not use its clock yet; empty: it may.
+        commands: executes the commands of Redis; None: they are refused.
     """
 
     node_id: NodeId
@@ -89,6 +88,7 @@ class Settings:
     memory_max: int = 0
     evicts: bool = True
     clock_doubt: Callable[[], str] = lambda: ""
+    commands: KeyCommands | None = None
 
 
 @attrs.define

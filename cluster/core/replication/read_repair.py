@@ -16,9 +16,9 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import Origin
-from cluster.core.replication.context import ITEM_BYTES, CoordinatorContext
+from cluster.core.replication.context import CoordinatorContext
 from cluster.core.storage.clock import is_ballot
-from cluster.core.values import NodeId
+from cluster.core.values import ITEM_BYTES, NodeId
 
 FLUSH_S: Final = 0.02
 """How long a repair waits for others to the same peer."""

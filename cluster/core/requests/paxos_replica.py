@@ -16,9 +16,10 @@ from cluster.core.messages.paxos import (
     RegisterRequest,
 )
 from cluster.core.paxos.acceptor import Acceptor
-from cluster.core.replication.context import ITEM_BYTES, CoordinatorContext
+from cluster.core.replication.context import CoordinatorContext
 from cluster.core.requests.replica import Replica
 from cluster.core.storage import record as rec
+from cluster.core.values import ITEM_BYTES
 
 
 class PaxosReplica:

@@ -19,7 +19,7 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
 )
 from cluster.core.owners.voting_copies import VotingCopies
-from cluster.core.replication.context import ITEM_BYTES, CoordinatorContext
+from cluster.core.replication.context import CoordinatorContext
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import (
     STAMP_BYTES,
@@ -35,6 +35,7 @@ from cluster.core.storage.record import InvalidRecordError, check_many, tombston
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import (
     COUNTER_BITS,
+    ITEM_BYTES,
     CoreError,
     NodeId,
     check_key,

@@ -18,6 +18,12 @@ MS_BYTES: Final = 6
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
 _LAST_COUNT: Final = b"\xff\xff"
 
+MESSAGE_LIFETIME_MS: Final = 65_000
+"""Longer than any message between nodes is valid, which is 60 s at most."""
+EARLY_AGE_MS: Final = 15_000
+"""Age limit of tombstones for early purging. The stamp of a register may be 10 s old when it is
+written, and must not be past its age limit by then."""
+
 
 class PurgeCutoffs:
     """The times up to which each partition was purged.

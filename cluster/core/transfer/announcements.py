@@ -15,7 +15,7 @@ import attrs
 
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.messages.copies import DiskNews
-from cluster.core.transfer.source import WarmBits, WarmBitsHeard, bitmap_of
+from cluster.core.messages.transfer import WarmBits, WarmBitsHeard, bitmap_of
 from cluster.core.values import BootId, NodeId
 
 PACE_S: Final = 0.05

@@ -7,16 +7,13 @@ is read once, when it is needed. `announcements` decides when each peer is told.
 from collections.abc import Set as AbstractSet
 from typing import Final
 
+from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.announcements import Announcements
 from cluster.core.transfer.counters import RecoveryCounters
 from cluster.core.transfer.disk_recovery import DiskRecovery
-from cluster.core.transfer.source import (
-    WarmBits,
-    WarmBitsHeard,
-)
 from cluster.core.values import (
     BootId,
     NodeId,

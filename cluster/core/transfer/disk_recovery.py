@@ -12,6 +12,7 @@ from typing import Final
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
 from cluster.core.journal.saved_state import SavedCopies
 from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, DiskReport
+from cluster.core.messages.transfer import bitmap_of
 from cluster.core.owners.local_copies import bitmap
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.requests.coordinator import Coordinator
@@ -24,7 +25,6 @@ from cluster.core.transfer.majority import (
     may_have_forgotten,
     superseded_by,
 )
-from cluster.core.transfer.source import bitmap_of
 from cluster.core.values import COUNTER_BITS, BootId, NodeId, fence_above, quorum
 
 CEILING_WAIT_MS: Final = CEILING_MS + 4_000

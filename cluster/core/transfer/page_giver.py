@@ -9,15 +9,12 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.transfer import TransferRead, TransferReply
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.transfer.counters import RecoveryCounters
 from cluster.core.transfer.disk_recovery import DiskRecovery
-from cluster.core.transfer.source import (
-    TransferRead,
-    TransferReply,
-    TransferSource,
-)
+from cluster.core.transfer.source import TransferSource
 
 
 class PageGiver:

@@ -7,6 +7,7 @@ digests of the local copies, which the next requests name.
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.core.messages.transfer import TransferReply
 from cluster.core.paxos.acceptor import check_promise
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.storage.clock import highest_reading
@@ -14,13 +15,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import highest_of
 from cluster.core.storage.record import check_many
 from cluster.core.transfer.counters import RecoveryCounters
-from cluster.core.transfer.source import (
-    ROOTS_LOOKED_MAX,
-    TransferReply,
-    root_of,
-    sums_of,
-    to_look_at,
-)
+from cluster.core.transfer.source import ROOTS_LOOKED_MAX, root_of, sums_of, to_look_at
 from cluster.core.values import (
     CoreError,
     NodeId,

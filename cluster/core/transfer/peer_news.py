@@ -8,11 +8,9 @@ from typing import Final
 
 import attrs
 
+from cluster.core.messages.transfer import WarmBits
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.transfer.counters import RecoveryCounters
-from cluster.core.transfer.source import (
-    WarmBits,
-)
 from cluster.core.values import (
     BootId,
     NodeId,

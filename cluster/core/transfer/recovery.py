@@ -15,6 +15,7 @@ from typing import Final
 import attrs
 
 from cluster.core.journal.ledger import JournalLedger
+from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.requests.coordinator import Coordinator
 from cluster.core.reserved_keys import PREFIX
@@ -28,10 +29,6 @@ from cluster.core.transfer.disk_recovery import DiskRecovery
 from cluster.core.transfer.page_giver import PageGiver
 from cluster.core.transfer.page_receiver import PageReceiver
 from cluster.core.transfer.peer_news import PeerNews
-from cluster.core.transfer.source import (
-    WarmBits,
-    WarmBitsHeard,
-)
 from cluster.core.values import (
     BootId,
     NodeId,

@@ -5,7 +5,8 @@ from typing import Any, Final
 import trio
 
 from actors import Behaviour, Context, Reply
-from cluster.gateway.control.api import AbandonTopic, AnswerTopic, ControlApi
+from cluster.gateway.control.api import ControlApi
+from cluster.gateway.control.topics import AbandonTopic, AnswerTopic
 from cluster.services.messages.peers import ChannelsHeard
 
 

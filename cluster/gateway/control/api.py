@@ -14,13 +14,14 @@ from typing import Any, Final
 import attrs
 import trio
 
-from actors import ActorSystem, AskFailed, Request
+from actors import ActorSystem, AskFailed
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.core.identity.identity import UNRESTRICTED, Identity
 from cluster.core.journal.ledger import BEHIND_S
 from cluster.core.membership.restart import LASTING, obstacles
 from cluster.core.messages.operations import FailureDetail
+from cluster.core.owners.availability import is_cut_off
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.history import total_of
@@ -51,7 +52,7 @@ from cluster.gateway.control.record_topics import RecordTopics
 from cluster.gateway.control.ring_bodies import ring_head
 from cluster.gateway.control.ring_topics import RingTopics
 from cluster.gateway.control.sequence import SequenceTopic, trace_body
-from cluster.gateway.control.topics import ARGUMENTS, Topic
+from cluster.gateway.control.topics import ARGUMENTS, AbandonTopic, AnswerTopic, Topic
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls.certificates import Certificates
 from cluster.parsing.converter import plain
@@ -91,26 +92,6 @@ def _trouble(disk: Mapping[str, Any], interval_s: float) -> str:
     """Why a disk lacks changes that it should have by now; empty if it keeps up."""
     is_slow = disk["behind_s"] > interval_s + BEHIND_S
     return str(disk["failure"] or ("its disk is too slow" if is_slow else ""))
-
-
-@attrs.frozen(eq=False)
-class AnswerTopic(Request[Any]):
-    """Asks `control` for the body of a topic, or `resp` for one about channels."""
-
-    given: Arguments
-    timeout_s: float
-
-
-@attrs.frozen
-class AbandonTopic:
-    """Tells `control` that the asker of a topic has left."""
-
-    request: AnswerTopic
-
-
-def is_cut_off(without_quorum: int, partitions: int) -> bool:
-    """Whether a node lacks a quorum for most partitions, so that clients should use another."""
-    return 2 * without_quorum > partitions
 
 
 class ControlAccess:

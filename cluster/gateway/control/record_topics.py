@@ -3,9 +3,7 @@
 import base64
 import fnmatch
 import re
-from collections.abc import Callable, Mapping, Sequence
-from functools import reduce
-from operator import and_
+from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeVar
 
 import attrs
@@ -22,9 +20,10 @@ from cluster.gateway.bodies import (
     ENCODING_NAMES,
     digest_text,
     stamp_text,
+    state_of,
     text_or_b64,
 )
-from cluster.gateway.control.topics import NUMBER_MAX, Topic
+from cluster.gateway.control.topics import KEYS_ASKS_MAX, NUMBER_MAX, Topic
 from cluster.services.asking import ask
 from cluster.services.messages.replicator import (
     CountedKeys,
@@ -46,10 +45,9 @@ KEYS_AT_ONCE: Final = 20
 key."""
 SLICE_KEYS: Final = 1000
 """Keys that are searched for a glob at a time."""
-KEYS_ASKS_MAX: Final = 64
 SEARCH_SHARE: Final = 0.25
-"""Most slices that are searched for one page, and the longest time, as a share of that for the
-answer. Then the page is sent unfinished, with its cursor."""
+"""The longest time that is searched for one page, as a share of that for the answer. Then the page
+is sent unfinished, with its cursor."""
 COUNT_ASKS_MAX: Final = 8
 """Most slices for one page of counts. In a short page, owners count at nearly the same time."""
 
@@ -195,15 +193,6 @@ class RecordTopics:
 
     async def _ask(self, request: Request[R], timeout_s: float) -> R:
         return await ask(self._node, "replicator", request, timeout_s)
-
-
-def state_of(pages: Sequence[RecordPage | CountedKeys]) -> dict[str, Any]:
-    """Return what a listing has to know about the copies from which these slices were read."""
-    return {
-        "epoch": max((page.epoch for page in pages), default=0),
-        "recovering": any(page.is_recovering for page in pages),
-        "voting": f"{reduce(and_, [page.voting for page in pages] or [0]):x}",
-    }
 
 
 def turn_of(given: Arguments, prefixes: int) -> tuple[int, str]:

@@ -8,8 +8,9 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
+from actors import Request
 from cluster.core.key_limits import LONG_PAGE_KEYS_MAX
-from cluster.core.ordered.names import DATABASES
+from cluster.core.reserved_keys import DATABASES
 from cluster.gateway.arguments import Arguments
 
 Topic: TypeAlias = Callable[[Arguments, float], Awaitable[Any]]
@@ -26,6 +27,9 @@ BASE64: Final = {
     "contentEncoding": "base64",
     "pattern": "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$",
 }
+
+KEYS_ASKS_MAX: Final = 64
+"""Most slices that are searched for one page of keys."""
 
 
 @attrs.frozen
@@ -139,3 +143,18 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     ),
 }
 """By topic. One that is not here takes none, except `faults`, whose actions name their own."""
+
+
+@attrs.frozen(eq=False)
+class AnswerTopic(Request[Any]):
+    """Asks `control` for the body of a topic, or `resp` for one about channels."""
+
+    given: Arguments
+    timeout_s: float
+
+
+@attrs.frozen
+class AbandonTopic:
+    """Tells `control` that the asker of a topic has left."""
+
+    request: AnswerTopic

@@ -25,7 +25,7 @@ from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.arrivals import Arrivals, FirstBytes
 from cluster.gateway.access.client_slots import ClientSlots
-from cluster.gateway.control.api import AnswerTopic
+from cluster.gateway.control.topics import AnswerTopic
 from cluster.gateway.own_client import OwnDriver
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import RUNNING

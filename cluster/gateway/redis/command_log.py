@@ -16,7 +16,6 @@ import attrs
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import chain_of
-from cluster.core.ordered.names import DATABASES
 from cluster.core.ordered.pieces import name_of
 from cluster.core.ordered.transactions import Words, command_of
 from cluster.core.redis.answers import OK as DONE
@@ -24,6 +23,7 @@ from cluster.core.redis.answers import Answer
 from cluster.core.redis.cell import CommandError, integer
 from cluster.core.redis.syntax import wrong_subcommand
 from cluster.core.redis.table import COMMANDS, plan_of
+from cluster.core.reserved_keys import DATABASES
 from cluster.core.telemetry.calls import OK, SLOW_S, STEPS_MAX, Call, Step
 from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests

@@ -35,7 +35,8 @@ from cluster.core.reserved_keys import (
 )
 from cluster.core.storage import record as rec
 from cluster.errors import ClusterError
-from cluster.gateway.control.record_topics import KEYS_ASKS_MAX, state_of
+from cluster.gateway.bodies import state_of
+from cluster.gateway.control.topics import KEYS_ASKS_MAX
 from cluster.gateway.own_client import ClientStore
 from cluster.gateway.redis.records.key_counts import OwnerCounts
 from cluster.gateway.redis.records.local_requests import LocalCall

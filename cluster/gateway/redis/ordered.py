@@ -26,7 +26,6 @@ from cluster.core.ordered.commands.streams import read_in
 from cluster.core.ordered.flows import Absentees
 from cluster.core.ordered.leading.redelivery import PUSHES
 from cluster.core.ordered.leading.tasks import recorded_by
-from cluster.core.ordered.names import DATABASES
 from cluster.core.ordered.transactions import (
     TICKETS_OF_A_CONNECTION,
     Ending,
@@ -49,6 +48,7 @@ from cluster.core.redis.answers import (
 from cluster.core.redis.calls import discarded
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.table import SCRIPT, RedisCommand, Trait, kind_of, words_with
+from cluster.core.reserved_keys import DATABASES
 from cluster.core.telemetry.calls import Step
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Draining, Effect, Overloaded, Timeout, Unavailable

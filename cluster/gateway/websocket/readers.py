@@ -71,12 +71,12 @@ from cluster.core.messages.swim import (
     StateDigest,
     StateList,
 )
+from cluster.core.messages.transfer import TransferReply
 from cluster.core.replication.admission import RETRY_AFTER_MS
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.roots import Roots
 from cluster.core.telemetry.metrics import Counter
-from cluster.core.transfer.source import TransferReply
 from cluster.errors import ConnectionLost, Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.permissions import REQUESTS
@@ -92,8 +92,7 @@ from cluster.services.messages.failure_detector import SwimHeard
 from cluster.services.messages.followers import OVER, Followed
 from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
-from cluster.services.messages.ordered import OrderedHeard
-from cluster.services.messages.peers import ChannelsHeard, MembersHeard
+from cluster.services.messages.peers import ChannelsHeard, MembersHeard, OrderedHeard
 from cluster.services.messages.rebalancer import TransferHeard
 from cluster.services.messages.replicator import ClientBatch, PeerBatch, PeerMessage
 from cluster.services.messages.ring_keeper import RingAsked, RingHeard, VoteHeard

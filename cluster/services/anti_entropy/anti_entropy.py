@@ -18,10 +18,10 @@ from actors import AskError, Behaviour, Context, Ref
 from cluster.core.anti_entropy.compared import is_plausible
 from cluster.core.anti_entropy.comparison import Limits
 from cluster.core.anti_entropy.differences import PurgeAges
-from cluster.core.anti_entropy.digest_queries import Action, Geometry, shared_with_all
+from cluster.core.anti_entropy.digest_queries import Action, Geometry
 from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.anti_entropy.schedule import RepairSchedule
-from cluster.core.messages.digests import Compared
+from cluster.core.messages.digests import Compared, shared_with_all
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import root_sum
 from cluster.core.telemetry.spans import Attribute

@@ -31,9 +31,9 @@ from cluster.core.journal.frames import (
     frames_after,
 )
 from cluster.core.journal.replay import InvalidEntryError
-from cluster.core.ordered.names import DATABASES
 from cluster.core.ordered.packing import UnpackError
 from cluster.core.ordered.pieces import KeyPiece, piece_in
+from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage.record import check
 from cluster.core.values import VALUE_BYTES_MAX, CoreError, check_key
 from cluster.services.journal.contents import fields_of, packed_fields

@@ -6,7 +6,6 @@ from math import inf
 import attrs
 
 from actors import Request
-from cluster.core.messages.ordered import OrderedPart
 from cluster.core.ordered.flows import Absentees, RollCall
 from cluster.core.ordered.head import Head
 from cluster.core.ordered.leading.queues import DatabaseQueues
@@ -156,11 +155,3 @@ class GetQueues(Request[list[DatabaseQueues]]):
     """Asks for the queues that this node reports, given whether it stores parts of databases."""
 
     has_records: bool
-
-
-@attrs.frozen
-class OrderedHeard:
-    """A peer has sent a message about an ordered database."""
-
-    sender: str
-    part: OrderedPart

@@ -7,6 +7,7 @@ import attrs
 from actors import Ref, Request
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.messages.channels import Published, PublishedReply
+from cluster.core.messages.ordered import OrderedPart
 from cluster.wire.client_messages import FrameHeader
 
 STATE_ALIVE: Final = "alive"
@@ -119,3 +120,11 @@ class UnreachableAddress:
 @attrs.frozen
 class GetUnreachable(Request[tuple[UnreachableAddress, ...]]):
     """Asks `peers` for the addresses that this node dials without success."""
+
+
+@attrs.frozen
+class OrderedHeard:
+    """A peer has sent a message about an ordered database."""
+
+    sender: str
+    part: OrderedPart

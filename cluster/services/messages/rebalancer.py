@@ -5,9 +5,9 @@ from typing import Any
 import attrs
 
 from actors import Ref
+from cluster.core.messages.transfer import TransferReply
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.pulling.wanted import Pulled
-from cluster.core.transfer.source import TransferReply
 
 
 @attrs.frozen

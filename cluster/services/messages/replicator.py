@@ -28,11 +28,11 @@ from cluster.core.messages.paxos import (
     RegisterPromise,
 )
 from cluster.core.messages.popularity import PopularKeys
+from cluster.core.messages.transfer import TransferRead, WarmBits, WarmBitsHeard
 from cluster.core.owners.known_boots import BootRows
 from cluster.core.storage.counting import KeyCount, KeySelection
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.core.transfer.majority import PossibleLoss
-from cluster.core.transfer.source import TransferRead, WarmBits, WarmBitsHeard
 from cluster.wire.client_messages import FrameHeader
 
 # --------------------------------------------------------------------------- frames

@@ -55,7 +55,6 @@ from cluster.services.messages.ordered import (
     FromPort,
     GetQueues,
     ListDatabases,
-    OrderedHeard,
     PopReceipt,
     ReadHead,
     ReadPages,
@@ -63,7 +62,7 @@ from cluster.services.messages.ordered import (
     RunTransaction,
     TransactionsEnded,
 )
-from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.messages.peers import OrderedHeard, PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import ClientBatch, ClientGone, GetReplicatorStatistics
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged

@@ -13,10 +13,10 @@ from actors import Context, Ref
 from cluster.core.dispatch import Dispatcher
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
 from cluster.core.journal.saved_state import SavedState
+from cluster.core.messages.transfer import TransferRead, WarmBits
 from cluster.core.owners.availability import partitions_without_quorum
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.loaded_copies import MAJORITY_WAIT_S
-from cluster.core.transfer.source import TransferRead, WarmBits
 from cluster.core.values import COUNTER_BITS
 from cluster.services.decisions import DecisionSums, SumsDue, record_decision
 from cluster.services.messages.journal import SaveNow

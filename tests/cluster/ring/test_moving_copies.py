@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.transfer.source import PAGE_BYTES_MAX, WarmBits
+from cluster.core.messages.transfer import PAGE_BYTES_MAX, WarmBits
 from cluster.core.values import hash_of
 from cluster.services.messages.replicator import PeerBatch
 from cluster.wire.client_messages import FrameHeader

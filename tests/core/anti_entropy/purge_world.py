@@ -10,7 +10,7 @@ import random
 
 import attrs
 
-from cluster.core.anti_entropy.tombstone_gc import MESSAGE_LIFETIME_MS, TombstoneGc
+from cluster.core.anti_entropy.tombstone_gc import TombstoneGc
 from cluster.core.messages.operations import FailureCode, Origin, ReplicaWrite
 from cluster.core.replication.context import Settings
 from cluster.core.requests.coordinator import Coordinator
@@ -18,6 +18,7 @@ from cluster.core.requests.replica import Replica
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import HybridClock, hlc_of, is_ballot, stamp
 from cluster.core.storage.merkle import LEAVES
+from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import hash_of, partition_of
 from tests.core.anti_entropy.digests import fold

@@ -5,9 +5,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.core.anti_entropy import digest_responder
-from cluster.core.anti_entropy.digest_queries import ITEMS_MAX, RECORDS_MAX
 from cluster.core.anti_entropy.digest_responder import LOOKED_MAX, QUESTION_WORK, DigestResponder
-from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply, RecordsRequest
+from cluster.core.messages.digests import (
+    ITEMS_MAX,
+    RECORDS_MAX,
+    DigestReply,
+    DigestRequest,
+    RecordsReply,
+    RecordsRequest,
+)
 from cluster.core.messages.operations import FailureCode
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import stamp

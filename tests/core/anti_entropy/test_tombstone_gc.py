@@ -5,18 +5,14 @@ import itertools
 import attrs
 import pytest
 
-from cluster.core.anti_entropy.tombstone_gc import (
-    MESSAGE_LIFETIME_MS,
-    PURGE_COST,
-    PURGED_MAX,
-    TombstoneGc,
-)
+from cluster.core.anti_entropy.tombstone_gc import PURGE_COST, PURGED_MAX, TombstoneGc
 from cluster.core.messages.operations import Origin
 from cluster.core.ring.decisions import begin, cancel
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.promises import Promises
+from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.core.storage.sealing import seal
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import hash_of, partition_of

@@ -5,6 +5,7 @@ from hypothesis import strategies as st
 
 from cluster.core.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.redis.calls import body_of_calls
+from cluster.core.redis.register_steps import KEY_COMMANDS
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot
@@ -20,8 +21,9 @@ WRITES = {
 }
 
 
-def after(held, reading, *step):
-    steps = [AtomicStep(None, 0, *step)]
+def after(held, reading, act, body=b"", condition=b""):
+    calls = KEY_COMMANDS.prepare(body, condition, 100) if act is Act.COMMAND else None
+    steps = [AtomicStep(None, 0, act, body, condition, calls=calls)]
     return execute_steps(steps, held, ballot(reading, 7), reading >> COUNTER_BITS)[0] or held
 
 

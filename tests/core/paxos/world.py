@@ -11,13 +11,13 @@ import attrs
 
 from cluster.core.messages.operations import ReplicaRead, ReplicaWrite
 from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
+from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies
 from cluster.core.requests.paxos_replica import PaxosReplica
 from cluster.core.requests.replica import Replica
 from cluster.core.transfer.pulling.pulls import Pulls
 from cluster.core.transfer.pulling.wanted import Pulled
 from cluster.core.transfer.recovery import Recovery
-from cluster.core.transfer.source import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from tests.core.replication.coordination import BOOTS_APART, Cluster, Node
 
 NEWER = 100

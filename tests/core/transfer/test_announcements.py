@@ -1,7 +1,7 @@
 """Reports of recovering partitions and boots: repeated until confirmed."""
 
+from cluster.core.messages.transfer import WarmBitsHeard
 from cluster.core.transfer.announcements import AGAIN, PACE_S, PROGRESS_S, Announcements
-from cluster.core.transfer.source import WarmBitsHeard
 
 BOOTS = [("n2", 5), ("n3", 6)]
 

@@ -9,6 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.transfer import TransferRead, TransferReply, is_set
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.paxos.acceptor import Acceptor
 from cluster.core.storage.clock import ballot, stamp
@@ -19,15 +20,7 @@ from cluster.core.storage.record import make, tombstone
 from cluster.core.storage.table import RecordTable
 from cluster.core.transfer.pulling.pulls import SOURCES_MAX, Pulls
 from cluster.core.transfer.pulling.source_queue import ASK_AGAIN_S
-from cluster.core.transfer.source import (
-    ROOTS_LOOKED_MAX,
-    TransferRead,
-    TransferReply,
-    TransferSource,
-    is_set,
-    root_of,
-    sums_of,
-)
+from cluster.core.transfer.source import ROOTS_LOOKED_MAX, TransferSource, root_of, sums_of
 from cluster.core.values import partition_of
 from tests.core.anti_entropy.digests import fold
 from tests.core.replication.coordination import view_of

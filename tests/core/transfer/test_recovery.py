@@ -8,6 +8,7 @@ from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import Replay
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
 from cluster.core.messages.operations import Origin
+from cluster.core.messages.transfer import TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.owners import voting_copies
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies
 from cluster.core.replication.context import Settings
@@ -23,7 +24,6 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Unsaved
 from cluster.core.transfer import page_receiver
 from cluster.core.transfer.recovery import Recovery
-from cluster.core.transfer.source import TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.values import COUNTER_BITS, partition_of
 from tests.core.replication.coordination import view_of
 

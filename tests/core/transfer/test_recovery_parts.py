@@ -4,6 +4,7 @@ import itertools
 
 import pytest
 
+from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule
 from cluster.core.replication.context import Settings
 from cluster.core.requests.coordinator import Coordinator
@@ -16,7 +17,6 @@ from cluster.core.transfer.counters import RecoveryCounters
 from cluster.core.transfer.page_giver import PageGiver
 from cluster.core.transfer.page_receiver import PageReceiver
 from cluster.core.transfer.peer_news import HeardNews, PeerNews
-from cluster.core.transfer.source import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from tests.core.replication.coordination import view_of
 
 PARTITIONS = 256

@@ -3,10 +3,10 @@
 import attrs
 import pytest
 
+from cluster.core.messages.transfer import TransferRead, TransferReply
 from cluster.core.owners.voting_copies import PulledFrom
 from cluster.core.transfer.pulling.remote_source import MergingPage, NoRequest, RemoteSource
 from cluster.core.transfer.pulling.source_queue import ASK_AGAIN_S, SourceQueue
-from cluster.core.transfer.source import TransferRead, TransferReply
 
 PAGE_BYTES = 65536
 REQUEST = TransferRead(1, [7, 8], [], b"", PAGE_BYTES)

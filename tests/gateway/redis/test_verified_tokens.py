@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from actors.testing import virtual
-from cluster.core.ordered.names import DATABASES
+from cluster.core.reserved_keys import DATABASES
 from cluster.gateway.access.token_verifier import VERIFIED_MS
 from tests.gateway.kit.identities import known
 from tests.gateway.redis.ports import ports, say

@@ -25,6 +25,12 @@ from typing import Final
 
 import attrs
 
+from cluster.core.messages.transfer import (
+    PAGE_BYTES_MAX,
+    PAGE_KEYS_MAX,
+    TransferRead,
+    TransferReply,
+)
 from cluster.core.ring.ring import RingView
 from cluster.core.transfer.pulling.local_digests import ROOTS_AHEAD, LocalDigests
 from cluster.core.transfer.pulling.pace import MovePace
@@ -36,7 +42,6 @@ from cluster.core.transfer.pulling.remote_source import (
     partitions_after,
 )
 from cluster.core.transfer.pulling.wanted import Pulled, WantedPartitions
-from cluster.core.transfer.source import PAGE_BYTES_MAX, PAGE_KEYS_MAX, TransferRead, TransferReply
 from cluster.core.values import BootId, NodeId, is_fence
 
 SOURCES_MAX: Final = 4

@@ -14,8 +14,8 @@ from typing import Final
 import attrs
 
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.messages.transfer import TransferRead, TransferReply
 from cluster.core.transfer.pulling.source_queue import SourceQueue
-from cluster.core.transfer.source import TransferRead, TransferReply
 from cluster.core.values import BootId
 
 ASKED_MAX: Final = 256

@@ -6,8 +6,8 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.copies import CopyState
+from cluster.core.messages.transfer import TransferRead, TransferReply, is_set
 from cluster.core.owners.voting_copies import PulledFrom
-from cluster.core.transfer.source import TransferRead, TransferReply, is_set
 
 ASK_AGAIN_S: Final = 1.0
 """How long to wait before asking a source again whose answer was not enough: it may have recovered

@@ -12,10 +12,10 @@ import trio
 
 from cluster.core.identity.identity import Identity
 from cluster.core.messages.operations import FailureDetail
-from cluster.core.ordered.names import DATABASES
 from cluster.core.ordered.pieces import name_of, weight_max
 from cluster.core.ordered.snapshots import Loading, Snapshot
 from cluster.core.ordered.tree import PageCache
+from cluster.core.reserved_keys import DATABASES
 from cluster.errors import ClusterError, InternalError, InvalidValue, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.control.topics import Topic

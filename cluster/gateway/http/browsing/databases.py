@@ -14,7 +14,7 @@ from cluster.client import Consistency
 from cluster.client.machine.operation import ReadOperation
 from cluster.client.values import encode_key, has_value
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.ordered.names import DATABASES as ORDERED
+from cluster.core.reserved_keys import DATABASES as ORDERED
 from cluster.errors import ClusterError
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64

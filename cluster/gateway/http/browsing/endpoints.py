@@ -15,8 +15,8 @@ from starlette.responses import JSONResponse, Response
 from cluster.client import Stamp
 from cluster.client.control.answers import bytes_of
 from cluster.core.identity.identity import Scope
-from cluster.core.ordered.names import DATABASES as ORDERED
 from cluster.core.ordered.pieces import KeyPiece, name_of
+from cluster.core.reserved_keys import DATABASES as ORDERED
 from cluster.core.storage import record as rec
 from cluster.errors import ClusterError, InvalidKey, InvalidValue
 from cluster.gateway.access.access_control import Principal

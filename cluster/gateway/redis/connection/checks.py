@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.core.identity.identity import shown
-from cluster.core.ordered.names import DATABASES
 from cluster.core.redis.answers import Problem
 from cluster.core.redis.syntax import misuse_of
 from cluster.core.redis.table import NEEDS_ORDER, CommandPlan, RedisCommand, Trait, plan_of
+from cluster.core.reserved_keys import DATABASES
 from cluster.errors import Forbidden, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.permissions import Keys, Permission

@@ -12,10 +12,10 @@ from typing import Final
 
 import trio
 
-from cluster.core.ordered.names import DATABASES
 from cluster.core.redis.answers import RESP2, Problem
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.table import READS
+from cluster.core.reserved_keys import DATABASES
 from cluster.gateway.access.buffer_limit import REMEDY, Held, KeptBytes
 from cluster.gateway.control.channels import ChannelListener
 from cluster.gateway.redis.client import RespClient

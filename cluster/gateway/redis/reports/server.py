@@ -8,17 +8,17 @@ from typing import Any, Final
 
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
-from cluster.core.ordered.names import DATABASES as ORDERED_DATABASES
+from cluster.core.owners.availability import is_cut_off
 from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.cell import CommandError
 from cluster.core.redis.patterns import glob
 from cluster.core.redis.syntax import described, wrong_subcommand
 from cluster.core.redis.table import COMMANDS, SCRIPT, RedisCommand, kind_of, plan_of
+from cluster.core.reserved_keys import DATABASES as ORDERED_DATABASES
 from cluster.core.telemetry.calls import SLOW_S
 from cluster.core.telemetry.history import total_of
 from cluster.core.values import hash_of
 from cluster.errors import ClusterError
-from cluster.gateway.control.api import is_cut_off
 from cluster.gateway.redis.client import RespClient
 from cluster.gateway.redis.command_log import SLOWLOG_MAX, CommandLog
 from cluster.gateway.redis.records.store import RecordStore

@@ -10,12 +10,12 @@ import trio
 
 from cluster.core.identity.identity import Identity
 from cluster.core.ordered.leading.tasks import RecordOutline
-from cluster.core.ordered.names import DATABASES
 from cluster.core.redis.answers import NO_LIST, OK, Answer, Problem
 from cluster.core.redis.calls import discarded
 from cluster.core.redis.cell import CommandError, keys_of_script
 from cluster.core.redis.syntax import measured_key
 from cluster.core.redis.table import SCRIPT, RedisCommand, Trait, kind_of, names_with
+from cluster.core.reserved_keys import DATABASES
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.access.buffer_limit import REMEDY, Held
 from cluster.gateway.redis.batches import AnswerRoom, answer_of

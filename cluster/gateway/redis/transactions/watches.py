@@ -12,8 +12,8 @@ from typing import Final
 import attrs
 import trio
 
-from cluster.core.anti_entropy.tombstone_gc import MESSAGE_LIFETIME_MS
 from cluster.core.redis.calls import has_version, is_absent, version_of
+from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.errors import ClusterError
 from cluster.gateway.redis.handlers import Services
 

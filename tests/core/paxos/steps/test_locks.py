@@ -6,8 +6,9 @@ import pytest
 
 from cluster.core.messages.operations import NO_LOCK
 from cluster.core.paxos.acceptor import STRIDE
-from cluster.core.paxos.atomic import Act, execute_steps
+from cluster.core.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.redis.calls import body_of_calls, version_of
+from cluster.core.redis.register_steps import KEY_COMMANDS
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, boot_of, hlc_of, stamp
@@ -39,7 +40,8 @@ def add(body, condition=b""):
 
 def command(*lines, version=None):
     calls = [line.encode().split() for line in lines]
-    return step(Act.COMMAND, body_of_calls(calls, 1_000, version))
+    body = body_of_calls(calls, 1_000, version)
+    return AtomicStep(None, 0, Act.COMMAND, body, calls=KEY_COMMANDS.prepare(body, b"", 1_000))
 
 
 def is_spared(record):

@@ -19,7 +19,8 @@ from cluster.core.ordered.names import page_prefix, register_key
 from cluster.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.core.ordered.tree import EMPTY, PageCache
 from cluster.services.asking import ask as ask_actor
-from cluster.services.messages.ordered import OrderedHeard, ReadHead, ReadPages
+from cluster.services.messages.ordered import ReadHead, ReadPages
+from cluster.services.messages.peers import OrderedHeard
 from cluster.services.messages.replicator import ScanKeys
 from cluster.services.ordered.actor import OrderedActor
 from cluster.wire.handshake import LocalNode

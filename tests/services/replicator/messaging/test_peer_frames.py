@@ -7,7 +7,7 @@ import pytest
 
 from cluster.core.messages.digests import DigestRequest
 from cluster.core.messages.operations import DirectMissed, ReplicaWrite, ReplicaWriteReply
-from cluster.core.transfer.source import WarmBitsHeard
+from cluster.core.messages.transfer import WarmBitsHeard
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import PeerBatch
 from cluster.services.messages.ring_keeper import FrameObserved
