@@ -11,16 +11,16 @@ from typing import Final
 
 from cluster.core.journal.frames import Damage, Stored, frames_in
 from cluster.core.journal.replay import InvalidEntryError, Moment
-from cluster.core.ordered.pieces import KeyPiece, name_of
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import expiry_of, is_tombstone, value_of
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import CoreError
+from cluster.management.exports import export_file as exports
+from cluster.management.exports.unpacking import unpacked
 from cluster.parsing.values import with_home
-from cluster.services.journal import exports
+from cluster.redis.core.ordered.pieces import KeyPiece, name_of
 from cluster.services.journal.contents import head_of, states_of
 from cluster.services.journal.paged_file import PagedFile
-from cluster.services.journal.unpacking import unpacked
 
 EXIT_FAILED: Final = 1
 

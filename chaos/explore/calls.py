@@ -10,12 +10,12 @@ from cluster.client.machine import operation as batch
 from cluster.client.values import has_stamp
 from cluster.core.messages import operations as messages
 from cluster.core.messages.operations import AtomicKind, FailureCode
-from cluster.core.redis.calls import answers_in, body_of_calls
 from cluster.core.storage import record as rec
 from cluster.core.storage.claims import token_of
 from cluster.core.storage.integers import body_of_integer, count_of_body
 from cluster.core.values import Level, partition_of, partition_shift
 from cluster.errors import InternalError, Timeout
+from cluster.redis.core.commands.calls import answers_in, body_of_calls
 
 PARTITIONS: Final = 2
 PARTITION_OF: Final = {"x": 0, "y": 1, "z": 0}

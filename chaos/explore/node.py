@@ -19,7 +19,6 @@ from cluster.core.messages.transfer import (
     WarmBits,
     WarmBitsHeard,
 )
-from cluster.core.redis.register_steps import KEY_COMMANDS
 from cluster.core.replication.admission import RETRY_AFTER_MS
 from cluster.core.replication.context import Effects, NodeReply, NodeRequest, Settings
 from cluster.core.requests.coordinator import Coordinator
@@ -30,6 +29,7 @@ from cluster.core.storage.memory.limit import make_memory_limit, make_table
 from cluster.core.transfer.pulling.pace import MovePace
 from cluster.core.transfer.pulling.pulls import Pulls
 from cluster.core.transfer.pulling.wanted import Pulled
+from cluster.redis.core.register_steps import KEY_COMMANDS
 from cluster.wire.client_messages import FrameHeader, RingRequest, RingState
 
 OWN_SESSION: Final = 0

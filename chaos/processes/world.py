@@ -32,8 +32,8 @@ from cluster.client import Cache, connect
 from cluster.client.control.link import ask_node
 from cluster.environment import RealEnvironment, random_stream
 from cluster.errors import ClusterError
-from cluster.gateway.control.fault_topic import fields_of
 from cluster.launch import LaunchError, LocalCluster, NodeProcess
+from cluster.management.control.fault_topic import fields_of
 from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.fault_rules import Fault, FaultRule, FaultTable, FaultTally
 from cluster.net.simulation.faulty_transport import FaultyTransport

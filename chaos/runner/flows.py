@@ -21,7 +21,7 @@ from cluster.core.messages.operations import (
     chain_of,
 )
 from cluster.core.messages.paxos import RegisterReply, RegisterRequest
-from cluster.net.simulation.fault_marks import messages_in
+from cluster.management.fault_marks import messages_in
 
 FLOWS_MAX: Final = 6_000
 TAIL_S: Final = 1.0

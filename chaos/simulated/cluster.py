@@ -39,10 +39,10 @@ from cluster.environment import (
     random_stream,
 )
 from cluster.errors import NodeFailed
-from cluster.gateway.redis.parsing import check_parser
 from cluster.net.addresses import parse_address
 from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.network import MemoryNetwork
+from cluster.redis.port.parsing import check_parser
 from cluster.services.journal.loading import LoadedJournal, load_journal, set_journal_aside
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.wire.client_messages import RingRequest, RingState

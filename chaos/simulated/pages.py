@@ -7,12 +7,12 @@ from actors import AskError, NoSuchActor
 from chaos.simulated.cluster import ASK_TIMEOUT_S, Life
 from chaos.simulated.watch import behaviour_of
 from chaos.world.base import HeldPages
-from cluster.core.ordered.names import page_prefix
-from cluster.core.ordered.tree import EMPTY, PageCache
 from cluster.core.storage import record as records
 from cluster.errors import InternalError
-from cluster.services.messages.ordered import ReadHead, ReadPages
-from cluster.services.ordered.actor import OrderedActor
+from cluster.redis.core.ordered.names import page_prefix
+from cluster.redis.core.ordered.tree import EMPTY, PageCache
+from cluster.redis.ordered.actor import OrderedActor
+from cluster.redis.ordered.messages import ReadHead, ReadPages
 from cluster.services.replicator.replicator import Replicator
 
 PAGES_AT_ONCE: Final = 32

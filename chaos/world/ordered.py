@@ -37,8 +37,8 @@ from chaos.world.base import CRASHED
 from chaos.world.faults import Faults
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
-from cluster.gateway.control.ordered import reading
 from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
+from cluster.redis.topics import reading
 
 AT_REST_S: Final = 5.0
 """Seconds that a transaction may take in a healthy cluster."""

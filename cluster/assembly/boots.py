@@ -28,10 +28,8 @@ from cluster.errors import ConfigError, NodeFailed
 from cluster.gateway.access.arrivals import Arrivals
 from cluster.gateway.access.exposed_files import exposure
 from cluster.gateway.access.identity_file import IdentityFile, identities_of
-from cluster.gateway.control.fault_topic import NodeFaults
-from cluster.gateway.http.actor import open_http
-from cluster.gateway.redis.parsing import check_parser
-from cluster.gateway.redis.port import Handle, RespStream, SocketPort, open_resp
+from cluster.management.control.fault_topic import NodeFaults
+from cluster.management.http.actor import open_http
 from cluster.net.forking import notify_after_fork
 from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.fault_rules import FaultTable
@@ -46,6 +44,8 @@ from cluster.process.descriptors import ConnectionBudget
 from cluster.process.loop_steps import steps_watched
 from cluster.process.otlp import exported
 from cluster.process.reloaded_files import ReloadedFiles
+from cluster.redis.port.parsing import check_parser
+from cluster.redis.port.port import Handle, RespStream, SocketPort, open_resp
 from cluster.services.journal.files import Directory
 from cluster.services.journal.loading import LoadedJournal, load_journal, set_journal_aside
 from cluster.wire.formats import rows  # noqa: F401 - loaded now, so that no request has to wait for it

@@ -20,34 +20,34 @@ from cluster.core.ring.absence import AbsenceWatch
 from cluster.core.values import Level
 from cluster.environment import Environment
 from cluster.gateway.access.client_slots import ClientSlots
-from cluster.gateway.control.actor import ControlActor
-from cluster.gateway.control.api import ControlAccess, ControlApi
-from cluster.gateway.control.channels import Channels
-from cluster.gateway.control.fault_topic import NodeFaults
-from cluster.gateway.control.lag_injector import LAG_INJECTOR, LagInjector
-from cluster.gateway.http.actor import HttpActor
-from cluster.gateway.http.app import make_app
-from cluster.gateway.http.data_endpoints import DataEndpoints
 from cluster.gateway.own_client import HttpDataClient, OwnDriver
-from cluster.gateway.redis.actor import RedisActor
-from cluster.gateway.redis.command_log import CommandLog
-from cluster.gateway.redis.handlers import Services
-from cluster.gateway.redis.keyspace import Keyspace
-from cluster.gateway.redis.lua.bridge import ScriptLimits
-from cluster.gateway.redis.ordered import OrderedAccess
-from cluster.gateway.redis.port import RespPort
-from cluster.gateway.redis.publisher import Publisher
-from cluster.gateway.redis.records.local_requests import LocalRequests
-from cluster.gateway.redis.records.own_copy import LocalReads
-from cluster.gateway.redis.records.store import RecordStore
-from cluster.gateway.redis.reports.server import Reports, settings_of
-from cluster.gateway.redis.scripts import Scripts
-from cluster.gateway.redis.transactions.execution import Transactions
 from cluster.gateway.websocket.front_door import FrontDoor, FrontDoorOptions
+from cluster.management.control.actor import ControlActor
+from cluster.management.control.api import ControlAccess, ControlApi
+from cluster.management.control.fault_topic import NodeFaults
+from cluster.management.control.lag_injector import LAG_INJECTOR, LagInjector
+from cluster.management.history_keeper import HistoryKeeper
+from cluster.management.http.actor import HttpActor
+from cluster.management.http.app import make_app
+from cluster.management.http.data_endpoints import DataEndpoints
 from cluster.net.tls.certificates import Certificates
 from cluster.process.descriptors import ConnectionBudget
+from cluster.redis.channels import Channels
+from cluster.redis.port.actor import RedisActor
+from cluster.redis.port.command_log import CommandLog
+from cluster.redis.port.handlers import Services
+from cluster.redis.port.keyspace import Keyspace
+from cluster.redis.port.lua.bridge import ScriptLimits
+from cluster.redis.port.ordered import OrderedAccess
+from cluster.redis.port.port import RespPort
+from cluster.redis.port.publisher import Publisher
+from cluster.redis.port.records.local_requests import LocalRequests
+from cluster.redis.port.records.own_copy import LocalReads
+from cluster.redis.port.records.store import RecordStore
+from cluster.redis.port.reports.server import Reports, settings_of
+from cluster.redis.port.scripts import Scripts
+from cluster.redis.port.transactions.execution import Transactions
 from cluster.services.asking import ask
-from cluster.services.history.history_keeper import HistoryKeeper
 from cluster.services.messages.peers import GetMembers, Members
 from cluster.services.ring.absence_tender import ABSENCE_TENDER, AbsenceTender
 from cluster.services.ring.automation import RING_TENDER, RingAutomation

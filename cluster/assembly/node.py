@@ -42,17 +42,17 @@ from cluster.core.values import BootId, fence_above, is_fence, new_boot_id
 from cluster.environment import Environment, RealEnvironment, SimulatedEnvironment
 from cluster.errors import NodeFailed
 from cluster.gateway.access.identity_file import Identities, identities_of
-from cluster.gateway.control.api import ControlApi
-from cluster.gateway.control.fault_topic import NodeFaults
-from cluster.gateway.redis.port import RespPort
+from cluster.management.control.api import ControlApi
+from cluster.management.control.fault_topic import NodeFaults
+from cluster.management.fault_marks import mark
 from cluster.net.interface import ConnectionLimits
-from cluster.net.simulation.fault_marks import mark
 from cluster.net.simulation.faulty_transport import FaultyTransport
 from cluster.net.tcp.bind import bound_address, fix_of
 from cluster.net.tcp.dns import addresses_of
 from cluster.net.tls.certificates import Certificates, TrustInItself
 from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget
 from cluster.process.trace_recording import last_lines, recording
+from cluster.redis.port.port import RespPort
 from cluster.services.journal.loading import LoadedJournal
 from cluster.services.loop_lag import LoopLag
 from cluster.services.messages.failure_detector import Leave

@@ -9,19 +9,19 @@ import trio
 
 from actors import ChildSpec, MailboxSpec, Overflow
 from cluster.assembly.wiring import Wiring
-from cluster.core.ordered.budget import TRANSACTION_VALUES
-from cluster.core.ordered.flows import OrderedLimits, ScriptCall
-from cluster.core.redis.answers import Answer
 from cluster.environment import Environment
 from cluster.errors import ClusterError
 from cluster.gateway.own_client import ClientStore, OwnDriver
-from cluster.gateway.redis.keyspace import StoredKeys
-from cluster.gateway.redis.lua.bridge import ScriptLimits
-from cluster.gateway.redis.lua.runner import run_script
+from cluster.redis.core.commands.answers import Answer
+from cluster.redis.core.ordered.budget import TRANSACTION_VALUES
+from cluster.redis.core.ordered.flows import OrderedLimits, ScriptCall
+from cluster.redis.ordered.actor import OrderedActor
+from cluster.redis.port.keyspace import StoredKeys
+from cluster.redis.port.lua.bridge import ScriptLimits
+from cluster.redis.port.lua.runner import run_script
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers
 from cluster.services.node_context import NodeContext
-from cluster.services.ordered.actor import OrderedActor
 
 MESSAGES_MAX: Final = 16_384
 """Transactions, and parts of messages of peers, that may wait in its mailbox."""

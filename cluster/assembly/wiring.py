@@ -11,7 +11,6 @@ from cluster.assembly.client_budget import ClientBudget
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.ordered.budget import BudgetAccess
 from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.log_throttle import LogThrottle
@@ -24,6 +23,7 @@ from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.access.identity_file import Identities
 from cluster.net.addresses import format_address, parse_address
 from cluster.parsing.values import host_of, is_wildcard
+from cluster.redis.core.ordered.budget import BudgetAccess
 from cluster.services.node_clock import NodeClock
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.copy_reader import CopyReader

@@ -17,7 +17,6 @@ import trio
 from cluster.cli.shell import Shell
 from cluster.client.control.link import OtherNode
 from cluster.client.machine.in_flight.explain import is_silence
-from cluster.diagnosis.answers import Answer, SurveyedMember
 from cluster.errors import (
     ClusterError,
     Forbidden,
@@ -26,6 +25,7 @@ from cluster.errors import (
     Unauthorized,
     Unavailable,
 )
+from cluster.management.diagnosis.answers import Answer, SurveyedMember
 
 EACH_BY_ITSELF: Final = "it asks every node for what that node knows"
 """Why these commands take no consistency level."""

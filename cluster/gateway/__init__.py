@@ -1,1 +1,1 @@
-"""Gateway of a node: its websocket, HTTP and Redis ports, access control and control topics."""
+"""The websocket port of a node, and what all ports share: access control, arguments and topics."""

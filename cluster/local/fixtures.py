@@ -81,7 +81,7 @@ def hypercache_address(hypercache_node: "local.ThreadNode") -> str:
 @pytest.fixture
 def hypercache_redis_url(hypercache_node: "local.ThreadNode") -> str:
     """The URL of `hypercache_node` for clients of Redis; needs the extra `redis`."""
-    from cluster.gateway.redis.parsing import check_parser  # noqa: PLC0415 - see above
+    from cluster.redis.port.parsing import check_parser  # noqa: PLC0415 - see above
 
     check_parser()
     return hypercache_node.redis_url
@@ -90,7 +90,7 @@ def hypercache_redis_url(hypercache_node: "local.ThreadNode") -> str:
 @pytest.fixture
 def hypercache_ordered_redis_url(hypercache_node: "local.ThreadNode") -> str:
     """The same for applications with queues or scripts: every database is ordered there."""
-    from cluster.gateway.redis.parsing import check_parser  # noqa: PLC0415 - see above
+    from cluster.redis.port.parsing import check_parser  # noqa: PLC0415 - see above
 
     check_parser("--resp-ordered")
     return hypercache_node.ordered_redis_url

@@ -23,11 +23,11 @@ from cluster.cli.shell import ClientOptions
 from cluster.client import connect
 from cluster.config import Config
 from cluster.core.messages.operations import FailureCode
-from cluster.core.redis.table import COMMANDS
 from cluster.core.telemetry.metrics import OLD_NAMES
-from cluster.gateway.http.endpoints import ENDPOINTS
 from cluster.launch import launch_cluster
+from cluster.management.http.endpoints import ENDPOINTS
 from cluster.parsing.option_table import Option, options_of
+from cluster.redis.core.commands.table import COMMANDS
 from cluster.wire.client_messages import CLIENT_MESSAGES
 from cluster.wire.messages import NODE_MESSAGES
 from docs.site.python_api import FIELD, markdown, notes_of, python

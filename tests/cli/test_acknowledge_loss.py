@@ -7,8 +7,8 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.messages.operations import FailureCode
-from cluster.diagnosis.answers import time_text
 from cluster.errors import Unavailable, error_for
+from cluster.management.diagnosis.answers import time_text
 from tests.cli.backups.test_backup import run
 from tests.cli.commands.test_survey import three_nodes
 from tests.cluster.kit.memory_cluster import empty_cluster

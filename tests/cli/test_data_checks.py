@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
-from cluster.diagnosis.answers import Answer
-from cluster.diagnosis.checks import diagnose
-from cluster.diagnosis.data_checks import check_data
+from cluster.management.diagnosis.answers import Answer
+from cluster.management.diagnosis.checks import diagnose
+from cluster.management.diagnosis.data_checks import check_data
 from tests.cli.commands.test_doctor import NODES, survey
 from tests.cli.commands.test_survey import RING, status, three_nodes
 

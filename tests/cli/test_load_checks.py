@@ -3,9 +3,9 @@
 import attrs
 import pytest
 
-from cluster.diagnosis.answers import Answer, SurveyedMember
-from cluster.diagnosis.checks import diagnose
-from cluster.diagnosis.findings import Survey
+from cluster.management.diagnosis.answers import Answer, SurveyedMember
+from cluster.management.diagnosis.checks import diagnose
+from cluster.management.diagnosis.findings import Survey
 from tests.cli.commands.test_survey import status
 from tests.cli.test_data_checks import MIB, seen_by
 from tests.core.telemetry.test_history import sample

@@ -7,10 +7,10 @@ import trio
 from actors.testing import virtual
 from cluster.core.telemetry.history import SampleHistory
 from cluster.core.telemetry.metrics import Registry
-from cluster.diagnosis.answers import Answer, SurveyedMember
-from cluster.diagnosis.checks import diagnose
-from cluster.diagnosis.findings import Survey
-from cluster.diagnosis.host_checks import check_hosts, may_share_hosts
+from cluster.management.diagnosis.answers import Answer, SurveyedMember
+from cluster.management.diagnosis.checks import diagnose
+from cluster.management.diagnosis.findings import Survey
+from cluster.management.diagnosis.host_checks import check_hosts, may_share_hosts
 from tests.cli.commands.test_survey import status, three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cli.test_data_checks import DAY_S, DISK, seen_by
@@ -49,7 +49,9 @@ def test_owners_share_a_host_although_there_is_another(hosts, owners, seen):
 @virtual()
 async def test_the_advice_of_doctor_and_console_separates_the_owners(monkeypatch):
     hosts = {"n1": "a", "n2": "a", "n3": "b", "n4": "c"}
-    monkeypatch.setattr("cluster.diagnosis.host_checks.host_of", lambda address: hosts[address[:2]])
+    monkeypatch.setattr(
+        "cluster.management.diagnosis.host_checks.host_of", lambda address: hosts[address[:2]]
+    )
     async with memory_cluster(4) as cluster:
         shell = SimulatedShell(cluster)
         assert b"LOOK\towners are on different hosts" in (await shell.run("doctor")).out

@@ -16,8 +16,8 @@ from cluster.cli.terminal.output import json_text
 from cluster.client.typed_values import typed
 from cluster.client.values import ValueCodec
 from cluster.errors import InvalidValue
-from cluster.gateway.http.browsing.readable import content_of
-from cluster.gateway.http.value_bodies import as_json, checked
+from cluster.management.http.browsing.readable import content_of
+from cluster.management.http.value_bodies import as_json, checked
 from tests.cli.backups.test_json_lines import read
 
 CODEC = ValueCodec()

@@ -15,7 +15,7 @@ from chaos.simulated import cluster as simulated
 from cluster.assembly.node import Node
 from cluster.assembly.wiring import Wiring
 from tests.cluster.kit.reach import Mail, shared
-from tests.gateway.redis.ports import ports, say
+from tests.redis.port.ports import ports, say
 
 ALLOWED = {
     # reason: actors, then classes and methods

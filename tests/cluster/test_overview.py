@@ -12,17 +12,17 @@ from actors.testing import virtual
 from cluster.assembly.wiring import Wiring
 from cluster.client import Consistency
 from cluster.core.telemetry.history import STEP_S, sample_of
-from cluster.diagnosis.answers import Answer, SurveyedMember
 from cluster.errors import InvalidValue
 from cluster.gateway.access.turns import SHED_TOTAL, WAIT_SECONDS
-from cluster.gateway.control.overview import (
+from cluster.management.control.overview import (
     INTERVAL_S,
     findings_of,
     row_of,
     shown,
     summary_of,
 )
-from cluster.gateway.control.sequence import call_of
+from cluster.management.control.sequence import call_of
+from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from tests.cli.backups.test_ordered import call
 from tests.cli.commands.test_survey import RING
 from tests.cli.kit.simulated_shell import SimulatedShell

@@ -16,11 +16,11 @@ import yaml
 
 from cluster.cli.main import parse_line
 from cluster.config import load
-from cluster.core.ordered.budget import COPIES, transaction_bytes_max
 from cluster.core.storage.memory.limit import HARD_TENTHS
 from cluster.core.storage.memory.sizing import OWN_BYTES, left_for_clients, planned_bytes
-from cluster.gateway.http.actor import HEALTH_CHECKS
+from cluster.management.http.actor import HEALTH_CHECKS
 from cluster.parsing.values import duration_s, port_of
+from cluster.redis.core.ordered.budget import COPIES, transaction_bytes_max
 
 ROOT = Path(__file__).parents[2]
 DEPLOY = ROOT / "docs/deploy"

@@ -6,7 +6,7 @@ import shlex
 from pathlib import Path
 
 from actors.testing import virtual
-from tests.gateway.http.test_batch_endpoints import asked
+from tests.management.http.test_batch_endpoints import asked
 
 PAGE = (Path(__file__).parents[2] / "docs" / "http.md").read_text()
 

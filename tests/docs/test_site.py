@@ -12,9 +12,9 @@ from chaos.runner.scenario import SCENARIOS
 from cluster.cli.main import MODULES, PROGRAMS
 from cluster.config import Config
 from cluster.core.messages.operations import FailureCode
-from cluster.core.redis.table import COMMANDS
-from cluster.gateway.http.endpoints import ENDPOINTS
+from cluster.management.http.endpoints import ENDPOINTS
 from cluster.parsing.option_table import options_of
+from cluster.redis.core.commands.table import COMMANDS
 from cluster.wire.messages import MESSAGE_TYPES
 from docs.site.reference import stale_pages
 from tests.test_public_api import LISTED

@@ -13,11 +13,11 @@ import trio
 from actors.testing import run_virtual
 from cluster.client.values import PassOn
 from cluster.errors import ConnectionLost, HandshakeRefused, ProtocolError
-from cluster.gateway.http.app import make_app
-from cluster.gateway.http.data_endpoints import DataEndpoints
-from cluster.gateway.http.endpoints import ENDPOINTS
-from cluster.gateway.http.server.http1 import serve_http1
-from cluster.gateway.http.server.http_connection import Disconnected, HttpConnection
+from cluster.management.http.app import make_app
+from cluster.management.http.data_endpoints import DataEndpoints
+from cluster.management.http.endpoints import ENDPOINTS
+from cluster.management.http.server.http1 import serve_http1
+from cluster.management.http.server.http_connection import Disconnected, HttpConnection
 from cluster.net.handshake import dial_handshake
 from cluster.wire.codec import Codec
 from cluster.wire.handshake import client_hello

@@ -13,10 +13,10 @@ from chaos.simulated import cluster as simulated
 from cluster.assembly import gateway_actors
 from cluster.assembly.node import Node
 from cluster.errors import Unavailable
-from cluster.gateway.http.data_endpoints import DataEndpoints
 from cluster.gateway.own_client import OwnDriver
+from cluster.management.http.data_endpoints import DataEndpoints
 from cluster.net.simulation.fault_rules import FaultRule
-from tests.gateway.redis.ports import ports, say
+from tests.redis.port.ports import ports, say
 
 KEYS = [f"k{number}" for number in range(9)]
 AT_ONCE_S = 0.04

@@ -29,8 +29,8 @@ from cluster.bench.accounting import cpu_seconds
 from cluster.bench.growth.redis_client import connect_redis
 from cluster.bench.nodes.statistics import read_metrics
 from cluster.client import connect
-from cluster.core.ordered.flows import OrderedLimits
 from cluster.launch import launch_cluster
+from cluster.redis.core.ordered.flows import OrderedLimits
 from tests.redis.differential import real_redis
 
 CONNECTIONS = 50

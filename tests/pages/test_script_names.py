@@ -3,7 +3,7 @@
 import pytest
 
 from chaos.report.page import render
-from cluster.gateway.http.console import FOLDER
+from cluster.management.http.console import FOLDER
 from tests.chaos.report.sample import sample_run
 from tests.chaos.report.test_page import Page
 from tests.pages.script_names import faults_in

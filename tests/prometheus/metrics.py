@@ -3,11 +3,7 @@
 from functools import cache
 
 from actors.testing import run_virtual
-from cluster.gateway.http.server.server import CONNECTIONS_TOTAL
-from cluster.gateway.redis.actor import ENDED_TOTAL
-from cluster.gateway.redis.records.local_requests import SLOW_TOTAL
-from cluster.gateway.redis.records.own_copy import OWN_READS_TOTAL
-from cluster.gateway.redis.transactions.execution import TRANSACTIONS_TOTAL
+from cluster.management.http.server.server import CONNECTIONS_TOTAL
 from cluster.net.tls.certificates import EXPIRY
 from cluster.net.tls.plain_connections import PLAIN_HOSTS
 from cluster.process.cpu_time import BUSY_SECONDS, CPU_SECONDS
@@ -17,6 +13,10 @@ from cluster.process.loop_steps import STEP_CPU, STEP_CPU_MAX, STEP_MAX
 from cluster.process.memory import CONTAINER_BYTES, RESIDENT_BYTES
 from cluster.process.output import DROPPED
 from cluster.process.trace_recording import TRACE_FAILURES
+from cluster.redis.port.actor import ENDED_TOTAL
+from cluster.redis.port.records.local_requests import SLOW_TOTAL
+from cluster.redis.port.records.own_copy import OWN_READS_TOTAL
+from cluster.redis.port.transactions.execution import TRANSACTIONS_TOTAL
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 OF_PROCESSES = {

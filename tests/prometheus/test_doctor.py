@@ -8,8 +8,8 @@ import re
 import attrs
 import pytest
 
-from cluster.diagnosis.answers import Answer
-from cluster.diagnosis.checks import diagnose
+from cluster.management.diagnosis.answers import Answer
+from cluster.management.diagnosis.checks import diagnose
 from tests.cli.commands.test_doctor import NO_RING, survey
 from tests.cli.test_data_checks import MIB, seen_by
 from tests.cli.test_load_checks import in_container, loaded, minutes, with_samples

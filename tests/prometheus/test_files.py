@@ -5,9 +5,9 @@ import re
 import pytest
 
 from cluster.core.telemetry.load import BUSY_MAX, LOSS_COST, busy_after_loss
-from cluster.diagnosis.load_checks import RESIDENT_SHARE_MAX, UNLIMITED_SHARE_MAX
-from cluster.gateway.http.actor import HEALTH_CHECKS
-from cluster.gateway.http.endpoints import ENDPOINTS
+from cluster.management.diagnosis.load_checks import RESIDENT_SHARE_MAX, UNLIMITED_SHARE_MAX
+from cluster.management.http.actor import HEALTH_CHECKS
+from cluster.management.http.endpoints import ENDPOINTS
 from tests.prometheus.faults import FAULTS
 from tests.prometheus.files import BOARD, DEPLOY, RULES, metrics_in, queries
 from tests.prometheus.metrics import metrics_of_nodes

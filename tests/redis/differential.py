@@ -31,8 +31,8 @@ from typing import Any, TypeAlias
 
 import trio
 
-from cluster.core.redis.table import COMMANDS, Join
 from cluster.launch import launch_cluster
+from cluster.redis.core.commands.table import COMMANDS, Join
 
 Words: TypeAlias = Sequence[str]
 Reply: TypeAlias = tuple[str, Any]

@@ -10,7 +10,7 @@ from chaos.clients.recorder import Recorder
 from chaos.clients.redis.link import Command
 from chaos.history.operations import OperationOutcome
 from chaos.history.transactions import RecordedTransaction
-from cluster.core.ordered.pieces import piece_in
+from cluster.redis.core.ordered.pieces import piece_in
 
 PAUSE_S: Final = 1.5
 """After the first answer: longer than pages stay that a commit has replaced."""

@@ -17,12 +17,12 @@ from cluster.config.redis_ports import PortKind
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost
 from cluster.gateway.access.arrivals import Arrivals
-from cluster.gateway.redis.port import ACCEPTED_AT_ONCE, Handle, RespStream
 from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.interface import Connection, Transport
 from cluster.net.simulation.connection import MemoryConnection
 from cluster.net.simulation.network import MemoryTransport
 from cluster.net.simulation.processor import OPENING_S, Contents, Processor
+from cluster.redis.port.port import ACCEPTED_AT_ONCE, Handle, RespStream
 
 RESP_PORT: Final = 6379
 RESP_PORTS: Final = {PortKind.ALL: RESP_PORT, PortKind.ORDERED: 6380}

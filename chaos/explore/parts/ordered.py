@@ -20,8 +20,11 @@ from chaos.explore.node import Extension, NodeHost
 from chaos.explore.schedule import Step
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.ordered import OrderedPart
-from cluster.core.ordered.databases import OrderedDatabases
-from cluster.core.ordered.flows import (
+from cluster.core.replication.context import Effects
+from cluster.core.storage.record import value_of
+from cluster.redis.core.commands.answers import decoded
+from cluster.redis.core.ordered.databases import OrderedDatabases
+from cluster.redis.core.ordered.flows import (
     Flows,
     KeysListed,
     ListKeys,
@@ -29,11 +32,8 @@ from cluster.core.ordered.flows import (
     OrderedLimits,
     RollCall,
 )
-from cluster.core.ordered.sending.pending import PendingTransaction
-from cluster.core.ordered.transactions import Ending, Transaction, TransactionOutcome
-from cluster.core.redis.answers import decoded
-from cluster.core.replication.context import Effects
-from cluster.core.storage.record import value_of
+from cluster.redis.core.ordered.sending.pending import PendingTransaction
+from cluster.redis.core.ordered.transactions import Ending, Transaction, TransactionOutcome
 
 DATABASE: Final = 16
 SESSION: Final = 100

@@ -38,8 +38,8 @@ from cluster.bench.load.counts import MICROSECONDS
 from cluster.bench.load.workload import Data, Store, fill, measure
 from cluster.bench.nodes.statistics import read_metrics, received_but_heartbeats
 from cluster.client import Cache, connect
-from cluster.gateway.redis.parsing import check_parser
 from cluster.launch import LocalCluster, launch_cluster
+from cluster.redis.port.parsing import check_parser
 
 TITLE: Final = "Growth"
 SIZES: Final = (3, 6, 12, 24)

@@ -22,7 +22,7 @@ from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.storage.record import LEASE_SUFFIXES, is_lease, is_visible
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.own_client import ClientStore
-from cluster.services.journal.exports import PART_BYTES, check_start, parts_of
+from cluster.management.exports.export_file import PART_BYTES, check_start, parts_of
 
 KEYS_FIRST: Final = 16
 """Keys that are read first, while it is unknown how large values are."""

@@ -5,8 +5,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from cluster.cli.backups.json_lines import line_of, line_of_piece
-from cluster.services.journal.exports import START, START_ORDERED, ExportPart, frame_of
-from cluster.services.journal.unpacking import GZIP
+from cluster.management.exports.export_file import START, START_ORDERED, ExportPart, frame_of
+from cluster.management.exports.unpacking import GZIP
 
 BINARY: Final = "hc"
 LINES: Final = "jsonl"

@@ -16,12 +16,12 @@ from cluster.cli.terminal.progress import Show
 from cluster.cli.terminal.quoting import quoted_key
 from cluster.config.redis_ports import PortKind
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.redis.cell import MEMBERS_MAX
 from cluster.core.reserved_keys import DATABASES as ORDERED
 from cluster.core.values import KEY_BYTES_MAX, WALL_MS_MAX
 from cluster.errors import ConfigError, Forbidden, Unauthorized, Unavailable
-from cluster.gateway.redis.keyspace import database_of, prefix_of
-from cluster.services.journal.exports import PART_BYTES, ExportPart
+from cluster.management.exports.export_file import PART_BYTES, ExportPart
+from cluster.redis.core.commands.cell import MEMBERS_MAX
+from cluster.redis.port.keyspace import database_of, prefix_of
 
 _TYPES: Final = {
     b"string": (b"STRLEN", b"GET key"),

@@ -27,7 +27,6 @@ from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
-from cluster.core.ordered.pieces import name_of
 from cluster.core.replication.admission import TTL_MS_MAX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
@@ -40,7 +39,8 @@ from cluster.errors import (
     ValueTooLarge,
     WrongValue,
 )
-from cluster.services.journal.exports import ExportPart
+from cluster.management.exports.export_file import ExportPart
+from cluster.redis.core.ordered.pieces import name_of
 
 WRITES_AT_ONCE: Final = 100
 """Requests in flight. Keys that expire at the same moment share one."""

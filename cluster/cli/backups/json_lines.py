@@ -26,8 +26,12 @@ from cluster.client.typed_values import unpacked
 from cluster.client.values import ValueCodec
 from cluster.core.journal.frames import Stored
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.ordered.pieces import STREAM, STRING, TYPES, KeyPiece, Member, checked, name_of
-from cluster.core.redis.packed import (
+from cluster.core.reserved_keys import DATABASES
+from cluster.core.storage import record as rec
+from cluster.core.values import VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, check_key
+from cluster.errors import InvalidValue
+from cluster.management.exports.export_file import PART_BYTES, ExportPart
+from cluster.redis.core.commands.packed import (
     TYPE_NAMES,
     Collection,
     Hash,
@@ -37,11 +41,15 @@ from cluster.core.redis.packed import (
     body_of_collection,
     collection_of,
 )
-from cluster.core.reserved_keys import DATABASES
-from cluster.core.storage import record as rec
-from cluster.core.values import VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, check_key
-from cluster.errors import InvalidValue
-from cluster.services.journal.exports import PART_BYTES, ExportPart
+from cluster.redis.core.ordered.pieces import (
+    STREAM,
+    STRING,
+    TYPES,
+    KeyPiece,
+    Member,
+    checked,
+    name_of,
+)
 from cluster.wire.formats.msgpack_format import flaw_of
 
 FIELDS: Final = ("key", "type", "value", "expires_at", "ttl", "database")

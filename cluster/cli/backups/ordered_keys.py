@@ -9,10 +9,10 @@ from cluster.cli.asking import bytes_argument
 from cluster.cli.backups.retrying import Retry
 from cluster.client.control.key_listing import Control
 from cluster.core.messages.operations import FailureDetail
-from cluster.core.ordered.pieces import KeyPiece, name_of, piece_in
-from cluster.diagnosis.answers import ALIVE
 from cluster.errors import InternalError, InvalidValue, Unavailable
-from cluster.services.journal.exports import ExportPart
+from cluster.management.diagnosis.answers import ALIVE
+from cluster.management.exports.export_file import ExportPart
+from cluster.redis.core.ordered.pieces import KeyPiece, name_of, piece_in
 
 TIMEOUT_S: Final = 30.0
 """For a request with pieces, which takes several commits or reads at its node."""

@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from cluster.core.ordered.pieces import KeyPiece, Member
-from cluster.core.redis.packed import Hash, Set, SortedSet, body_of_collection
 from cluster.core.storage.record import BYTES
+from cluster.redis.core.commands.packed import Hash, Set, SortedSet, body_of_collection
+from cluster.redis.core.ordered.pieces import KeyPiece, Member
 
 
 def body_from(kind: bytes, value: Any) -> bytes:

@@ -12,17 +12,17 @@ from cluster.cli.backups.formats import ExportWriter
 from cluster.cli.backups.ordered_keys import may_have, piece_parts
 from cluster.cli.terminal.quoting import harmless
 from cluster.core.key_limits import LISTED_KEYS_MAX
-from cluster.core.ordered.head import head_of
-from cluster.core.ordered.names import page_prefix, register_key
-from cluster.core.ordered.packing import SIZE_BYTES, UnpackError
-from cluster.core.ordered.pieces import name_of, weight_max
-from cluster.core.ordered.snapshots import Snapshot
-from cluster.core.ordered.tree import PageCache
 from cluster.core.reserved_keys import DATABASES, PREFIX
 from cluster.core.storage.record import is_tombstone, is_visible, value_of
-from cluster.diagnosis.answers import time_text
 from cluster.errors import ConfigError
-from cluster.services.journal.exports import PART_BYTES, ExportPart
+from cluster.management.diagnosis.answers import time_text
+from cluster.management.exports.export_file import PART_BYTES, ExportPart
+from cluster.redis.core.ordered.head import head_of
+from cluster.redis.core.ordered.names import page_prefix, register_key
+from cluster.redis.core.ordered.packing import SIZE_BYTES, UnpackError
+from cluster.redis.core.ordered.pieces import name_of, weight_max
+from cluster.redis.core.ordered.snapshots import Snapshot
+from cluster.redis.core.ordered.tree import PageCache
 from cluster.services.journal.set_aside import SetAsideJournal, journals_in, merge_journal
 
 

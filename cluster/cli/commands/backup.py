@@ -41,11 +41,17 @@ from cluster.core.reserved_keys import DATABASES
 from cluster.core.values import CoreError
 from cluster.errors import ClusterError, ConfigError, Unavailable
 from cluster.gateway.own_client import ClientStore
+from cluster.management.exports.export_file import (
+    PART_BYTES,
+    START,
+    check_start,
+    is_export,
+    parts_of,
+)
+from cluster.management.exports.unpacking import START_BYTES, spooled, unpacked
 from cluster.parsing.values import between, one_of, path, whole
-from cluster.services.journal.exports import PART_BYTES, START, check_start, is_export, parts_of
 from cluster.services.journal.paged_file import PagedFile
 from cluster.services.journal.syncing import sync_directory, sync_file
-from cluster.services.journal.unpacking import START_BYTES, spooled, unpacked
 
 STREAM: Final = "-"
 """In place of a file: standard output or input."""

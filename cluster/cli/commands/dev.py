@@ -33,7 +33,6 @@ from cluster.client.control.link import ask_node
 from cluster.config import load
 from cluster.config.redis_ports import PortKind
 from cluster.errors import ClusterError, ConfigError
-from cluster.gateway.redis.parsing import check_parser
 from cluster.launch import LaunchError, LocalCluster, NodeProcess, launch_cluster
 from cluster.launch.certificate import make_certificate
 from cluster.net.tls.files import TlsFiles
@@ -42,6 +41,7 @@ from cluster.parsing.values import between, path, whole
 from cluster.process.output import output_in_threads
 from cluster.process.service_manager import EXIT_UNSAVED
 from cluster.process.signals import STOPS, receive_signals
+from cluster.redis.port.parsing import check_parser
 
 HOST: Final = "127.0.0.1"
 NODES_MAX: Final = 16

@@ -1,7 +1,8 @@
 """`hypercache doctor`: asks every node, compares the answers, and reports problems with advice.
 
-It asks the questions. The checks are pure functions of the answers, see `cluster.diagnosis`.
-`hypercache acknowledge-loss` ends the one finding that no repair can end.
+It asks the questions. The checks are pure functions of the answers, see
+`cluster.management.diagnosis`. `hypercache acknowledge-loss` ends the one finding that no repair
+can end.
 """
 
 import argparse
@@ -16,10 +17,15 @@ from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.history import sample_of
-from cluster.diagnosis.answers import Answer, SurveyedMember, holder_of_ordered, span_text
-from cluster.diagnosis.checks import diagnose
-from cluster.diagnosis.findings import WORDS, Finding, Survey
-from cluster.diagnosis.host_checks import may_share_hosts
+from cluster.management.diagnosis.answers import (
+    Answer,
+    SurveyedMember,
+    holder_of_ordered,
+    span_text,
+)
+from cluster.management.diagnosis.checks import diagnose
+from cluster.management.diagnosis.findings import WORDS, Finding, Survey
+from cluster.management.diagnosis.host_checks import may_share_hosts
 
 
 def add_commands(commands: Commands) -> None:

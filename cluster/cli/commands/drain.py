@@ -15,8 +15,8 @@ from cluster.cli.exits import DONE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
 from cluster.core.messages.operations import FailureDetail
-from cluster.diagnosis.answers import ALIVE, SurveyedMember
 from cluster.errors import ClusterError, Timeout, Unavailable
+from cluster.management.diagnosis.answers import ALIVE, SurveyedMember
 
 AGAIN_S: Final = 0.5
 """Pause before asking a node again that is still needed."""

@@ -11,7 +11,13 @@ from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import unquoted
 from cluster.core.ring.waiting import void_text, waiting_advice, waiting_text
-from cluster.diagnosis.answers import Answer, database_text, holder_of_ordered, memory_of, ring_text
+from cluster.management.diagnosis.answers import (
+    Answer,
+    database_text,
+    holder_of_ordered,
+    memory_of,
+    ring_text,
+)
 from cluster.parsing.values import between, size_text, whole
 
 STATUS_COLUMNS: Final[Sequence[str]] = (

@@ -30,8 +30,8 @@ from cluster.cli.exits import DONE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
 from cluster.core.messages.operations import FailureDetail
-from cluster.diagnosis.answers import ALIVE, Answer, SurveyedMember
 from cluster.errors import ClusterError, Forbidden, InvalidValue, Unauthorized, Unavailable
+from cluster.management.diagnosis.answers import ALIVE, Answer, SurveyedMember
 from cluster.process.signals import STOPS, receive_signals
 
 QUIT: Final = ("q", "\x03", "\x04")

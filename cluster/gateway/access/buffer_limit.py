@@ -8,8 +8,8 @@ Other bytes cannot wait, such as the messages for a subscriber or the commands o
 client holds them in a `Holding`. Holdings may take all that is left. Beyond that, the party that
 holds the most makes room: it loses its largest holding. One that has stalled counts many times.
 
-Ordered databases keep to their parts of the budget by themselves (`core.ordered.budget`). What they
-use is not left for holdings.
+Ordered databases keep to their parts of the budget by themselves (`redis.core.ordered.budget`).
+What they use is not left for holdings.
 """
 
 import enum

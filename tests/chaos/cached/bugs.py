@@ -7,10 +7,10 @@ from cluster.client import caching
 from cluster.client.methods.loading.caller_context import CallerContext
 from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.loading.turns import LoadTurns
-from cluster.core.redis import cell
 from cluster.core.storage import record as rec
 from cluster.core.storage import scanning
-from cluster.gateway.redis.keyspace import Keyspace
+from cluster.redis.core.commands import cell
+from cluster.redis.port.keyspace import Keyspace
 
 
 def results_stored_by_a_plain_set():

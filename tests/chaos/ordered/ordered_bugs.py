@@ -7,21 +7,21 @@ import attrs
 
 from chaos.world import ordered
 from cluster.core.eviction import victims
-from cluster.core.ordered.commands import combinations
-from cluster.core.ordered.confirmations import PopConfirmations
-from cluster.core.ordered.head import Head
-from cluster.core.ordered.leading import backups, expected_records, leader, redelivery, space
-from cluster.core.ordered.leading.checkpoints import Checkpoints
-from cluster.core.ordered.leading.execution import Executor
-from cluster.core.ordered.leading.waiters import Waiters
-from cluster.core.ordered.rows import Rows
-from cluster.core.ordered.sending import relays
-from cluster.core.ordered.sending.pending import PendingTransaction
-from cluster.core.ordered.snapshots import Snapshot
-from cluster.core.ordered.storing import DatabaseStore
-from cluster.gateway.redis.ordered import OrderedCommands
-from cluster.gateway.redis.records.repeats import RepeatGuard
-from cluster.gateway.redis.records.store import problem_of
+from cluster.redis.core.ordered.commands import combinations
+from cluster.redis.core.ordered.confirmations import PopConfirmations
+from cluster.redis.core.ordered.head import Head
+from cluster.redis.core.ordered.leading import backups, expected_records, leader, redelivery, space
+from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
+from cluster.redis.core.ordered.leading.execution import Executor
+from cluster.redis.core.ordered.leading.waiters import Waiters
+from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.sending import relays
+from cluster.redis.core.ordered.sending.pending import PendingTransaction
+from cluster.redis.core.ordered.snapshots import Snapshot
+from cluster.redis.core.ordered.storing import DatabaseStore
+from cluster.redis.port.ordered import OrderedCommands
+from cluster.redis.port.records.repeats import RepeatGuard
+from cluster.redis.port.records.store import problem_of
 from tests.chaos.planted import disk_bugs
 
 

@@ -5,7 +5,7 @@ from unittest.mock import patch
 import pytest
 
 from chaos.history.violation import QUEUES, REDIS_ANSWERS
-from cluster.core.ordered.commands.stream_notes import PendingEntry, StreamGroup, StreamNotes
+from cluster.redis.core.ordered.commands.stream_notes import PendingEntry, StreamGroup, StreamNotes
 from tests.chaos.kit.search import search_runs
 from tests.chaos.ordered.test_planted_bugs import LOAD, play
 

@@ -4,16 +4,16 @@ from contextlib import contextmanager
 from math import inf
 from unittest.mock import patch
 
-from cluster.core.redis import calls
-from cluster.core.redis.table import COMMANDS
-from cluster.gateway.control.channels import Channels
-from cluster.gateway.redis import batches
-from cluster.gateway.redis.records.own_copy import LocalReads
-from cluster.gateway.redis.records.repeats import RepeatGuard
-from cluster.gateway.redis.transactions import commands, execution, watches
-from cluster.gateway.redis.transactions.commands import TransactionCommands
-from cluster.gateway.redis.transactions.execution import Execution
-from cluster.gateway.redis.transactions.plan import Keyless
+from cluster.redis.channels import Channels
+from cluster.redis.core.commands import calls
+from cluster.redis.core.commands.table import COMMANDS
+from cluster.redis.port import batches
+from cluster.redis.port.records.own_copy import LocalReads
+from cluster.redis.port.records.repeats import RepeatGuard
+from cluster.redis.port.transactions import commands, execution, watches
+from cluster.redis.port.transactions.commands import TransactionCommands
+from cluster.redis.port.transactions.execution import Execution
+from cluster.redis.port.transactions.plan import Keyless
 
 
 def watch_guards_no_write():

@@ -6,9 +6,9 @@ import pytest
 
 from chaos.history.violation import COUNTS
 from chaos.swarm.loads.counts import ELEMENTS_MAX, CountLoad
-from cluster.core.redis.hyperloglog import commands, sketch
 from cluster.core.storage.counting import KeyCounter
-from cluster.gateway.redis.records import key_counts
+from cluster.redis.core.commands.hyperloglog import commands, sketch
+from cluster.redis.port.records import key_counts
 from tests.chaos.scripted.kit import NO_REPAIR, REDIS, during, shows
 
 pytestmark = pytest.mark.swarm

@@ -8,7 +8,7 @@ from chaos.clients.ordered.at_rest import read_everything
 from chaos.history.violation import SERIALIZABLE
 from cluster.config.redis_ports import PortKind
 from tests.chaos.scripted.test_ordered import append, clients, shows_in_order
-from tests.gateway.redis.talk import ORDERED_PORT
+from tests.redis.port.talk import ORDERED_PORT
 
 pytestmark = pytest.mark.swarm
 

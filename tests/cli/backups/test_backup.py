@@ -22,12 +22,12 @@ from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.machine.operation import AtomicOperation, ReadOperation
 from cluster.core.identity.proofs import digest_of
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.redis.calls import answers_in, body_of_calls
 from cluster.core.replication import admission
 from cluster.core.storage.record import body_of, expiry_of, make
 from cluster.core.values import WALL_MS_MAX
 from cluster.errors import Timeout
-from cluster.services.journal.exports import START, frame_of
+from cluster.management.exports.export_file import START, frame_of
+from cluster.redis.core.commands.calls import answers_in, body_of_calls
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
 

@@ -11,15 +11,15 @@ from actors.testing import virtual
 from cluster.cli.backups import retrying
 from cluster.cli.backups.ordered_import import PieceSender
 from cluster.core.identity.proofs import digest_of
-from cluster.core.ordered.names import page_prefix, register_key
-from cluster.core.ordered.transactions import Ending, Transaction
-from cluster.core.redis.answers import decoded
 from cluster.core.storage.record import make
 from cluster.errors import Timeout
-from cluster.gateway.control.ordered import reading
 from cluster.journal import described_export
-from cluster.services.journal.exports import START, START_ORDERED, frame_of, parts_of
-from cluster.services.messages.ordered import RunTransaction
+from cluster.management.exports.export_file import START, START_ORDERED, frame_of, parts_of
+from cluster.redis.core.commands.answers import decoded
+from cluster.redis.core.ordered.names import page_prefix, register_key
+from cluster.redis.core.ordered.transactions import Ending, Transaction
+from cluster.redis.ordered.messages import RunTransaction
+from cluster.redis.topics import reading
 from cluster.services.messages.replicator import ScanKeys
 from tests.cli.backups.test_backup import run
 from tests.cluster.kit.memory_cluster import memory_cluster

@@ -5,7 +5,7 @@ from tests.cli.backups.test_backup import run
 from tests.cli.backups.test_from_redis import URL, Redis
 from tests.cli.backups.test_ordered import call
 from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.gateway.redis.talk import ORDERED_PORT
+from tests.redis.port.talk import ORDERED_PORT
 
 
 @virtual()

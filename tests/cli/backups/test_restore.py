@@ -9,13 +9,13 @@ from actors.testing import virtual
 from cluster.cli.backups import restoring
 from cluster.core.journal.frames import START, framed
 from cluster.core.journal.replay import Moment, SegmentHead
-from cluster.core.ordered.head import Head
-from cluster.core.ordered.names import page_prefix, register_key
 from cluster.core.storage.record import make, tombstone, value_of
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import COUNTER_BITS
+from cluster.management.exports.export_file import parts_of
+from cluster.redis.core.ordered.head import Head
+from cluster.redis.core.ordered.names import page_prefix, register_key
 from cluster.services.journal.contents import packed, packed_head
-from cluster.services.journal.exports import parts_of
 from cluster.services.journal.files import old_ending
 from tests.cli.backups.test_backup import run
 from tests.cli.backups.test_ordered import EVERY_KIND, LOOKS, call

@@ -5,9 +5,9 @@ import json
 import attrs
 import pytest
 
-from cluster.diagnosis.answers import Answer, SurveyedMember
-from cluster.diagnosis.checks import diagnose
-from cluster.diagnosis.findings import Survey
+from cluster.management.diagnosis.answers import Answer, SurveyedMember
+from cluster.management.diagnosis.checks import diagnose
+from cluster.management.diagnosis.findings import Survey
 from tests.cli.commands.test_survey import RING, status, three_nodes
 
 NO_RING = {"epoch": 0, "digest": "", "phase": "none"}

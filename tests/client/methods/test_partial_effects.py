@@ -6,9 +6,9 @@ from actors.testing import virtual
 from cluster.client.methods import listing
 from cluster.client.methods.lease import Lease
 from cluster.errors import BatchError, Effect, Forbidden, Timeout, Unavailable
-from cluster.gateway.redis.keyspace import Keyspace
+from cluster.redis.port.keyspace import Keyspace
 from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.gateway.redis.ports import ports, say
+from tests.redis.port.ports import ports, say
 
 ITEMS = {f"k{number}": number for number in range(30)}
 

@@ -16,7 +16,7 @@ from cluster.services.messages.front_door import DisconnectClients, Drain
 from cluster.services.messages.replicator import ClientBatch, WaitIdle
 from cluster.wire.client_messages import FrameHeader
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
-from tests.gateway.redis.ports import ports, say
+from tests.redis.port.ports import ports, say
 
 CALLERS = 40
 PAUSE_S = 0.004

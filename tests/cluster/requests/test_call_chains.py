@@ -17,9 +17,9 @@ from cluster.client.machine.call_log import OTHERS_MAX, SLOWEST
 from cluster.client.machine.heartbeat import HEARTBEAT_S
 from cluster.client.values import PassOn
 from cluster.errors import BatchError, ClusterError, Contended, Timeout, WrongValue
-from cluster.gateway.http.app import make_app
-from cluster.gateway.http.data_endpoints import DataEndpoints
 from cluster.gateway.websocket import call_reports
+from cluster.management.http.app import make_app
+from cluster.management.http.data_endpoints import DataEndpoints
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 from tests.cluster.requests.test_spans import traced_cluster
 from tests.services.context import context_of

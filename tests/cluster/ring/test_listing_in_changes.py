@@ -9,8 +9,8 @@ from cluster.client.control.key_listing import KeyListing
 from tests.cli.backups.test_backup import run
 from tests.cluster.kit.memory_cluster import ALL, generator
 from tests.cluster.kit.ring_changes import add_guest
-from tests.gateway.http.test_batch_endpoints import asked, listed
-from tests.gateway.redis.ports import say
+from tests.management.http.test_batch_endpoints import asked, listed
+from tests.redis.port.ports import say
 
 NAMES = sorted(f"k{number}" for number in range(40))
 

@@ -13,7 +13,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.client.limiting import RateLimit
-from cluster.services.history import history_keeper
+from cluster.management import history_keeper
 from cluster.services.membership import link
 from cluster.services.replicator import digest_answers
 from cluster.services.replicator.messaging import timers

@@ -6,7 +6,7 @@ import trio
 from actors.testing import virtual
 from tests.cluster.kit.memory_cluster import QUIET
 from tests.cluster.storage.test_memory import metric
-from tests.gateway.redis.talk import redis_cluster, talker
+from tests.redis.port.talk import redis_cluster, talker
 
 LIMIT = 40_000
 OPTIONS = {"memory_max_bytes": LIMIT, "value_max_bytes": 2_000, **QUIET}

@@ -13,7 +13,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.services.history import history_keeper
+from cluster.management import history_keeper
 from cluster.services.replicator import digest_answers
 from cluster.services.replicator.messaging import timers
 from cluster.services.ring import absence_tender

@@ -4,12 +4,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.paxos.atomic import Act, AtomicStep, execute_steps
-from cluster.core.redis.calls import body_of_calls
-from cluster.core.redis.register_steps import KEY_COMMANDS
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot
 from cluster.core.values import COUNTER_BITS
+from cluster.redis.core.commands.calls import body_of_calls
+from cluster.redis.core.register_steps import KEY_COMMANDS
 
 WALL_MS = 1_000_000
 WRITES = {

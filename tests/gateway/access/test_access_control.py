@@ -33,10 +33,10 @@ from cluster.services.messages.front_door import Replies
 from cluster.services.messages.replicator import ClientBatch
 from cluster.wire.credentials import NodeCredential, TokenCredential
 from cluster.wire.handshake import client_hello
-from tests.gateway.http.test_actor import served
 from tests.gateway.kit.door_world import CODEC, NOBODY, client, front_door, local, peer, write
 from tests.gateway.kit.identities import SECRET, known, rules
 from tests.gateway.websocket.test_graceful_close import rest_of
+from tests.management.http.test_actor import served
 
 
 @pytest.fixture

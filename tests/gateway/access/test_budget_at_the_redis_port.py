@@ -8,12 +8,12 @@ from cluster.assembly.client_budget import MEASURED_S, ClientBudget
 from cluster.config import Config
 from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare
 from cluster.gateway.access.buffer_limit import Held
-from cluster.gateway.control import channels
-from cluster.gateway.redis import parsing
-from cluster.gateway.redis.connection.subscriptions import NO_ROOM_TO_LISTEN
-from cluster.gateway.redis.transactions import commands
-from tests.gateway.redis.ports import ports
-from tests.gateway.redis.talk import redis_cluster, services_of, talker
+from cluster.redis import channels
+from cluster.redis.port import parsing
+from cluster.redis.port.connection.subscriptions import NO_ROOM_TO_LISTEN
+from cluster.redis.port.transactions import commands
+from tests.redis.port.ports import ports
+from tests.redis.port.talk import redis_cluster, services_of, talker
 
 SMALL = {"client_memory_max_bytes": 100_000, "value_max_bytes": 20_000}
 VALUE = bytes(10_000)
@@ -161,7 +161,7 @@ LOSSES = {
 @pytest.mark.parametrize("lose", LOSSES)
 @virtual()
 async def test_writes_that_have_begun_are_finished_when_others_need_their_room(lose, monkeypatch):
-    monkeypatch.setattr("cluster.gateway.redis.actor.OVERRUN_S", 0.01)
+    monkeypatch.setattr("cluster.redis.port.actor.OVERRUN_S", 0.01)
     options = {"client_memory_max_bytes": 2_000_000, "value_max_bytes": 100_000}
     async with ports(2, **options) as (cluster, connect):
         kept = services_of(cluster).access_control.kept

@@ -8,13 +8,13 @@ import trio
 
 from actors.testing import virtual
 from cluster.assembly import ordered_actor
-from cluster.core.ordered import storing
-from cluster.core.ordered.flows import OrderedLimits
-from cluster.core.ordered.tree import TreePage
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage.memory.sizing import MIB
 from cluster.core.telemetry.history import total_of
-from tests.gateway.redis.ordered.kit import ask, counted, ordered
+from cluster.redis.core.ordered import storing
+from cluster.redis.core.ordered.flows import OrderedLimits
+from cluster.redis.core.ordered.tree import TreePage
+from tests.redis.port.ordered.kit import ask, counted, ordered
 
 pytestmark = pytest.mark.slow
 

@@ -16,13 +16,13 @@ from cluster.errors import ClusterError, Forbidden, Unauthorized
 from cluster.gateway.access.access_control import Principal
 from cluster.gateway.access.host_check import WebNames
 from cluster.gateway.access.permissions import PAGES, REQUESTS, TOPICS, permission_of_page
-from cluster.gateway.http.app import CONSOLE_ORDERS
-from cluster.gateway.http.endpoints import ENDPOINTS
-from cluster.gateway.http.event_stream import CONTENT_TYPE
 from cluster.gateway.websocket import readers
-from tests.gateway.http.test_actor import parse, send, served
+from cluster.management.http.app import CONSOLE_ORDERS
+from cluster.management.http.endpoints import ENDPOINTS
+from cluster.management.http.event_stream import CONTENT_TYPE
 from tests.gateway.kit.fake_node import fake_node
 from tests.gateway.kit.identities import KINDS, known
+from tests.management.http.test_actor import parse, send, served
 
 DOC = (Path(__file__).parents[3] / "docs" / "reference" / "access.md").read_text()
 

@@ -5,8 +5,8 @@ import pytest
 from actors.testing import virtual
 from cluster.core.identity.identity import ALL_SCOPES, Identity
 from cluster.errors import InvalidValue
-from tests.gateway.control.test_api import put
 from tests.gateway.kit.fake_node import fake_node
+from tests.management.control.test_api import put
 
 KEYS = [f"{name}:{number}" for name in ("a", "b", "c") for number in range(40)]
 

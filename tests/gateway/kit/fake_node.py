@@ -17,7 +17,8 @@ from cluster.core.telemetry.hot_keys import HotKey
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.environment import SimulatedEnvironment
 from cluster.gateway.access.identity_file import Identities
-from cluster.gateway.control.api import ControlApi
+from cluster.management.control.api import ControlApi
+from cluster.redis.ordered.messages import GetQueues, ListDatabases
 from cluster.services.messages.front_door import (
     ConnectedClient,
     GetClientAddresses,
@@ -25,7 +26,6 @@ from cluster.services.messages.front_door import (
     GetHotKeys,
 )
 from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
-from cluster.services.messages.ordered import GetQueues, ListDatabases
 from cluster.services.messages.peers import GetUnreachable, MembersChanged, MemberStatus
 from cluster.services.messages.replicator import (
     Eviction,

@@ -7,13 +7,13 @@ import pytest
 from cluster.core.messages.operations import NO_LOCK
 from cluster.core.paxos.acceptor import STRIDE
 from cluster.core.paxos.atomic import Act, AtomicStep, execute_steps
-from cluster.core.redis.calls import body_of_calls, version_of
-from cluster.core.redis.register_steps import KEY_COMMANDS
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, boot_of, hlc_of, stamp
 from cluster.core.storage.integers import body_of_integer
 from cluster.core.storage.table import RecordTable, is_held_lock
+from cluster.redis.core.commands.calls import body_of_calls, version_of
+from cluster.redis.core.register_steps import KEY_COMMANDS
 from tests.core.paxos.test_atomic import TTL_MS, WALL_MS, step
 
 BOOT = 7

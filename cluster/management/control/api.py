@@ -1,0 +1,545 @@
+"""Answers the control topics: questions and orders to this node.
+
+Websocket sessions, HTTP and simulations all use `ControlApi`, so they get the same bodies. Each
+answer is gathered from the actors; nothing is cached here. Bodies are JSON-like: None, bool, int,
+float, str, lists and mappings. Bytes that are not UTF-8 become `{"b64": ...}`.
+
+The method of each topic describes its answer.
+"""
+
+from collections.abc import Callable, Mapping
+from functools import cached_property, partial
+from typing import Any, Final
+
+import attrs
+import trio
+
+from actors import ActorSystem, AskFailed
+from cluster.config import Config
+from cluster.config.redis_ports import PortKind
+from cluster.core.identity.identity import UNRESTRICTED, Identity
+from cluster.core.journal.ledger import BEHIND_S
+from cluster.core.membership.restart import LASTING, obstacles
+from cluster.core.messages.operations import FailureDetail
+from cluster.core.owners.availability import is_cut_off
+from cluster.core.ring.placement.limits import PLACEMENT_VERSION
+from cluster.core.telemetry.events import EventLog
+from cluster.core.telemetry.history import total_of
+from cluster.errors import ClusterError, InternalError, InvalidValue, Timeout
+from cluster.gateway.access.access_control import AccessControl, Principal
+from cluster.gateway.access.host_check import WebNames
+from cluster.gateway.access.permissions import permission_of_topic
+from cluster.gateway.access.permissive_mode import PermissiveMode
+from cluster.gateway.arguments import Arguments
+from cluster.gateway.bodies import (
+    EVENT_NUMBER_MAX,
+    event_body,
+    latency_body,
+    members_body,
+    silent_rows,
+    stats_body,
+)
+from cluster.gateway.topics import ARGUMENTS, AbandonTopic, AnswerTopic, Topic
+from cluster.management.control.drain_topic import DrainTopic
+from cluster.management.control.fault_topic import FaultsTopic, NodeFaults
+from cluster.management.control.forwarding import MEMBER, pass_on
+from cluster.management.control.live_topics import LiveTopics, client_family, scraped_clients
+from cluster.management.control.overview import Overview
+from cluster.management.control.record_topics import RecordTopics
+from cluster.management.control.ring_bodies import ring_head
+from cluster.management.control.ring_topics import RingTopics
+from cluster.management.control.sequence import SequenceTopic, trace_body
+from cluster.net.throttled_log import ThrottledLog
+from cluster.net.tls.certificates import Certificates
+from cluster.parsing.converter import plain
+from cluster.parsing.option_table import options_of, release
+from cluster.redis.channels import Channels
+from cluster.redis.topics.queues import queue_families, queues_topic, scrape
+from cluster.redis.topics.reading import OrderedTopics
+from cluster.redis.topics.storing import OrderedImport
+from cluster.services.asking import ask
+from cluster.services.messages.anti_entropy import SyncNow
+from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
+from cluster.services.messages.journal import GetJournal
+from cluster.services.messages.peers import (
+    STATE_ALIVE,
+    GetMembers,
+    GetUnreachable,
+    Members,
+    UnreachableAddress,
+)
+from cluster.services.messages.replicator import (
+    AcknowledgeLoss,
+    GetRecovery,
+    GetReplicatorStatistics,
+    RecoveryStatus,
+)
+from cluster.services.messages.ring_keeper import GetRing, RingStatus
+from cluster.services.node_context import NodeContext
+from cluster.wire.handshake import PROTOCOL_VERSION
+
+FAULTS: Final = "faults"
+"""The topic that exists only on nodes started with `--chaos`."""
+NO_HINTS: Final = HintStatus(0, 0, 0.0, {})
+"""The hints of a node that keeps none."""
+SYNC_WAIT_SHARE: Final = 0.8
+"""Share of its timeout after which `sync` answers with the results so far."""
+LATE_S: Final = 1.0
+"""How long after its timeout `control` may report why a topic has failed."""
+
+
+def _trouble(disk: Mapping[str, Any], interval_s: float) -> str:
+    """Why a disk lacks changes that it should have by now; empty if it keeps up."""
+    is_slow = disk["behind_s"] > interval_s + BEHIND_S
+    return str(disk["failure"] or ("its disk is too slow" if is_slow else ""))
+
+
+class ControlAccess:
+    """Lets one actor use the control topics, which the actor `control` answers.
+
+    Attributes:
+        registry: metrics of the node.
+        events: event log of the node.
+        access_control: checks permissions.
+        web_names: names under which browsers may use this node.
+        timeout_s: longest time for requests that set no limit.
+        wall_ms: returns the wall clock of the node.
+    """
+
+    def __init__(
+        self,
+        node: NodeContext,
+        config: Config,
+        events: EventLog,
+        access_control: AccessControl,
+        faults: NodeFaults | None = None,
+    ) -> None:
+        self._node: Final = node
+        self._config: Final = config
+        self.registry: Final = node.registry
+        self.events: Final = events
+        self.timeout_s: Final = config.request_timeout_s
+        self.wall_ms: Final = node.environment.wall_ms
+        self.access_control: Final = access_control
+        self.web_names: Final = WebNames(config)
+        self._faults: Final = faults
+        self._log: Final = ThrottledLog()
+
+    @cached_property
+    def records(self) -> RecordTopics:
+        """Answers the topics about the records of this node."""
+        return RecordTopics(self._node, self._config.virtual_nodes)
+
+    @cached_property
+    def ordered(self) -> OrderedTopics:
+        """Reads the ordered databases."""
+        return OrderedTopics(self._node, self._config.value_max_bytes)
+
+    async def scrape(self, asker: Identity) -> str:
+        """Return the metrics as text, as an identity may see them."""
+        busiest = self.access_control.busiest_clients
+        clients = scraped_clients(busiest, self._node.environment.now(), asker)
+        return await scrape(self._node, asker, clients)
+
+    async def answer_to(
+        self, principal: Principal, topic: str, arguments: Mapping[str, Any], timeout_s: float
+    ) -> Any:
+        """Answer a topic, for a request from outside the node.
+
+        With the argument `member`, that member answers.
+
+        Raises:
+            ClusterError: it is invalid or has failed, see `answer`; nothing else is raised.
+            Unauthorized: the credentials are no longer valid.
+            Forbidden: the principal lacks the permission.
+        """
+        try:
+            permission = permission_of_topic(topic)
+            self.access_control.check_topic(principal, topic, permission, arguments)
+            if arguments.get(MEMBER, self._node.node_id) != self._node.node_id:
+                return await pass_on(self._node, topic, arguments, timeout_s, principal.identity)
+            own = {name: each for name, each in arguments.items() if name != MEMBER}
+            return await self.answer(topic, own, timeout_s, principal.identity)
+        except ClusterError:
+            raise
+        except Exception as error:  # noqa: BLE001 - a bug in one topic costs one answer
+            text = f"the control topic {topic:.40} failed"
+            self._log.say(f"{topic} {type(error).__name__}", text, error, peer=principal.remote)
+            raise InternalError(f"{text}; the log of the node says why") from None
+
+    async def answer(
+        self,
+        topic: str,
+        arguments: Mapping[str, Any],
+        timeout_s: float,
+        asker: Identity = UNRESTRICTED,
+    ) -> Any:
+        """Ask for the body of a topic; returns and raises as `ControlApi.answer`."""
+        request = AnswerTopic(Arguments(topic, dict(arguments), asker), timeout_s)
+        try:
+            return await ask(self._node, "control", request, timeout_s + LATE_S)
+        except InternalError as error:
+            if isinstance(error.__cause__, AskFailed):  # a bug in the topic: the caller logs it
+                raise error.__cause__.error from None
+            raise
+        except trio.Cancelled:
+            self._node.actor("control").tell_control(AbandonTopic(request))
+            raise
+
+    async def readiness(self, timeout_s: float, *, needs_quorum: bool = False) -> str:
+        """Why this node cannot serve requests; empty if it can. See also `is_cut_off`."""
+        ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
+        voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
+        silent = await ask(self._node, "peers", GetUnreachable(), timeout_s)
+        reason = self._reason(ring, voting, silent)
+        if reason or not needs_quorum:
+            return reason
+        assert ring.view is not None, "a node without a ring has a reason"
+        total = ring.view.virtual_nodes
+        if is_cut_off(voting.without_quorum, total):
+            return f"this node reaches no quorum for {voting.without_quorum} of {total} partitions"
+        return ""
+
+    async def learn(self, timeout_s: float) -> bool:
+        """Update the known ids by address for faults; returns whether this node has a ring."""
+        members = await ask(self._node, "peers", GetMembers(), timeout_s)
+        if self._faults is not None:
+            self._faults.names.clear()
+            self._faults.names.update({each.address: each.id for each in members})
+        return (await ask(self._node, "ring_keeper", GetRing(), timeout_s)).view is not None
+
+    def _reason(
+        self, ring: RingStatus, voting: RecoveryStatus, silent: tuple[UnreachableAddress, ...]
+    ) -> str:
+        if self.events.over:
+            return "this node is stopping and takes no new requests"
+        if ring.view is None:
+            wants = (
+                f"{ring.expected} expected" if ring.expected else "looking for a cluster to join"
+            )
+            found = [f"no ring yet: {ring.known} members known, {wants}"]
+            found += [ring.conflict, ring.obstacle]
+            found += [f"no connection to {each.address}: {each.reason}" for each in silent]
+            return "; ".join(filter(None, found))
+        if ring.conflict and ring.yields:
+            advice = "start this node again with --seed of the other one"
+            return f"the ring is in conflict: {ring.conflict}; {advice}"
+        if self._node.node_id in ring.view.void:
+            return "its copies are void after a long absence: it pulls them again from the others"
+        if voting.warming:
+            found = [f"recovering {voting.warming} of {voting.owned} partitions"]
+            if not ring.confirmed:  # most members have restarted, so that each of them is needed
+                found += [f"no connection to {each.address}: {each.reason}" for each in silent]
+            return "; ".join(found)
+        return ""
+
+
+class ControlApi(ControlAccess):
+    """Answers the control topics of one node, within the actor `control`.
+
+    The actors are found by name below the root of the system: `ring_keeper`, `peers`, `replicator`.
+    """
+
+    def __init__(
+        self,
+        node: NodeContext,
+        config: Config,
+        system: ActorSystem,
+        events: EventLog,
+        *,
+        end: Callable[[], None],
+        access_control: AccessControl,
+        http_address: str = "",
+        resp_addresses: Mapping[PortKind, str] | None = None,
+        faults: NodeFaults | None = None,
+        certificates: Certificates | None = None,
+    ) -> None:
+        """Creates the topics of one node.
+
+        Args:
+            node: the node.
+            config: its options.
+            system: its actors; the static ones exist already.
+            events: its event log.
+            end: begins a clean shutdown, as SIGTERM does.
+            access_control: checks permissions.
+            http_address: where HTTP is bound; empty if it is off.
+            resp_addresses: where clients reach the Redis ports that are open.
+            faults: how to inject faults into this node; None if that is off.
+            certificates: TLS of its connections; None if they have none.
+        """
+        super().__init__(node, config, events, access_control, faults)
+        self._system = system
+        self.http_address: Final = http_address
+        self._resp_addresses: Final = resp_addresses or {}
+        self.channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
+        self._started_at = node.environment.now()
+        self._drain: Final = DrainTopic(node, self._own_status, end)
+        self._ring: Final = RingTopics(node, self._own_status)
+        self._live: Final = LiveTopics(
+            node, self.answer, config.virtual_nodes, self.ordered, access_control.busiest_clients
+        )
+        self._overview: Final = Overview(node, self.answer, config.cluster_name)
+        self._sequence: Final = SequenceTopic(node, self.answer)
+        self._topics: Final = self._all_topics()
+        self._permissive_mode: Final = PermissiveMode(
+            config, access_control.authority, certificates, node.registry
+        )
+        queue_families(node.registry)
+        client_family(node.registry)
+        node.registry.gauge(
+            "hypercache_dist_access_unrestricted",
+            "1: other machines can reach this node, and it has no access control or accepts "
+            "tokens without TLS. --insecure sets it to 0.",
+        ).labels().set(float(bool(config.openness())))
+
+    async def answer(
+        self,
+        topic: str,
+        arguments: Mapping[str, Any],
+        timeout_s: float,
+        asker: Identity = UNRESTRICTED,
+    ) -> Any:
+        """The body of a topic, for the node itself or after permissions were checked.
+
+        Raises:
+            InvalidValue: the topic is unknown or an argument is invalid; the message names it.
+            InvalidKey: the key is missing, empty or too long.
+            Timeout: an actor did not answer in time.
+            Overloaded: the mailbox of an actor is full.
+            InternalError: an actor failed or has stopped.
+        """
+        method = self._topics.get(topic)
+        if method is None and topic == FAULTS:
+            raise InvalidValue(f"{topic}: fault injection is off; start the node with --chaos")
+        if method is None:
+            text = f"unknown topic {topic!r:.80}; known: {', '.join(self._topics)}"
+            raise InvalidValue(text).with_detail(FailureDetail.UNKNOWN_TOPIC)
+        given = Arguments(topic, arguments, asker)
+        if topic != FAULTS:  # it checks them itself, with better messages
+            given.allow(*(each.name for each in ARGUMENTS.get(topic, ())))
+        try:
+            with trio.fail_after(timeout_s):
+                return await method(given, timeout_s)
+        except trio.TooSlowError:
+            raise Timeout(f"{topic}: no answer within {timeout_s:g} s") from None
+
+    def _all_topics(self) -> dict[str, Topic]:
+        topics: dict[str, Topic] = {
+            "status": self._status,
+            "members": self._members,
+            **self._ring.topics,
+            "stats": self._stats,
+            "latency": self._latency,
+            **self.records.topics,
+            **self.ordered.topics,
+            "ordered_import": OrderedImport(self._node, self._config.value_max_bytes).answer,
+            "queues": partial(queues_topic, self._node),
+            "config": self._configuration,
+            "sync": self._sync,
+            "drain": self._drain.answer,
+            "acknowledge_loss": self._acknowledge_loss,
+            "hints": self._hints,
+            "hints_drained": self._hints_drained,
+            "actors": self._actors,
+            "trace": self._trace,
+            "events": self._events,
+            **self._live.topics,
+            **self._overview.topics,
+            **self._sequence.topics,
+            **dict.fromkeys(("publish", "channels"), self._on_channels),
+        }
+        if self._faults is not None:
+            fault_topic = FaultsTopic(self._node.node_id, self._faults, self._system, self.learn)
+            topics[FAULTS] = fault_topic.answer
+        return topics
+
+    async def _on_channels(self, given: Arguments, timeout_s: float) -> Any:
+        """Ask the Redis port, which has the listeners. Without one, messages are only counted."""
+        if "resp" in self._node.absent:
+            return self.channels.answer(given)
+        return await ask(self._node, "resp", AnswerTopic(given, timeout_s), timeout_s)
+
+    async def _own_status(self, timeout_s: float) -> Any:
+        return await self.answer("status", {}, timeout_s)
+
+    async def _status(self, _: Arguments, timeout_s: float) -> Any:
+        """The state of this node: identity, ring, readiness, clock, sizes.
+
+        `keys` counts the keys that readers see, without those of ordered databases, which lie in
+        `ordered_records`; `records` also counts tombstones and expiry markers. `memory_bytes` is
+        the number that `memory_max` limits; 0 there means no limit. With a limit it leaves out
+        `tombstone_bytes`, the memory of keys that are gone, up to `tombstone_bytes_max`.
+        `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
+        """
+        ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
+        members = await ask(self._node, "peers", GetMembers(), timeout_s)
+        held = await ask(self._node, "replicator", GetReplicatorStatistics(), timeout_s)
+        voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
+        silent = await ask(self._node, "peers", GetUnreachable(), timeout_s)
+        own = next((each for each in members if each.id == self._node.node_id), None)
+        reason = self._reason(ring, voting, silent)
+        unsafe = await self._unsafe_reason(ring, members, voting, timeout_s)
+        markers = held["records_tombstones"] + held["records_gone"]
+        return {
+            "node": self._node.node_id,
+            "boot": 0 if own is None else own.boot,
+            "address": "" if own is None else own.address,
+            "http": self.http_address,
+            **{kind.value: self._resp_addresses.get(kind, "") for kind in PortKind},
+            "cluster": self._config.cluster_name,
+            "release": release(),
+            "protocol": PROTOCOL_VERSION,
+            "ready": not reason,
+            "reason": reason,
+            "safe_to_restart": not unsafe,
+            "unsafe_reason": "; ".join(unsafe),
+            "unsafe_lasts": bool(unsafe) and all(each in LASTING for each in unsafe),
+            "ending": self._drain.ending or self.events.over,
+            "role": self._role(ring),
+            "silent": silent_rows(silent),
+            "ring": ring_head(ring.view),
+            "members": len(members),
+            "members_alive": sum(each.state == STATE_ALIVE for each in members),
+            "warming": voting.warming,
+            "partitions": 0 if ring.view is None else ring.view.virtual_nodes,
+            "partitions_without_quorum": voting.without_quorum,
+            "keys": max(0, held["records"] - markers - held["records_reserved"]),
+            "ordered_records": held["records_reserved"],
+            "records": held["records"],
+            "bytes": held["records_bytes"],
+            "memory_bytes": held["records_held_bytes"],
+            "memory_max": total_of(self.registry, "memory_limit_bytes"),
+            "tombstone_bytes": held["records_marker_bytes"],
+            "tombstone_bytes_max": self._config.tombstone_max_bytes,
+            "disk": await self._disk(timeout_s),
+            "loss": voting.loss and attrs.asdict(voting.loss),
+            "placement": PLACEMENT_VERSION,
+            "wall_ms": self._node.environment.machine_ms(),
+            "uptime_s": round(self._node.environment.now() - self._started_at, 3),
+            "clock_offset_max_ms": self._config.clock_offset_max_ms,
+            "identities": not self.access_control.authority.is_open,
+            "open": self._config.openness(),
+            "lenient": self._permissive_mode.texts(),
+        }
+
+    async def _members(self, _: Arguments, timeout_s: float) -> Any:
+        """All members that this node knows, as it sees them."""
+        members = await ask(self._node, "peers", GetMembers(), timeout_s)
+        voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
+        warming = voting.peers | {self._node.node_id: voting.warming}
+        return members_body(
+            tuple(attrs.evolve(each, warming=warming.get(each.id, 0)) for each in members)
+        )
+
+    async def _stats(self, _: Arguments, timeout_s: float) -> Any:
+        """Every metric."""
+        held = await ask(self._node, "replicator", GetReplicatorStatistics(), timeout_s)
+        return stats_body(self.registry, held)
+
+    async def _latency(self, _: Arguments, _timeout_s: float) -> Any:
+        """Latency histograms of operations, by op."""
+        return latency_body(self.registry)
+
+    async def _configuration(self, given: Arguments, _timeout_s: float) -> Any:
+        """Every option of this node, with the unit in its name; `described`: as rows for people."""
+        values = self._config.as_json()
+        if not given.whole("described", 0, 0, 1):
+            return values
+        rows = [
+            {
+                "flag": each.flag,
+                "name": each.field,
+                "value": values[each.field],
+                "default": each.unset if each.default is None else each.default,
+                "is_default": getattr(self._config, each.field) == each.default_value(),
+                "help": each.help,
+            }
+            for each in options_of(Config)
+        ]
+        return {"options": rows}
+
+    async def _sync(self, _: Arguments, timeout_s: float) -> Any:
+        """Compare copies with all peers now. Comparisons that take longer continue afterwards."""
+        if self._config.no_anti_entropy:
+            raise InvalidValue("sync: this node was started with --no-anti-entropy")
+        request = SyncNow(timeout_s * SYNC_WAIT_SHARE)
+        rows = await ask(self._node, "anti_entropy", request, timeout_s)
+        return {"node": self._node.node_id, "peers": [attrs.asdict(row) for row in rows]}
+
+    async def _acknowledge_loss(self, _: Arguments, timeout_s: float) -> Any:
+        """Stop reporting the writes that may be lost. `loss` is as it was in `status`."""
+        loss = await ask(self._node, "replicator", AcknowledgeLoss(), timeout_s)
+        return {"node": self._node.node_id, "loss": loss and attrs.asdict(loss)}
+
+    async def _hints(self, _: Arguments, timeout_s: float) -> Any:
+        """The hints that this node keeps for peers that missed writes."""
+        return attrs.asdict(await self._held_hints(timeout_s))
+
+    async def _hints_drained(self, given: Arguments, timeout_s: float) -> Any:
+        """Wait until no hints are left for `node`, or for any peer without it; then answer True."""
+        if not self._config.no_hints:
+            request = WaitDrained(given.text("node") or None)
+            await ask(self._node, "hint_queue", request, timeout_s)
+        return True
+
+    async def _actors(self, _: Arguments, _timeout_s: float) -> Any:
+        """The tree of actors with their states, queues and times."""
+        return plain(self._system.introspect())
+
+    async def _trace(self, given: Arguments, _timeout_s: float) -> Any:
+        """The newest trace records of one request that are in memory.
+
+        `chain` is its id, in any form that is displayed. `anchor_s` added to the times of the
+        records is the wall clock. `answers` are the arrivals of the answers to its rounds, which
+        belong to no chain. `related` has linked requests, waits and faults, and `holds` the times
+        in which this node did no work. Keys are left out.
+        """
+        return trace_body(self._system.trace, given)
+
+    async def _events(self, given: Arguments, _timeout_s: float) -> Any:
+        """The remembered events with a number above `after`, and the last number."""
+        after = given.whole("after", 0, 0, EVENT_NUMBER_MAX)
+        return {
+            "events": [event_body(each) for each in self.events.after(after)],
+            "last": self.events.last,
+        }
+
+    async def _disk(self, timeout_s: float) -> dict[str, Any] | None:
+        if self._config.data_dir is None:
+            return None
+        return attrs.asdict(await ask(self._node, "journal", GetJournal(), timeout_s))
+
+    async def _held_hints(self, timeout_s: float) -> HintStatus:
+        if self._config.no_hints:
+            return NO_HINTS
+        return await ask(self._node, "hint_queue", GetHints(), timeout_s)
+
+    async def _unsafe_reason(
+        self, ring: RingStatus, members: Members, voting: RecoveryStatus, timeout_s: float
+    ) -> list[str]:
+        """Why stopping this node now would make data unavailable or lose it; empty if it would not.
+
+        `voting` has to be newer than `members`. Otherwise a peer that has just restarted would look
+        as if it had complete copies.
+        """
+        hints = await self._held_hints(timeout_s)
+        disk = await self._disk(timeout_s)
+        return obstacles(
+            self._node.node_id,
+            ring.view,
+            {each.id for each in members if each.state == STATE_ALIVE},
+            {peer for peer, partitions in voting.peers.items() if partitions},
+            hints.targets,
+            has_disk=disk is not None,
+            disk_failure="" if disk is None else _trouble(disk, self._config.fsync_interval_s),
+        )
+
+    def _role(self, ring: RingStatus) -> str:
+        """`owner` if it owns partitions, `coordinator` if it owns none, `none` without a ring.
+
+        Clients may use a coordinator like any other node.
+        """
+        if ring.view is None:
+            return "none"
+        return "coordinator" if ring.view.member(self._node.node_id) is None else "owner"

@@ -1,0 +1,120 @@
+"""Passes a control request on to the member that it names.
+
+So browsers and programs that reach only one node can ask it about all others. That node checks the
+permission itself, since it forwards the request with its own credentials.
+"""
+
+import base64
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, Final, TypeAlias
+
+from cluster.client.control.link import ask_node, is_stranger
+from cluster.core.identity.identity import Identity, Scope
+from cluster.errors import Forbidden, InvalidValue, Unavailable
+from cluster.gateway.access.permissions import Keys, permission_of_topic
+from cluster.gateway.arguments import Arguments
+from cluster.gateway.topics import ROWS_DEFAULT, ROWS_MAX
+from cluster.services.asking import ask
+from cluster.services.messages.link import GetIntroduction
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers
+from cluster.services.node_context import NodeContext
+
+MEMBER: Final = "member"
+"""The argument that names a member."""
+ROWS: Final[Mapping[str, str]] = {
+    "hot_keys": "keys",
+    "large_keys": "keys",
+    "queues": "queues",
+    "slow_requests": "requests",
+}
+"""Topics whose answers are rows about keys, and the field with these rows."""
+
+
+AnswerTopic: TypeAlias = Callable[[str, Mapping[str, Any], float], Awaitable[Any]]
+"""Answers a topic at this node, given its name, arguments and a timeout in seconds."""
+
+
+async def ask_member(
+    node: NodeContext,
+    wanted: str,
+    address: str,
+    topic: str,
+    arguments: Mapping[str, str | int],
+    timeout_s: float,
+) -> Any:
+    """The answer of another member, which this node asks with its own credentials."""
+    roots = (await ask(node, "peers", GetIntroduction(address), timeout_s)).roots
+    return await ask_node(
+        address,
+        topic,
+        arguments,
+        timeout_s,
+        node.environment,
+        token=node.token(),
+        node_id=wanted,
+        accepts=lambda found: not is_stranger(found, roots),
+    )
+
+
+async def pass_on(
+    node: NodeContext,
+    topic: str,
+    arguments: Mapping[str, Any],
+    timeout_s: float,
+    asker: Identity,
+) -> Any:
+    """The answer of another member, for a request whose permission was checked.
+
+    Args:
+        node: this node.
+        topic: the topic.
+        arguments: with the name of the member.
+        timeout_s: longest time for the answer.
+        asker: the identity that makes the request.
+
+    Raises:
+        InvalidValue: there is no such member, or it refuses the request.
+        Forbidden: the identity may see some keys only, which the other node would not know.
+        ClusterError: the member cannot be reached, or does not answer.
+    """
+    given = Arguments(topic, arguments, asker)
+    wanted = given.text(MEMBER)
+    is_limited = bool(asker.key_prefixes) and permission_of_topic(topic).keys is not Keys.NONE
+    if is_limited and topic not in ROWS:
+        raise Forbidden(f"{asker.name} may see some keys only: ask {wanted} itself")
+    members = await ask(node, "peers", GetMembers(), timeout_s)
+    member = next((each for each in members if each.id == wanted), None)
+    if member is None:
+        raise InvalidValue(f"{topic}: there is no member {wanted!r:.80}")
+    address = member.address
+    if member.state != STATE_ALIVE:
+        raise Unavailable(
+            f"{topic}: {node.node_id} sees {wanted} as {member.state}; if it runs, ask it at "
+            f"{address}"
+        )
+    rest = {name: each for name, each in given.as_scalars().items() if name != MEMBER}
+    if not (is_limited or (topic == "slow_requests" and Scope.ADMIN not in asker.scopes)):
+        return await ask_member(node, wanted, address, topic, rest, timeout_s)
+    limit = given.whole("limit", ROWS_DEFAULT, 1, ROWS_MAX)
+    rest["limit"] = ROWS_MAX  # most rows may be about other keys
+    body = await ask_member(node, wanted, address, topic, rest, timeout_s)
+    return permitted(topic, body, asker, limit)
+
+
+def permitted(topic: str, body: Mapping[str, Any], asker: Identity, limit: int) -> dict[str, Any]:
+    """The answer with the first rows about keys that an identity may see."""
+    field = ROWS[topic]
+    rows = [
+        row | {"client": ""} if "client" in row and Scope.ADMIN not in asker.scopes else row
+        for row in body[field]
+        if all(
+            _bytes_of(key).startswith(asker.key_prefixes or b"")
+            for key in row.get("keys") or [row.get("key", "")]
+        )
+    ]
+    return {**body, field: rows[:limit]}
+
+
+def _bytes_of(key: str | Mapping[str, str]) -> bytes:
+    """A key from its form in answers; see `bodies.text_or_b64`."""
+    return key.encode() if isinstance(key, str) else base64.b64decode(key["b64"])

@@ -1,0 +1,272 @@
+"""The control topics for people who watch a node: its last minutes, its clients, its hot keys."""
+
+import math
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
+from typing import Any, Final
+
+import attrs
+import trio
+
+from cluster.core.identity.identity import Identity, Scope
+from cluster.core.messages.operations import FailureDetail
+from cluster.core.reserved_keys import INNER_PREFIXES
+from cluster.core.telemetry.busiest_clients import BusiestClients
+from cluster.core.telemetry.history import STEP_S, Sample
+from cluster.core.telemetry.metrics import Gauge, MetricFamily, Registry
+from cluster.errors import ClusterError, Timeout
+from cluster.gateway.arguments import Arguments
+from cluster.gateway.bodies import text_or_b64
+from cluster.gateway.topics import NUMBER_MAX, ROWS_DEFAULT, ROWS_MAX, Topic
+from cluster.management.diagnosis.node_answers import METRICS
+from cluster.redis.core.ordered.pieces import name_of
+from cluster.redis.core.ordered.snapshots import Snapshot
+from cluster.redis.topics.queues import reported_by
+from cluster.redis.topics.reading import OrderedTopics
+from cluster.services.asking import ask
+from cluster.services.messages.front_door import GetClientAddresses, GetClients, GetHotKeys
+from cluster.services.messages.history import GetHistory
+from cluster.services.messages.replicator import FindLargeKeys, GetSlowRequests, LargeKeys
+from cluster.services.node_context import NodeContext
+
+CLIENTS_MAX: Final = 1_000
+"""Most clients in one answer: the latest ones."""
+SCRAPED_CLIENTS_MAX: Final = 10
+"""The busiest clients that have series at /metrics."""
+SEARCH_AGE_S: Final = 60.0
+"""How long after the beginning of a search for the largest records its results are used."""
+REPORTED: Final = ("status", "members", "ring", "hints", "stats")
+"""The topics that a report answers together."""
+_METRICS: Final = tuple(f"hypercache_dist_{name}" for name in METRICS)
+
+
+class LiveTopics:
+    """Answers these topics at one node.
+
+    Args:
+        node: this node.
+        answer: answers another topic, given its name, arguments and a timeout in seconds.
+        partitions: number of partitions of the ring.
+        ordered: reads the ordered databases.
+        busiest: the recent requests of its clients.
+    """
+
+    def __init__(
+        self,
+        node: NodeContext,
+        answer: Callable[[str, Mapping[str, Any], float], Awaitable[Any]],
+        partitions: int,
+        ordered: OrderedTopics,
+        busiest: BusiestClients,
+    ) -> None:
+        self._busiest: Final = busiest
+        self._node: Final = node
+        self._answer: Final = answer
+        self._largest: Final = LargestKeys(node, partitions, ordered)
+        self.topics: Final[dict[str, Topic]] = {
+            "report": self._report,
+            "slow_requests": self._slow_requests,
+            "hot_keys": self._hot_keys,
+            "large_keys": self._large_keys,
+            "clients": self._clients,
+            "busiest_clients": self._busiest_clients,
+        }
+
+    async def _report(self, given: Arguments, timeout_s: float) -> Any:
+        """All that a live view of the cluster shows about this node, in one answer.
+
+        `status`, `members`, `ring`, `hints` and `stats` are as those topics answer, but `stats` has
+        only the metrics that `cluster.management.diagnosis` needs. `history` has the samples after
+        `after`.
+        """
+        after = given.whole("after", 0, 0, NUMBER_MAX)
+        body = {
+            topic: await self._answer(topic, {}, timeout_s)
+            for topic in REPORTED
+            if topic != "stats"
+        }
+        found = {name: self._node.registry.find(name) for name in _METRICS}
+        body["stats"] = {"metrics": {name: each.snapshot() for name, each in found.items() if each}}
+        samples: Sequence[Sample] = ()
+        if "history" not in self._node.absent:
+            samples = await ask(self._node, "history", GetHistory(after), timeout_s)
+        body["history"] = {"step_s": STEP_S, "samples": [attrs.asdict(each) for each in samples]}
+        return body
+
+    async def _slow_requests(self, given: Arguments, timeout_s: float) -> Any:
+        """The slowest requests and Redis commands at this node in the last ten minutes."""
+        limit = _limit(given)
+        found = await ask(self._node, "replicator", GetSlowRequests(), timeout_s)
+        if "resp" not in self._node.absent:
+            found = [*found, *await ask(self._node, "resp", GetSlowRequests(), timeout_s)]
+            found.sort(key=lambda each: -each.took_s)
+        chains = tuple(each.chain for each in found)
+        addresses = await ask(self._node, "front_door", GetClientAddresses(chains), timeout_s)
+        is_admin = Scope.ADMIN in given.asker.scopes
+        sees = _sees(given)
+        rows = [
+            {
+                "took_s": round(each.took_s, 6),
+                "at_ms": each.at_ms,
+                "op": each.op,
+                "level": each.level,
+                "outcome": each.outcome,
+                "chain": f"{each.chain:x}",
+                "keys": [text_or_b64(key) for key in each.keys],
+                "key_count": each.key_count,
+                "database": each.database,
+                "client": (each.client or addresses.get(each.chain, "")) if is_admin else "",
+            }
+            for each in found
+            if all(map(sees, each.keys or [b""]))
+        ]
+        return {"node": self._node.node_id, "requests": rows[:limit]}
+
+    async def _hot_keys(self, given: Arguments, timeout_s: float) -> Any:
+        """The keys that clients use most at this node: estimates from a sample."""
+        limit, sees = _limit(given), _sees(given)
+        found = await ask(self._node, "front_door", GetHotKeys(ROWS_MAX), timeout_s)
+        rows = [
+            {
+                "key": text_or_b64(each.key),
+                "reads_per_s": round(each.reads_per_s, 2),
+                "writes_per_s": round(each.writes_per_s, 2),
+            }
+            for each in found
+            if sees(each.key)
+        ]
+        return {"node": self._node.node_id, "keys": rows[:limit]}
+
+    async def _large_keys(self, given: Arguments, timeout_s: float) -> Any:
+        """The largest records of this node, and keys of the ordered databases that it reports."""
+        limit, sees = _limit(given), _sees(given)
+        found = await self._largest.find(timeout_s)
+        rows = [{"key": text_or_b64(key), "bytes": size} for size, key in found if sees(key)]
+        return {"node": self._node.node_id, "keys": rows[:limit], "gaps": [*self._largest.gaps]}
+
+    async def _clients(self, _: Arguments, timeout_s: float) -> Any:
+        """The connected clients, also those of Redis, the latest first."""
+        found = await ask(self._node, "front_door", GetClients(), timeout_s)
+        if "resp" not in self._node.absent:
+            found = [*found, *await ask(self._node, "resp", GetClients(), timeout_s)]
+            found.sort(key=lambda each: each.connected_s)
+        rows = [
+            attrs.asdict(each) | {"connected_s": round(each.connected_s, 1)}
+            for each in found[:CLIENTS_MAX]
+        ]
+        return {"node": self._node.node_id, "count": len(found), "clients": rows}
+
+    async def _busiest_clients(self, given: Arguments, _timeout_s: float) -> Any:
+        """The clients that have sent this node the most requests in the last 10 to 20 seconds."""
+        found = self._busiest.top(self._node.environment.now(), _limit(given))
+        rows = [
+            {"client": each.client, "requests_per_s": round(each.requests_per_s, 2)}
+            for each in found
+        ]
+        return {"node": self._node.node_id, "clients": rows}
+
+
+def client_family(registry: Registry) -> MetricFamily[Gauge]:
+    """Register the metric of the busiest clients. It gets series only for a scrape."""
+    return registry.gauge(
+        "hypercache_dist_client_requests_per_second",
+        "Requests of the ten busiest clients in the last 10 to 20 seconds. Only at /metrics.",
+        ("client",),
+    )
+
+
+def scraped_clients(busiest: BusiestClients, now: float, asker: Identity) -> MetricFamily[Gauge]:
+    """Return that metric with its series. Only admins see names and addresses; others see ranks."""
+    family = client_family(Registry())
+    for rank, each in enumerate(busiest.top(now, SCRAPED_CLIENTS_MAX), 1):
+        name = each.client if Scope.ADMIN in asker.scopes else f"#{rank}"
+        family.labels(name).set(round(each.requests_per_s, 2))
+    return family
+
+
+class LargestKeys:
+    """The latest search for the largest records of one node.
+
+    A search reads every record once: that takes half a second for a million of them, in slices of a
+    few milliseconds. If a request has less time, the next one continues where it stopped, unless
+    that was long ago.
+
+    Args:
+        node: this node.
+        partitions: number of partitions of the ring.
+        ordered: reads the ordered databases, which are searched last.
+
+    Attributes:
+        gaps: why keys of these may be missing.
+    """
+
+    def __init__(self, node: NodeContext, partitions: int, ordered: OrderedTopics) -> None:
+        self._ordered: Final = ordered
+        self._node: Final = node
+        self._partitions: Final = partitions
+        self.gaps: list[str] = []
+        self._began = -math.inf
+        self._found: list[tuple[int, bytes]] = []
+        self._partition: int | None = 0
+        self._cursors: dict[int, bytes] | None = None
+        """Where the search continues that has found these."""
+        self._searching: Final = trio.Lock()
+
+    async def find(self, timeout_s: float) -> list[tuple[int, bytes]]:
+        """Return the largest records as (bytes of key and record, key), largest first.
+
+        Raises:
+            Timeout: the search is not complete yet.
+        """
+        now = self._node.environment.now
+        until = now() + timeout_s / 2
+        async with self._searching:
+            if now() > self._began + SEARCH_AGE_S:
+                self._began, self._found, self._partition = now(), [], 0
+                self._cursors, self.gaps = None, []
+            while (partition := self._partition) is not None:
+                if now() >= until:
+                    done = 100 * partition // self._partitions
+                    text = f"large_keys: {done} % of the keys are searched: ask again"
+                    raise Timeout(text).with_detail(FailureDetail.UNFINISHED)
+                over = self._found[-1][0] if len(self._found) == ROWS_MAX else 0
+                request = FindLargeKeys(partition, ROWS_MAX, over)
+                page: LargeKeys = await ask(self._node, "replicator", request, timeout_s)
+                self._found = sorted([*self._found, *page.keys], reverse=True)[:ROWS_MAX]
+                self._partition = page.partition
+            while self._cursors != {}:
+                if now() >= until:
+                    self._began = now()  # a large database takes longer than `SEARCH_AGE_S`
+                    text = "large_keys: the ordered databases are being searched: ask again"
+                    raise Timeout(text).with_detail(FailureDetail.UNFINISHED)
+                try:
+                    await self._search_ordered(timeout_s / 3)
+                except ClusterError as error:
+                    self._cursors = dict([*(self._cursors or {}).items()][1:])
+                    self.gaps.append(str(error))
+            return self._found
+
+    async def _search_ordered(self, timeout_s: float) -> None:
+        if self._cursors is None:
+            reported = await reported_by(self._node, timeout_s)
+            self._cursors = {each.database: b"" for each in reported}
+            return
+        database, cursor = next(iter(self._cursors.items()))
+        read = partial(Snapshot.sizes, cursor=cursor)
+        sizes, after = await self._ordered.at_last_commit(database, read, timeout_s)
+        named = [(size, name_of(database, key)) for size, key in sizes]
+        self._found = sorted([*self._found, *named], reverse=True)[:ROWS_MAX]
+        if after is None:
+            del self._cursors[database]
+        else:
+            self._cursors[database] = after
+
+
+def _limit(given: Arguments) -> int:
+    return given.whole("limit", ROWS_DEFAULT, 1, ROWS_MAX)
+
+
+def _sees(given: Arguments) -> Callable[[bytes], bool]:
+    """Whether the identity that asks may see a key, and it is a key of clients."""
+    prefixes = given.asker.key_prefixes or b""
+    return lambda key: key.startswith(prefixes) and not key.startswith(INNER_PREFIXES)

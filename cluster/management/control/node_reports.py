@@ -1,0 +1,91 @@
+"""Gathers reports about the nodes that take part in a ring change.
+
+This node knows itself which of them are reachable. Their status tells how much data they hold, and
+whether their release can own partitions of this ring.
+"""
+
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import Any, Final
+
+import attrs
+import trio
+
+from cluster.core.ring.change_request import NodeReport
+from cluster.core.ring.placement.limits import PLACEMENT_VERSION
+from cluster.core.ring.ring_spec import RingMember
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.core.values import NodeId
+from cluster.errors import ClusterError
+from cluster.management.control.forwarding import ask_member
+from cluster.services.asking import ask
+from cluster.services.messages.peers import STATE_ALIVE, GetMembers, GetUnreachable
+from cluster.services.node_context import NodeContext
+
+ANSWER_TIMEOUT_S: Final = 1.0
+"""A node that has not answered by then counts as unreachable."""
+
+
+async def reports_of(
+    node: NodeContext,
+    wanted: Collection[NodeId],
+    own_status: Callable[[float], Awaitable[Mapping[str, Any]]],
+    timeout_s: float,
+) -> dict[NodeId, NodeReport]:
+    """Gather a report about each of these nodes. Nodes that were never connected are left out.
+
+    Args:
+        node: this node.
+        wanted: ids of the nodes.
+        own_status: returns this node's `status` body within the given seconds.
+        timeout_s: longest time for everything.
+    """
+    members = await ask(node, "peers", GetMembers(), timeout_s)
+    reasons = {
+        each.address: each.reason for each in await ask(node, "peers", GetUnreachable(), timeout_s)
+    }
+    reports = {
+        each.id: NodeReport(
+            running=RingMember(each.id, each.address, each.weight, each.zone),
+            silent=""
+            if each.state == STATE_ALIVE
+            else reasons.get(each.address, f"it is {each.state}"),
+        )
+        for each in members
+        if each.id in wanted
+    }
+    there = [each for each, known in reports.items() if not known.silent]
+    limit_s = min(timeout_s / 2, ANSWER_TIMEOUT_S)
+
+    async def ask_one(each: NodeId) -> None:
+        address = reports[each].running.address
+        try:
+            if each == node.node_id:
+                status = await own_status(timeout_s)
+            else:
+                status = await ask_member(node, each, address, "status", {}, limit_s)
+        except ClusterError as error:
+            reports[each] = attrs.evolve(reports[each], silent=str(error))
+        else:
+            reports[each] = _told(reports[each], status)
+
+    async with trio.open_nursery() as nursery:
+        for each in there:
+            nursery.start_soon(ask_one, each)
+    return reports
+
+
+def _told(report: NodeReport, status: Mapping[str, Any]) -> NodeReport:
+    """Add the node's own status to a report."""
+    placement = status.get("placement")
+    unfit = ""
+    if placement is None:
+        unfit = f"release {status['release']} cannot change rings; start it with a later one"
+    elif placement != PLACEMENT_VERSION:
+        unfit = f"release {status['release']} places keys differently; use one release everywhere"
+    return attrs.evolve(
+        report,
+        unfit=unfit,
+        held_bytes=status["bytes"],
+        memory_bytes=status["bytes"] + RECORD_OVERHEAD_BYTES * status["records"],
+        memory_max_bytes=status.get("memory_max", 0),
+    )

@@ -1,0 +1,363 @@
+"""The control topic `overview`: the whole cluster, as this node sees it and as its nodes report.
+
+This node asks every member for a `report`, and combines the answers: what is wrong and what to do
+(`cluster.management.diagnosis`), a row for each member, and the last ten minutes of all nodes
+together. All users of the console share one answer; a request renews it if it is older than
+`interval_s`. The interval grows with the cluster, so that the console costs a node the same share
+of its time.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+import trio
+
+from cluster.client.control.answers import copies_per_key
+from cluster.core.telemetry.history import (
+    SAMPLES_MAX,
+    STEP_S,
+    Buckets,
+    Sample,
+    added_up,
+    percentile,
+    sample_of,
+)
+from cluster.core.telemetry.load import RECENT, load_of
+from cluster.errors import ClusterError, InvalidValue
+from cluster.gateway.arguments import Arguments
+from cluster.gateway.topics import Topic
+from cluster.management.control.forwarding import AnswerTopic, ask_member
+from cluster.management.control.live_topics import REPORTED
+from cluster.management.diagnosis.answers import (
+    ALIVE,
+    Answer,
+    SurveyedMember,
+    holder_of_ordered,
+    memory_of,
+)
+from cluster.management.diagnosis.checks import diagnose
+from cluster.management.diagnosis.findings import WORDS, Survey
+from cluster.management.diagnosis.host_checks import may_share_hosts
+from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.services.node_context import NodeContext
+
+INTERVAL_S: Final = float(STEP_S)
+INTERVAL_PER_NODE_S: Final = 0.6
+"""Least time between two answers, and for each member."""
+ANSWER_TIMEOUT_S: Final = 1.0
+"""A node that has not answered by then counts as silent."""
+TIMES_KEPT: Final = 3
+"""A node is slow if it was each of the last times."""
+EVENTS_MAX: Final = 20
+"""Events that are shown: the newest ones."""
+STATUS_FIELDS: Final = (
+    *("ready", "reason", "safe_to_restart", "unsafe_reason", "keys", "memory_max"),
+    *("warming", "uptime_s", "release", "ending", "disk"),
+)
+"""Fields of a member's status that its row has; None if its release does not report one."""
+
+
+@attrs.define
+class _Watched:
+    """One member's samples from earlier reports, and how long its latest answers took."""
+
+    samples: dict[int, Sample] = attrs.field(factory=dict)
+    took_s: list[float] = attrs.field(factory=list)
+
+    def learn(self, history: Mapping[str, Any]) -> set[int]:
+        """Add the samples of a report; returns their numbers."""
+        found = [sample_of(each) for each in history["samples"]]
+        self.samples.update((each.number, each) for each in found)
+        for number in sorted(self.samples)[:-SAMPLES_MAX]:
+            del self.samples[number]
+        return {each.number for each in found}
+
+
+class Overview:
+    """Answers this topic at one node.
+
+    Args:
+        node: this node.
+        answer: answers another topic.
+        cluster_name: the name of the cluster.
+    """
+
+    def __init__(self, node: NodeContext, answer: AnswerTopic, cluster_name: str) -> None:
+        self._cluster_name: Final = cluster_name
+        self._node: Final = node
+        self._answer: Final = answer
+        self._watched: dict[str, _Watched] = {}
+        self._history: dict[int, dict[str, Any]] = {}
+        """By number: the samples of all nodes together, as they are shown."""
+        self._events: Final[deque[dict[str, Any]]] = deque(maxlen=EVENTS_MAX)
+        self._body: dict[str, Any] | None = None
+        self._copies = 1
+        """How many nodes own each key."""
+        self._fresh_until = 0.0
+        self._gathering: Final = trio.Lock()
+        self.topics: Final[dict[str, Topic]] = {"overview": self._overview}
+
+    async def _overview(self, given: Arguments, timeout_s: float) -> Any:
+        """The findings of `hypercache doctor`, the members, the ring, and the last ten minutes.
+
+        With `history_of`, `history` is about that member alone, also if it no longer answers.
+        """
+        async with self._gathering:
+            if self._body is None or self._node.environment.now() >= self._fresh_until:
+                self._body = await self._gather(timeout_s)
+                interval_s: float = self._body["interval_s"]
+                self._fresh_until = self._node.environment.now() + interval_s / 2
+            if not given.has("history_of"):
+                return self._body
+            wanted = given.text("history_of")
+            if wanted not in self._watched:
+                raise InvalidValue(f"overview: there is no member {wanted!r:.80}")
+            samples = sorted(self._watched[wanted].samples.items())
+            return self._body | {"history": [shown(each, self._copies) for _, each in samples]}
+
+    async def _gather(self, timeout_s: float) -> dict[str, Any]:
+        members = (await self._answer("members", {}, timeout_s))["members"]
+        self._watched = {each["id"]: self._watched.get(each["id"], _Watched()) for each in members}
+        self._forget_the_future()
+        answers: dict[str, Answer] = {}
+        async with trio.open_nursery() as nursery:
+            for each in members:
+                nursery.start_soon(self._ask, each, answers, timeout_s)
+        reports = [answers[each["id"]] for each in members]
+        changed: set[int] = set()
+        for each in reports:
+            if each.body is not None and each.body.get("history") is not None:
+                changed |= self._watched[each.member.id].learn(each.body["history"])
+        ring = await self._answer("ring", {}, timeout_s)
+        ordered = await self._ordered(_part(reports, "status"))
+        partitions = None
+        if ring["digest"] and may_share_hosts(reports):
+            partitions = await self._answer("partitions", {}, timeout_s)
+        self._copies = copies_per_key(ring)
+        self._combine(changed)
+        last = self._events[-1]["number"] if self._events else 0
+        events = await self._answer("events", {"after": last}, timeout_s)
+        self._events.extend(events["events"])
+        environment = self._node.environment
+        samples = {node_id: [*each.samples.values()] for node_id, each in self._watched.items()}
+        rows = [
+            row_of(row, answer, samples[row["id"]], ring)
+            for row, answer in zip(members, reports, strict=True)
+        ]
+        databases = ordered.body["databases"] if ordered and ordered.body else []
+        summary = summary_of(rows, is_changing=bool(ring["change"]))
+        if summary["keys"] is not None and ordered is not None:
+            summary["keys"] += sum(each.get("keys", 0) for each in databases)
+            summary["is_estimate"] |= not ordered.body or any("error" in each for each in databases)
+        return {
+            "cluster": self._cluster_name,
+            "node": self._node.node_id,
+            "at_ms": environment.wall_ms(),
+            "interval_s": max(INTERVAL_S, INTERVAL_PER_NODE_S * len(members)),
+            "findings": findings_of(reports, ordered, samples, partitions),
+            "databases": databases,
+            "summary": summary,
+            "nodes": rows,
+            "ring": {name: each for name, each in ring.items() if name != "nodes"},
+            "history": list(self._history.values()),
+            "events": list(self._events),
+        }
+
+    def _forget_the_future(self) -> None:
+        """Drop the samples from before the clock was set back: no newer one would follow them."""
+        latest = self._node.environment.wall_ms() // (STEP_S * 1000) + 1
+        self._history = {at: each for at, each in self._history.items() if at <= latest}
+        for watched in self._watched.values():
+            watched.samples = {at: each for at, each in watched.samples.items() if at <= latest}
+
+    async def _ordered(self, statuses: Sequence[Answer]) -> Answer | None:
+        """This node's answer to `databases`, if ordered ones are used."""
+        if (holder := holder_of_ordered(statuses)) is None:
+            return None
+        try:
+            return Answer(
+                holder, await self._answer("databases", {"check": True}, ANSWER_TIMEOUT_S)
+            )
+        except ClusterError as error:
+            return Answer(holder, None, str(error))
+
+    async def _ask(
+        self, row: Mapping[str, Any], answers: dict[str, Answer], timeout_s: float
+    ) -> None:
+        """Ask a member for its report."""
+        node_id, environment = row["id"], self._node.environment
+        member = SurveyedMember(node_id, row["address"], row["role"] == "owner", row["state"])
+        watched = self._watched[node_id]
+        arguments = {"after": max(watched.samples, default=0)}
+        sent_s, began = environment.machine_ms() / 1000, environment.now()
+        try:
+            if node_id == self._node.node_id:
+                body = await self._answer("report", arguments, timeout_s)
+            elif row["state"] != ALIVE:
+                answers[node_id] = Answer(member, None, f"it is {row['state']}")
+                return
+            else:
+                body = await self._ask_other(row["address"], node_id, arguments)
+        except ClusterError as error:
+            answers[node_id] = Answer(member, None, str(error) or type(error).__name__)
+            return
+        watched.took_s = [*watched.took_s, environment.now() - began][-TIMES_KEPT:]
+        answers[node_id] = Answer(member, body, sent_s=sent_s, took_s=min(watched.took_s))
+
+    async def _ask_other(
+        self, address: str, node_id: str, arguments: Mapping[str, int]
+    ) -> Mapping[str, Any]:
+        """The report of another member; a node of an earlier release is asked for its parts."""
+        node = self._node
+
+        async def ask(topic: str, **given: int) -> Any:
+            return await ask_member(node, node_id, address, topic, given, ANSWER_TIMEOUT_S)
+
+        try:
+            report: Mapping[str, Any] = await ask("report", **arguments)
+        except InvalidValue:
+            return {topic: await ask(topic) for topic in REPORTED}
+        return report
+
+    def _combine(self, changed: Iterable[int]) -> None:
+        """Add up the samples with these numbers, and drop those that are too old.
+
+        `nodes` tells how many are in a sum: a node that dies takes the samples with it that no
+        overview has asked for.
+        """
+        nodes = [each.samples for each in self._watched.values()]
+        for number in changed:
+            parts = [samples[number] for samples in nodes if number in samples]
+            for total in added_up(parts):
+                self._history[number] = shown(total, self._copies) | {"nodes": len(parts)}
+        newest = sorted(self._history)[-SAMPLES_MAX:]
+        self._history = {number: self._history[number] for number in newest}
+
+
+def shown(sample: Sample, copies: int) -> dict[str, Any]:
+    """A sample of all nodes for people: rates and percentiles; None where there is no data.
+
+    Args:
+        sample: the sum of their samples.
+        copies: how many nodes own each key.
+    """
+    seconds, reads = max(1e-3, sample.seconds), sample.hits + sample.misses
+    return {
+        "at_ms": sample.number * STEP_S * 1000,
+        "requests_per_s": round(sample.asked(copies) / seconds, 2),
+        "failures_per_s": round(sample.failures / seconds, 2),
+        "evicted_per_s": round(sample.evicted / seconds, 1),
+        "hit_ratio": round(sample.hits / reads, 4) if reads else None,
+        "p50_s": percentile(sample.latency, 0.5),
+        "p99_s": percentile(sample.latency, 0.99),
+        "repaired_per_s": round(sample.repaired / seconds, 1),
+        "hints": sample.hints,
+        "memory_bytes": sample.memory_bytes,
+        "resident_bytes": sample.resident_bytes,
+        **_load_fields([sample]),
+    }
+
+
+def _load_fields(samples: Sequence[Sample]) -> dict[str, float | None]:
+    load = load_of(samples)
+    return {
+        "busy": load.busy,
+        "cpu_cores": load.cpu_cores,
+        "wait_p99_s": load.wait_p99_s,
+        "shed_per_s": load.shed_per_s,
+    }
+
+
+def _part(reports: Sequence[Answer], topic: str) -> list[Answer]:
+    return [attrs.evolve(each, body=each.body[topic]) for each in reports if each.body is not None]
+
+
+def findings_of(
+    reports: Sequence[Answer],
+    ordered: Answer | None,
+    samples: Mapping[str, Sequence[Sample]],
+    partitions: Mapping[str, Any] | None = None,
+) -> list[dict[str, str]]:
+    """The findings of all checks, the gravest first."""
+    statuses = [
+        each if each.body is None else attrs.evolve(each, body=each.body["status"])
+        for each in reports
+    ]
+    members, rings, stats = (_part(reports, topic) for topic in ("members", "ring", "stats"))
+    found = diagnose(Survey({}, statuses, members, rings, stats, ordered, samples, partitions))
+    return [
+        {name: getattr(each, name) for name in ("word", "headline", "check", "seen", "advice")}
+        for each in sorted(found, key=lambda each: WORDS.index(each.word))
+    ]
+
+
+def summary_of(rows: Sequence[Mapping[str, Any]], *, is_changing: bool) -> dict[str, Any]:
+    """The cluster in a few figures, from the rows of its members.
+
+    A silent node that owns nothing is not missed, so it is not counted. `keys` counts each key
+    once; None: no node with complete copies has told its number. It is an estimate while some
+    owners are left out, hints wait, or copies move.
+
+    Args:
+        rows: see `row_of`.
+        is_changing: whether a ring change is under way.
+    """
+    up = [each for each in rows if not each["error"]]
+    owners = [each for each in rows if each["copies"]]
+    counted = [each for each in owners if each.get("keys") is not None and not each["warming"]]
+    partitions = sum(each["primaries"] for each in rows)
+    whole = [each["keys"] for each in counted if each["copies"] == partitions]
+    keys = max(whole, default=None)
+    if counted and not whole:
+        held, copies = (sum(each[name] for each in counted) for name in ("keys", "copies"))
+        keys = round(held * partitions / copies)
+    is_partial = len(counted) < len(owners) or any(each["hints"] for each in up)
+    return {
+        "nodes": len(up) + sum(bool(each["error"]) for each in owners),
+        "nodes_up": len(up),
+        "keys": keys,
+        "is_estimate": not whole and (is_partial or is_changing),
+        "releases": sorted({each["release"] for each in up}),
+    }
+
+
+def row_of(
+    row: Mapping[str, Any],
+    answer: Answer,
+    samples: Iterable[Sample],
+    ring: Mapping[str, Any],
+) -> dict[str, Any]:
+    """The row of one member in the answer.
+
+    Args:
+        row: the member as this node sees it.
+        answer: its report.
+        samples: what it did in the last ten minutes, oldest first.
+        ring: this node's answer to `ring`.
+    """
+    shares = {each["id"]: each for each in ring["nodes"]}
+    share = {"copies": 0, "primaries": 0, "weight": row["weight"]} | shares.get(row["id"], {})
+    body = {
+        **{name: row[name] for name in ("id", "address", "state", "role", "zone")},
+        **{name: share[name] for name in ("copies", "primaries", "weight")},
+        "error": answer.error,
+    }
+    if answer.body is None:
+        return body
+    status, recent = answer.body["status"], list(samples)[-RECENT:]
+    latency: Buckets = tuple(each for sample in recent for each in sample.latency)
+    seconds = sum(each.seconds for each in recent)
+    requests = sum(each.asked(copies_per_key(ring)) for each in recent)
+    metrics = NodeAnswers(row["id"], status, {}, {}, answer.body["stats"])
+    return body | {
+        **{name: status.get(name) for name in STATUS_FIELDS},
+        "memory_bytes": memory_of(status),
+        "hints": answer.body["hints"]["total"],
+        "requests_per_s": round(requests / seconds, 1) if seconds else None,
+        "p99_s": percentile(latency, 0.99),
+        **_load_fields(recent),
+        "resident_bytes": int(metrics.metric("resident_memory_bytes")) or None,
+        "container_bytes": int(metrics.metric("container_memory_bytes")) or None,
+    }

@@ -1,0 +1,226 @@
+"""The control topics about the records of this node."""
+
+import base64
+import fnmatch
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Final, TypeVar
+
+import attrs
+import trio
+
+from actors import Request
+from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
+from cluster.core.storage import record as records
+from cluster.core.storage.counting import KeySelection
+from cluster.core.values import Stamp, partition_of, partition_shift
+from cluster.errors import InvalidValue
+from cluster.gateway.arguments import Arguments
+from cluster.gateway.bodies import (
+    ENCODING_NAMES,
+    digest_text,
+    stamp_text,
+    state_of,
+    text_or_b64,
+)
+from cluster.gateway.topics import KEYS_ASKS_MAX, NUMBER_MAX, Topic
+from cluster.services.asking import ask
+from cluster.services.messages.replicator import (
+    CountedKeys,
+    CountKeys,
+    GetDigests,
+    GetEvictions,
+    GetRecord,
+    RecordPage,
+    ScanKeys,
+)
+from cluster.services.node_context import NodeContext
+
+R = TypeVar("R")
+
+KEYS_LIMIT_DEFAULT: Final = 100
+LONG_PAGE_BYTES_MAX: Final = 1 << 20
+KEYS_AT_ONCE: Final = 20
+"""Keys that are matched with a glob before other tasks run: a long glob takes some ms for a long
+key."""
+SLICE_KEYS: Final = 1000
+"""Keys that are searched for a glob at a time."""
+SEARCH_SHARE: Final = 0.25
+"""The longest time that is searched for one page, as a share of that for the answer. Then the page
+is sent unfinished, with its cursor."""
+COUNT_ASKS_MAX: Final = 8
+"""Most slices for one page of counts. In a short page, owners count at nearly the same time."""
+
+
+TURN: Final = "/"
+"""In a cursor, separates the number of the prefix from the position there."""
+FIRST_CURSOR: Final = "0."
+"""The cursor at the start of a scan."""
+
+
+@attrs.frozen
+class OwnCopy:
+    """The copy of a key at this node, if readers can see it."""
+
+    value: bytes
+    encoding: int
+    stamp: Stamp
+    expires_at_ms: int
+    """Milliseconds since the epoch; 0 for never."""
+
+
+class RecordTopics:
+    """Answers topics about the replicator's records and evictions."""
+
+    def __init__(self, node: NodeContext, partitions: int) -> None:
+        """Prepares the topics; `partitions` is the number of partitions in the ring."""
+        self._node: Final = node
+        self._partitions: Final = partitions
+        self._shift: Final = partition_shift(partitions)
+        self.topics: Final[Mapping[str, Topic]] = {
+            "record": self._record,
+            "keys": self._keys,
+            "key_counts": self._key_counts,
+            "evictions": self._evictions,
+            "merkle": self._merkle,
+        }
+
+    async def own_copy(self, key: bytes, timeout_s: float) -> OwnCopy | None:
+        """This node's own copy of a key; None if it is absent, deleted or expired."""
+        held = await self._ask(GetRecord(key), timeout_s)
+        if held is None or not records.is_visible(held, self._node.environment.wall_ms()):
+            return None
+        return OwnCopy(
+            value=records.value_of(held),
+            encoding=records.flags_of(held) & records.ENCODING_MASK,
+            stamp=records.stamp_of(held),
+            expires_at_ms=records.expiry_of(held),
+        )
+
+    async def _record(self, given: Arguments, timeout_s: float) -> Any:
+        """This node's own copy of `key`; None if it has none that readers can see."""
+        copy = await self.own_copy(given.key(), timeout_s)
+        if copy is None:
+            return None
+        return {
+            "value": {"b64": base64.b64encode(copy.value).decode()},
+            "encoding": ENCODING_NAMES[copy.encoding],
+            "stamp": stamp_text(copy.stamp),
+            "expires_at_ms": copy.expires_at_ms or None,
+        }
+
+    async def _evictions(self, given: Arguments, timeout_s: float) -> Any:
+        """Recent evictions at this node, with numbers above `after`."""
+        after = given.whole("after", 0, 0, NUMBER_MAX)
+        page = await self._ask(GetEvictions(after), timeout_s)
+        seen = given.asker.key_prefixes
+        rows = [
+            {"key": text_or_b64(each.key), "stamp": stamp_text(each.stamp), "age_s": each.age_s}
+            for each in page.evictions
+            if not seen or each.key.startswith(seen)
+        ]
+        return {"evictions": rows, "last": page.last}
+
+    async def _keys(self, given: Arguments, timeout_s: float) -> Any:
+        """A page of this node's own keys: `cursor`, `limit`, `prefix`, `match` (a glob)."""
+        limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LONG_PAGE_KEYS_MAX)
+        prefix, match = given.raw("prefix"), given.raw("match")
+        like, part = matcher_of(match), literal_of(match)
+        # An identity that may see only some keys gets the keys of one permitted prefix after the
+        # other. So not even a cursor reveals another key.
+        prefixes = given.asker.within(prefix)
+        turn, cursor = turn_of(given, len(prefixes))
+        keys, pages = list[bytes](), list[RecordPage]()
+        until = trio.current_time() + SEARCH_SHARE * timeout_s
+        for _ in range(KEYS_ASKS_MAX if prefixes else 0):
+            room = limit - len(keys)
+            # Few keys may match a glob, so its slices are as large as possible.
+            size = SLICE_KEYS if match else room
+            request = ScanKeys(cursor, size, prefixes[turn], part, given.flag("claims"))
+            pages.append(await self._ask(request, timeout_s))
+            found, cursor = pages[-1].keys, pages[-1].cursor
+            if match:
+                found, cursor = await self._matching(pages[-1], like, room, until)
+            keys += found
+            if not cursor and turn + 1 < len(prefixes):
+                turn += 1
+                cursor = FIRST_CURSOR
+            if not cursor or len(keys) >= limit or trio.current_time() >= until:
+                break
+        if len(keys) > LISTED_KEYS_MAX and sum(map(len, keys)) > LONG_PAGE_BYTES_MAX:
+            raise InvalidValue(f"keys: with keys this long, limit is 1 to {LISTED_KEYS_MAX}")
+        cursor = f"{turn}{TURN}{cursor}" if turn and cursor else cursor
+        shown = bytes.decode if b"".join(keys).isascii() else text_or_b64  # thrice as fast
+        return {"keys": [*map(shown, keys)], "cursor": cursor or None, **state_of(pages)}
+
+    async def _key_counts(self, given: Arguments, timeout_s: float) -> Any:
+        """Number and digest of this node's own keys in each of some partitions."""
+        partition = given.whole("partition", 0, 0, self._partitions - 1)
+        selection = KeySelection(given.raw("prefix"), given.flag("first_database"))
+        pages = list[CountedKeys]()
+        while partition < self._partitions and len(pages) < COUNT_ASKS_MAX:
+            pages.append(await self._ask(CountKeys(partition, selection), timeout_s))
+            partition += len(pages[-1].counts)
+        return {"counts": [[*each] for page in pages for each in page.counts], **state_of(pages)}
+
+    async def _matching(
+        self, page: RecordPage, like: Callable[[bytes], bool], room: int, until: float
+    ) -> tuple[list[bytes], str]:
+        """The first keys of a slice that match, at most `room`, and the cursor after them."""
+        found: list[bytes] = []
+        for at in range(0, len(page.keys), KEYS_AT_ONCE):
+            some = page.keys[at : at + KEYS_AT_ONCE]
+            found += filter(like, some)
+            if len(found) > room:
+                return found[:room], self._cursor_after(found[room - 1])
+            await trio.lowlevel.checkpoint()
+            if trio.current_time() >= until:
+                return found, self._cursor_after(some[-1])
+        return found, page.cursor
+
+    def _cursor_after(self, key: bytes) -> str:
+        return f"{partition_of(key, self._shift):x}.{key.hex()}"
+
+    async def _merkle(self, given: Arguments, timeout_s: float) -> Any:
+        """Digests of this node's copies: of every partition, or of the leaves of `partition`."""
+        if not given.has("partition"):
+            roots = await self._ask(GetDigests(), timeout_s)
+            return {"roots": [digest_text(each) for each in roots]}
+        last = self._partitions - 1
+        partition = given.whole("partition", 0, 0, last)
+        leaves = await self._ask(GetDigests(partition), timeout_s)
+        return {"partition": partition, "leaves": [digest_text(each) for each in leaves]}
+
+    async def _ask(self, request: Request[R], timeout_s: float) -> R:
+        return await ask(self._node, "replicator", request, timeout_s)
+
+
+def turn_of(given: Arguments, prefixes: int) -> tuple[int, str]:
+    """Parse the cursor of a page: the number of the permitted prefix, and the position there."""
+    turn, between, cursor = given.text("cursor").rpartition(TURN)
+    if not between:
+        return 0, cursor
+    turns = [str(each) for each in range(prefixes)]
+    if turn not in turns:
+        raise InvalidValue(f"{given.topic}: no cursor of these pages: {given.text('cursor')!r:.80}")
+    return turns.index(turn), cursor
+
+
+def matcher_of(pattern: bytes) -> Callable[[bytes], bool]:
+    """A function that tells whether a key matches a glob: `*`, `?`, `[a-z]`, `[!a-z]`.
+
+    An empty glob matches every key.
+    """
+    if not pattern:
+        return lambda _: True
+    # Latin-1 maps each byte to one character, so that this works on any bytes.
+    found = re.compile(fnmatch.translate(pattern.decode("latin-1"))).match
+    return lambda key: found(key.decode("latin-1")) is not None
+
+
+def literal_of(pattern: bytes) -> bytes:
+    """The longest text before the first `[` of a glob that each matching key contains.
+
+    The table searches its keys for it many times faster than they are matched with the glob.
+    """
+    return max(re.split(rb"[*?]", pattern.partition(b"[")[0]), key=len)

@@ -1,0 +1,225 @@
+"""The control topics `trace` and `sequence`: one request at this node, and on its whole way.
+
+Every node remembers the trace records of the last requests, and those of slow and failed ones.
+This node gathers those of one request from all members, and draws them like `python -m actors
+--sequence` draws trace files. The request is one that a client has made, or a read of a key that
+this node makes for the purpose.
+"""
+
+import heapq
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, TypeAlias
+
+import trio
+
+from actors.calls import (
+    CallRecords,
+    CallStructure,
+    call_diagram,
+    explain,
+    holds_between,
+    memory_as_source,
+    records_of,
+)
+from actors.tracing import FIELDS, Record, TraceLog, TraceRecord
+from cluster.client import connect
+from cluster.client.values import PassOn
+from cluster.errors import ClusterError, InvalidValue
+from cluster.gateway.arguments import Arguments
+from cluster.gateway.bodies import trace_row
+from cluster.gateway.topics import NUMBER_MAX, Topic
+from cluster.management.control.forwarding import AnswerTopic, ask_member
+from cluster.management.diagnosis.answers import ALIVE
+from cluster.services.node_context import NodeContext
+
+ANSWER_TIMEOUT_S: Final = 2.0
+STRAGGLERS_S: Final = 0.02
+"""How long owners that the answer did not need have for their part, before traces are gathered."""
+_IDS: Final = ("message_id", "cause_id", "chain_id")
+_Row: TypeAlias = Mapping[str, Any]
+LINKS_MAX: Final = 32
+"""Most chains of one call for which the nodes are asked."""
+ROUNDS_MAX: Final = 8
+"""The same for its rounds."""
+HOLDS_MAX: Final = 200
+"""The longest holds by which a call is explained. The work for that grows with their square."""
+TRACE_RECORDS_MAX: Final = 2000
+"""Most records of a trace in one answer; the newest are kept."""
+
+
+def trace_body(trace: TraceLog, given: Arguments) -> dict[str, Any]:
+    """Return the answer to the topic `trace`."""
+    ids = given.ids("chain")
+    source = memory_as_source(trace, ids)
+    calls = records_of(source, ids)
+    chain = next((each for each in ids if calls[each].entries), ids[0])
+    holds = calls[chain].holds
+    if given.has("since_ms", "until_ms"):
+        since_ms = given.whole("since_ms", 0, 0, NUMBER_MAX)
+        until_ms = given.whole("until_ms", NUMBER_MAX, 0, NUMBER_MAX)
+        holds = sorted({*holds, *holds_between(source, since_ms / 1000, until_ms / 1000)})
+    parts: dict[str, list[TraceRecord]] = {"records": [], "answers": [], "related": []}
+    for record in (TraceRecord(*each[2]) for each in calls[chain].entries):
+        other = "answers" if record.kind == "note" and not record.chain_id else "related"
+        if record.type != "Key":
+            parts["records" if record.chain_id == chain else other].append(record)
+    parts["holds"] = [TraceRecord(*each[2]) for each in holds]
+    return {
+        "chain": f"{chain:x}",
+        "node": trace.node,
+        "anchor_s": trace.anchor_s,
+        **{name: [*map(trace_row, some[-TRACE_RECORDS_MAX:])] for name, some in parts.items()},
+        "left_off": max(0, len(parts["records"]) - TRACE_RECORDS_MAX),
+    }
+
+
+class SequenceTopic:
+    """Answers `sequence` at one node.
+
+    Args:
+        node: this node.
+        answer: answers another topic.
+    """
+
+    def __init__(self, node: NodeContext, answer: AnswerTopic) -> None:
+        self._node: Final = node
+        self._answer: Final = answer
+        self.topics: Final[dict[str, Topic]] = {"sequence": self._sequence}
+
+    async def _sequence(self, given: Arguments, timeout_s: float) -> Any:
+        """The diagram of a request as lines of Mermaid; none if no node remembers it.
+
+        The request is the one with the id `chain`, or a new read of `key`. `why` says where its
+        time went.
+        """
+        members = (await self._answer("members", {}, timeout_s))["members"]
+        if given.has("key", "key_b64"):
+            ids = [await self._read(given.key(), members, timeout_s)]
+        else:
+            ids = list(given.ids("chain"))
+        search = _TraceSearch(self._node, self._answer, members, timeout_s)
+        call = await search.find_any(ids)
+        why = explain(call) if call.end else ""
+        return {
+            "chain": f"{call.chain:x}",
+            "mermaid": [*call_diagram(call)],
+            "why": why,
+            "silent": sorted(search.silent),
+        }
+
+    async def _read(
+        self, key: bytes, members: Sequence[Mapping[str, Any]], timeout_s: float
+    ) -> int:
+        """Read a key through a coordinator; returns the id of the request."""
+        node = self._node
+        addresses = [each["address"] for each in members if each["state"] == ALIVE]
+        asked = connect(
+            *addresses,
+            timeout=timeout_s / 2,
+            serializer=PassOn(),
+            direct=False,
+            environment=node.environment,
+            token=node.token(),
+        )
+        async with asked as cache:
+            await cache.get(key)
+            await trio.sleep(STRAGGLERS_S)
+            return cache.last_chain
+
+
+class _TraceSearch:
+    """Gathers the records of one call; `silent` has the members that did not answer."""
+
+    def __init__(
+        self, node: NodeContext, answer: AnswerTopic, members: Sequence[_Row], timeout_s: float
+    ) -> None:
+        self._node: Final = node
+        self._answer: Final = answer
+        self._timeout_s: Final = timeout_s
+        self._addresses: Final = {each["id"]: each["address"] for each in members}
+        self._traces: Final[list[_Row]] = []
+        self.silent: Final = {each["id"] for each in members if each["state"] != ALIVE}
+
+    async def find_any(self, ids: Sequence[int]) -> CallStructure:
+        """Return the call by the first meaning of its id that a member knows."""
+        for each in ids:
+            self._traces.clear()
+            call = await self._find(f"{each:x}")
+            if call.events:
+                return call
+        return call_of(ids[0], [])
+
+    async def _find(self, chain: str) -> CallStructure:
+        """Return the call with all that the members have of it."""
+        chains = [chain]
+        for asked in chains:  # grows by the requests that carried the call
+            async with trio.open_nursery() as nursery:
+                for member in self._addresses:
+                    nursery.start_soon(self._ask, member, {"chain": f"0x{asked}"})
+            rows = [row for body in self._traces for row in body["records"]]
+            links = {row["message_id"] for row in rows if row["kind"] in {"call", "attempt"}}
+            chains += sorted(links - {"0", *chains})[: LINKS_MAX - len(chains)]
+        await self._ask_owners(call_of(int(chain, 16), self._traces))
+        return call_of(int(chain, 16), self._traces)
+
+    async def _ask_owners(self, call: CallStructure) -> None:
+        """Ask by round and time: an owner may have kept a wait or a stall, but not the request."""
+        if call.end is None:
+            return
+        span: dict[str, str | int] = {
+            "since_ms": int(call.end.begin_s * 1000),
+            "until_ms": int(call.end.end_s * 1000),
+        }
+        one_each = {each.peer: each for each in call.exchanges}.values()
+        unrecorded = [each for each in call.exchanges if each.work is None][:ROUNDS_MAX]
+        async with trio.open_nursery() as nursery:
+            for each in dict.fromkeys([*one_each, *unrecorded]):
+                nursery.start_soon(self._ask, each.peer, {"chain": f"{each.id:#x}", **span})
+
+    async def _ask(self, member: str, arguments: Mapping[str, str | int]) -> None:
+        if member in self.silent or member not in self._addresses:
+            return
+        limit_s = min(self._timeout_s / 2, ANSWER_TIMEOUT_S)
+        try:
+            if member == self._node.node_id:
+                body = await self._answer("trace", arguments, self._timeout_s)
+            else:
+                address = self._addresses[member]
+                body = await ask_member(self._node, member, address, "trace", arguments, limit_s)
+        except InvalidValue:
+            return  # nodes up to release 0.3.0 take no time; they have sent all that they have
+        except ClusterError:
+            self.silent.add(member)
+        else:
+            self._traces.append(body)
+
+
+def call_of(chain: int, traces: Sequence[_Row]) -> CallStructure:
+    """Put a call together from answers to `trace`; those of earlier releases lack some fields."""
+
+    def entries(*fields: str) -> list[tuple[float, str, Record]]:
+        rows = [
+            (body, row)
+            for body in traces
+            if "anchor_s" in body
+            for field in fields
+            for row in body.get(field, ())
+        ]
+        return sorted(
+            {(it["anchor_s"] + row["at"], it["node"], record_of(row)) for it, row in rows}
+        )
+
+    holds = heapq.nlargest(HOLDS_MAX, entries("holds"), key=_length_of)
+    return CallStructure(chain, CallRecords(entries("records", "answers", "related"), holds))
+
+
+def _length_of(hold: tuple[float, str, Record]) -> float:
+    record = TraceRecord(*hold[2])
+    return record.took or record.waited
+
+
+def record_of(row: Mapping[str, Any]) -> Record:
+    """A trace record as nodes keep it, from a row of `trace`."""
+    fields = {**row, **{name: int(row[name], 16) for name in _IDS}}
+    record: Any = tuple(fields[name] for name in FIELDS)
+    return record  # type: ignore[no-any-return]

@@ -1,0 +1,112 @@
+"""Data of `hypercache doctor`: the answers of the nodes, and the findings of its checks."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from cluster.core.telemetry.history import Sample
+from cluster.management.diagnosis.answers import Answer
+
+
+@attrs.frozen
+class Finding:
+    """The result of one check: whether it passed, what was seen, and advice if it did not."""
+
+    check: str
+    """The name of the check, for programs: the same whatever the result, and in every release."""
+    ok: bool
+    seen: str
+    advice: str = ""
+    is_warning: bool = False
+    """Whether the cluster works, but what was seen deserves a look."""
+    headline: str = attrs.field(kw_only=True)
+    """The result in a few words, for people: the problem, or what holds if there is none."""
+
+    @property
+    def word(self) -> str:
+        """The word at the start of its line."""
+        if not self.ok:
+            return "WRONG"
+        return "LOOK" if self.is_warning else "ok"
+
+
+NAMED_MAX: Final = 5
+"""Most nodes that a finding describes one by one."""
+HEADLINE_NODES_MAX: Final = 3
+"""Most nodes that a headline names."""
+
+WORDS: Final = ("WRONG", "LOOK", "ok")
+"""The words of findings, the gravest first."""
+
+
+@attrs.frozen
+class Survey:
+    """The answers of all nodes."""
+
+    unreachable: Mapping[str, str]
+    """Targets that did not answer, with the reason."""
+    statuses: Sequence[Answer]
+    """Answers to `status` from every member that any target knows."""
+    members: Sequence[Answer]
+    """Answers to `members` from those that answered `status`."""
+    rings: Sequence[Answer] = ()
+    """Their answers to `ring`."""
+    stats: Sequence[Answer] = ()
+    """Their answers to `stats`."""
+    databases: Answer | None = None
+    """The answer of one of them to `databases`, if it holds records of ordered ones."""
+    samples: Mapping[str, Sequence[Sample]] = attrs.field(factory=dict)
+    """By node id: the samples of its last ten minutes, oldest first."""
+    partitions: Mapping[str, Any] | None = None
+    """The answer of one of them to `partitions`, if owners `may_share_hosts`."""
+
+
+def named(nodes: Iterable[str], between: str = "; ") -> str:
+    """Join texts that are each about one node; of many, only the first ones, and the number."""
+    texts = list(nodes)
+    more = len(texts) - NAMED_MAX
+    if more <= 1:
+        return between.join(texts)
+    return f"{between.join(texts[:NAMED_MAX])} and {more} more"
+
+
+def nodes_that(ids: Iterable[str], one: str, several: str) -> str:
+    """Return a headline about some nodes, with the predicate for one node or for several."""
+    names = list(dict.fromkeys(ids))
+    if len(names) == 1:
+        return f"Node {names[0]} {one}"
+    if len(names) <= HEADLINE_NODES_MAX:
+        return f"Nodes {', '.join(names)} {several}"
+    return f"{len(names)} nodes {several}"
+
+
+def judged(
+    check: str,
+    wrong: str,
+    advice: str,
+    well: str = "all",
+    *,
+    headline: str,
+    passed: str = "",
+    is_warning: bool = False,
+) -> Finding:
+    """Make a finding from the problem that a check has seen, if any.
+
+    Args:
+        check: name of the check.
+        wrong: the problem; empty: there is none.
+        advice: what to do about the problem.
+        well: what was seen if there is no problem.
+        headline: the problem in a few words.
+        passed: the headline if there is no problem; empty: the name of the check.
+        is_warning: whether the problem only deserves a look.
+    """
+    return Finding(
+        check,
+        ok=not wrong or is_warning,
+        seen=wrong or well,
+        advice=advice if wrong else "",
+        is_warning=bool(wrong) and is_warning,
+        headline=headline if wrong else passed or check[0].upper() + check[1:],
+    )

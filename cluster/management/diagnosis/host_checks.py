@@ -1,0 +1,53 @@
+"""The check of `hypercache doctor` that the owners of each key are on different hosts.
+
+A host is known by the address that its nodes advertise.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from cluster.management.diagnosis.answers import Answer
+from cluster.management.diagnosis.findings import Finding, Survey, judged, named
+from cluster.parsing.values import host_of, is_local
+
+
+def may_share_hosts(answers: Sequence[Answer]) -> bool:
+    """Whether the owners among these members have several hosts, but not one each."""
+    hosts = _hosts(answers)
+    return 1 < len({*hosts.values()}) < len(hosts)
+
+
+def _hosts(answers: Sequence[Answer]) -> dict[str, str]:
+    owners = [each.member for each in answers if each.member.is_owner]
+    return {x.id: "localhost" if is_local(x.address) else host_of(x.address) for x in owners}
+
+
+def check_hosts(survey: Survey) -> Iterator[Finding]:
+    """Check for keys that have two owners on one host, and none on another."""
+    if not survey.partitions:
+        return
+    known = _hosts(survey.statuses)
+    ids = [each["id"] for each in survey.partitions["members"]]
+    hosts = [known.get(node_id, node_id) for node_id in ids]
+    rows = Counter(map(frozenset, survey.partitions["owners"]))
+    available = len({hosts[at] for row in rows for at in row})
+    crowded = set[str]()
+    partitions = 0
+    for row, count in rows.items():
+        owners_by_host = Counter(hosts[at] for at in row)
+        if len(owners_by_host) < min(len(row), available):
+            partitions += count
+            crowded.update(host for host, owners in owners_by_host.items() if owners > 1)
+    places = named(
+        f"{host} has {named((x for x in ids if known.get(x) == host), ', ')}"
+        for host in sorted(crowded)
+    )
+    yield judged(
+        "owners are on different hosts",
+        places and f"{partitions} of {rows.total()} partitions have owners on one host: {places}",
+        "restart the nodes one at a time with the name of their host as --zone, and apply that by "
+        "hypercache plan weight NODE... --commit (docs/operating/scaling.md)",
+        f"as far as {available} hosts allow",
+        headline="Owners of a key share a host, and fail together",
+        is_warning=True,
+    )

@@ -1,0 +1,121 @@
+"""Checks of `hypercache doctor` about load: refusals, headroom, and the memory of the process.
+
+They read the samples of the last minutes, so they see what is wrong now. Nodes of earlier releases
+do not measure their load, and are left out.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from cluster.core.telemetry.history import SAMPLES_MAX
+from cluster.core.telemetry.load import BUSY_MAX, RECENT, busy_after_loss, load_of
+from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
+from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.parsing.values import size_text
+
+MEASURED_S_MIN: Final = 30.0
+"""The load of a younger node does not count, since starting is work, too."""
+RESIDENT_SHARE_MAX: Final = 0.8
+"""Share of its container's memory that a process may take."""
+UNLIMITED_SHARE_MAX: Final = 0.7
+"""The same without `--memory-max`. Such a node goes on growing, and soon refuses writes."""
+
+
+def check_load(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    """Run all checks of this module."""
+    yield _refusals(nodes)
+    yield _headroom(nodes)
+    if any(each.metric("container_memory_bytes") for each in nodes):
+        yield _containers(nodes)
+
+
+def _refusals(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check whether nodes refuse requests that have waited too long, or have lately done so."""
+    now = _shed_by_node(nodes, RECENT)
+    shed = now or _shed_by_node(nodes, SAMPLES_MAX)
+    when = "the last minute" if now else "the last ten minutes"
+    if now:
+        headline = "Requests are refused for overload"
+    else:
+        headline = "Requests were refused for overload some minutes ago"
+    return judged(
+        "no requests are refused for overload",
+        named(f"{node_id} refused {count:,} in {when}" for node_id, count in shed.items()),
+        "hypercache top shows the busiest clients: slow them down, or add nodes "
+        "(docs/operating/load.md)",
+        "in the last ten minutes, by the nodes that count them",
+        headline=headline,
+        is_warning=not now,
+    )
+
+
+def _shed_by_node(nodes: Sequence[NodeAnswers], samples: int) -> dict[str, int]:
+    """Return the refusals in the latest samples, for the nodes that have any."""
+    counts = {it.id: sum(each.shed or 0 for each in it.samples[-samples:]) for it in nodes}
+    return {node_id: count for node_id, count in counts.items() if count}
+
+
+def _headroom(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check whether the other nodes would have the CPU time for the work of a failed one."""
+    check = "the others can take the load of a node"
+    headline = "The cluster may not bear the loss of a node"
+    loads = {each.id: load_of(each.samples[-RECENT:]) for each in nodes}
+    busy = {
+        node_id: load.busy
+        for node_id, load in loads.items()
+        if load.busy is not None and load.seconds >= MEASURED_S_MIN
+    }
+    owners = sum(each.is_owner for each in nodes)
+    if not busy:
+        seen = "no node has measured its load for 30 s"
+        return judged(check, "", "", seen, headline=headline, passed="The load is not known")
+    busiest = max(busy, key=busy.__getitem__)
+    seen = f"{busiest} was {_percent(busy[busiest])} busy in the last minute"
+    if owners <= 1:
+        return judged(
+            check, "", "", seen, headline=headline, passed="No other node shares the load"
+        )
+    after = busy_after_loss(busy.values(), owners)
+    seen += f"; after the loss of a node, one may be {_percent(min(1.0, after))} busy"
+    if unknown := [node_id for node_id in loads if node_id not in busy]:
+        seen += f"; not measured: {named(unknown, ', ')}"
+    return judged(
+        check,
+        seen if after > BUSY_MAX else "",
+        "add nodes, give them more CPU time, or slow down the busiest clients, which hypercache "
+        "top shows (docs/operating/load.md)",
+        seen,
+        headline=headline,
+        is_warning=True,
+    )
+
+
+def _percent(share: float) -> str:
+    return f"{100 * share:.0f} %"
+
+
+def _share_max(node: NodeAnswers) -> float:
+    return RESIDENT_SHARE_MAX if node.status.get("memory_max") else UNLIMITED_SHARE_MAX
+
+
+def _containers(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check whether processes come near the memory limit at which they are killed."""
+    seen = {
+        each.id: f"{each.id} takes {size_text(resident)} of {size_text(limit)}"
+        for each in nodes
+        if (limit := int(each.metric("container_memory_bytes")))
+        and (resident := int(each.metric("resident_memory_bytes"))) > _share_max(each) * limit
+    }
+    return judged(
+        "nodes fit into their containers",
+        named(seen.values()),
+        "give these containers or machines more memory, or set a lower --memory-max "
+        "(docs/operating/memory.md)",
+        "none is near its limit",
+        headline=nodes_that(
+            seen,
+            "is near the memory limit of its container",
+            "are near the memory limits of their containers",
+        ),
+        is_warning=True,
+    )

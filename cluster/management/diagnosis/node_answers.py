@@ -1,0 +1,126 @@
+"""All that one node has answered, as the checks read it."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from cluster.core.telemetry.history import Sample
+from cluster.management.diagnosis.answers import ALIVE, Answer
+from cluster.management.diagnosis.findings import Survey
+
+HOUR_S: Final = 3600.0
+DAY_S: Final = 24 * HOUR_S
+METRICS: Final = (
+    "possible_data_loss_total",
+    "evicted_total",
+    "full_refusals_total",
+    "journal_bytes",
+    "journal_behind_seconds",
+    "journal_damaged",
+    "certificate_expiry_timestamp_seconds",
+    "quorum_failures_total",
+    "operations_total",
+    "refutations_total",
+    "loop_lag_seconds",
+    "hints_oldest_age_seconds",
+    "repair_gap_seconds",
+    "connections",
+    "connections_max",
+    "clock_offset_seconds",
+    "scripts_without_lua_total",
+    "resp_transactions_total",
+    "resp_refused_total",
+    "resp_refused_timestamp_seconds",
+    "ordered_unprotected_pops_total",
+    "resident_memory_bytes",
+    "container_memory_bytes",
+)
+"""The metrics that the checks need, without `hypercache_dist_`."""
+
+
+def age_text(seconds: float) -> str:
+    """Return a time in its largest unit."""
+    for unit, size_s in (("days", DAY_S), ("h", HOUR_S), ("min", 60.0)):
+        if seconds >= 2 * size_s:
+            return f"{seconds / size_s:.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+@attrs.frozen
+class NodeAnswers:
+    """All answers of one node; a missing answer is an empty mapping."""
+
+    id: str
+    status: Mapping[str, Any]
+    members: Mapping[str, Any]
+    ring: Mapping[str, Any]
+    stats: Mapping[str, Any]
+    samples: Sequence[Sample] = ()
+
+    @classmethod
+    def of(cls, survey: Survey, status: Answer) -> "NodeAnswers":
+        """Gather the answers of the node that has sent this status."""
+
+        def body(answers: Sequence[Answer]) -> Mapping[str, Any]:
+            own = (each.body for each in answers if each.member.id == status.member.id)
+            return next(own, None) or {}
+
+        return cls(
+            id=status.member.id,
+            status=status.body,
+            members=body(survey.members),
+            ring=body(survey.rings),
+            stats=body(survey.stats),
+            samples=survey.samples.get(status.member.id, ()),
+        )
+
+    @property
+    def uptime_s(self) -> float:
+        """Seconds since its start."""
+        return float(self.status["uptime_s"])
+
+    @property
+    def partitions(self) -> int:
+        """Number of partitions of the ring; 0 without one."""
+        return sum(each["primaries"] for each in self.ring.get("nodes", ()))
+
+    @property
+    def is_owner(self) -> bool:
+        """Whether it is a member of the ring."""
+        return self.status.get("role") != "coordinator"
+
+    @property
+    def has_disk(self) -> bool:
+        """Whether it was started with `--data-dir`."""
+        return bool(self.status.get("disk") or self.metric("journal_bytes"))
+
+    @property
+    def away(self) -> list[str]:
+        """The owners of keys that the node cannot reach."""
+        owners = {each["id"] for each in self.ring.get("nodes", ()) if each["copies"]}
+        rows = self.members.get("members", ())
+        return [each["id"] for each in rows if each["id"] in owners and each["state"] != ALIVE]
+
+    def metric(self, name: str, **labels: str) -> float:
+        """Return the sum of the series with these labels; 0 if the node has no such metric."""
+        return float(sum(each["value"] for each in self._series(name, **labels)))
+
+    def in_an_hour(self, name: str) -> float:
+        """Return the average growth of a counter per hour; for a younger node, its value so far."""
+        return self.metric(name) / max(1.0, self.uptime_s / HOUR_S)
+
+    def by_label(self, name: str, label: str, **labels: str) -> Mapping[str, float]:
+        """Return the values of a metric by those of one label, for the series with these others."""
+        series = self._series(name, **labels)
+        return {each["labels"][label]: float(each["value"]) for each in series}
+
+    def percentile(self, name: str, which: str) -> float:
+        """Return `p50`, `p95` or `p99` of a histogram without labels; 0 if it has no values."""
+        return float(next((each[which] for each in self._series(name)), None) or 0.0)
+
+    def _series(self, name: str, **labels: str) -> Sequence[Mapping[str, Any]]:
+        """Return the series of a metric with these labels; a node that lacks it has none."""
+        assert name in METRICS, "nodes report the listed ones"
+        family = self.stats.get("metrics", {}).get(f"hypercache_dist_{name}", {"series": ()})
+        return [x for x in family["series"] if all(x["labels"][k] == v for k, v in labels.items())]

@@ -1,0 +1,52 @@
+"""Checks of `hypercache doctor` for Redis commands that nodes refuse as they are set up."""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from cluster.management.diagnosis.findings import Finding, judged, named
+from cluster.management.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
+from cluster.redis.core.refused_commands import ADVICE, RefusalReason
+
+REFUSAL_TOLD_S: Final = DAY_S
+"""How long a refusal is reported. A worker that has exited for it causes no further ones."""
+
+_CHECKS: Final = {
+    RefusalReason.WRONG_DATABASE: (
+        "Redis commands fit their databases",
+        "Programs need an ordered database",
+    ),
+    RefusalReason.NO_SUCH_DATABASE: (
+        "Redis databases exist",
+        "Programs select a database that their port lacks",
+    ),
+    RefusalReason.TOO_LARGE: ("Redis commands fit the limits", "Redis commands were too large"),
+    RefusalReason.UNKNOWN: ("Redis commands are known", "Programs send unknown Redis commands"),
+}
+"""The name and the headline of the check for each reason."""
+
+
+def check_redis(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    """Report each reason for which commands were refused lately."""
+    for reason, (check, headline) in _CHECKS.items():
+        if seen := _refused(nodes, reason):
+            yield judged(check, seen, ADVICE[reason], headline=headline, is_warning=True)
+
+
+def _refused(nodes: Sequence[NodeAnswers], reason: RefusalReason) -> str:
+    counts = Counter[str]()
+    ages_s: dict[str, float] = {}
+    for node in nodes:
+        times_s = node.by_label("resp_refused_timestamp_seconds", "command", reason=reason)
+        for name, at_s in times_s.items():
+            age_s = max(0.0, node.status["wall_ms"] / 1000 - at_s)
+            if age_s < REFUSAL_TOLD_S:
+                counts[name] += int(node.metric("resp_refused_total", command=name, reason=reason))
+                ages_s[node.id] = min(age_s, ages_s.get(node.id, age_s))
+    if not counts:
+        return ""
+    commands = named((f"{count:,} {name.upper()}" for name, count in counts.most_common()), ", ")
+    return (
+        f"refused: {commands}, the last {age_text(min(ages_s.values()))} ago; the clients are in "
+        f"the log of {named(ages_s, ', ')}"
+    )

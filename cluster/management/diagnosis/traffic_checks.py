@@ -1,0 +1,189 @@
+"""Checks of `hypercache doctor` about requests and the work of nodes in the background.
+
+They read counters, which begin when a node starts, so they see averages since then. What is wrong
+now shows in the other checks; these are warnings.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from cluster.management.diagnosis.answers import ALIVE
+from cluster.management.diagnosis.findings import Finding, judged, named
+from cluster.management.diagnosis.node_answers import NodeAnswers, age_text
+
+FAILED_SHARE_MAX: Final = 0.01
+"""Share of all requests that may fail."""
+REFUTATIONS_MAX: Final = 12.0
+"""How often an hour a node may have to refute that it is dead."""
+LAG_S_MAX: Final = 0.05
+"""How late one timer in a hundred may fire."""
+HINT_AGE_S_MAX: Final = 900.0
+"""How long hints may wait for a node that can be reached."""
+GAP_S_MAX: Final = 600.0
+"""Time within which each pair of nodes has to compare its copies."""
+CONNECTIONS_SHARE_MAX: Final = 0.9
+"""Share of the connections that a node accepts which may be open."""
+
+
+def check_traffic(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    """Run all checks of this module; at least one node must have answered."""
+    yield _failures(nodes)
+    yield _load(nodes)
+    yield _suspicions(nodes)
+    yield _hints(nodes)
+    yield _comparisons(nodes)
+    yield _connections(nodes)
+    if any(each.metric("resp_transactions_total") for each in nodes):
+        yield _transactions(nodes)
+    yield from _pops(nodes)
+
+
+def _warning(
+    check: str, seen: Sequence[str], advice: str, well: str, headline: str, *, passed: str = ""
+) -> Finding:
+    return judged(
+        check, named(seen), advice, well, headline=headline, passed=passed, is_warning=True
+    )
+
+
+def _failures(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check how many requests did not reach their level."""
+    seen = [
+        f"{each.id}: {failed:.0f} of {asked:.0f} attempts ended as Unavailable or Timeout since "
+        f"its start {age_text(each.uptime_s)} ago"
+        for each in nodes
+        if (failed := each.metric("quorum_failures_total"))
+        > FAILED_SHARE_MAX * (asked := each.metric("operations_total"))
+    ]
+    advice = (
+        "do not add these up: a client tries one call at several nodes; if a number grows, look "
+        "for nodes that are down or slow; otherwise this was an earlier outage"
+    )
+    well = "among those that nodes coordinate"
+    return _warning("requests succeed", seen, advice, well, "Requests have failed")
+
+
+def _load(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check whether the processes of the nodes are held up."""
+    late_s = {each.id: each.percentile("loop_lag_seconds", "p99") for each in nodes}
+    seen = [
+        f"{node}: timers fire {late * 1000:.0f} ms late"
+        for node, late in late_s.items()
+        if late > LAG_S_MAX
+    ]
+    advice = (
+        "look for other programs on these machines, and for swapping; if a node uses a whole core, "
+        "add nodes"
+    )
+    headline = "Nodes have been short of CPU time"
+    well = "timers fire in time"
+    passed = "Nodes are not held up"
+    return _warning("nodes are not overloaded", seen, advice, well, headline, passed=passed)
+
+
+def _suspicions(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check for nodes that others take for dead although they run."""
+    seen = [
+        f"{each.id}: {often:.0f} times an hour"
+        for each in nodes
+        if (often := each.in_an_hour("refutations_total")) > REFUTATIONS_MAX
+    ]
+    advice = (
+        "look for what pauses these nodes, and for lost packets; for high latency between nodes, "
+        "raise --probe-timeout on all"
+    )
+    headline = "Running nodes are often suspected to be dead"
+    return _warning("no running node is taken for dead", seen, advice, "rarely suspected", headline)
+
+
+def _hints(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check for hints that wait although all members can be reached."""
+    seen = [
+        f"{each.id} has kept some for {age_text(age_s)}"
+        for each in nodes
+        if (age_s := each.metric("hints_oldest_age_seconds")) > HINT_AGE_S_MAX
+        and all(row["state"] == ALIVE for row in each.members.get("members", ()))
+    ]
+    advice = (
+        "look for a node that is full or slow, or whose clock is wrong; hypercache sync repairs "
+        "its replicas without hints"
+    )
+    well = "no hints wait for reachable nodes"
+    return _warning("missed writes arrive", seen, advice, well, "Missed writes are not delivered")
+
+
+def _comparisons(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check whether owners compare their copies."""
+    seen = [
+        f"{each.id} has not compared them with another node for {age_text(gap_s)}"
+        for each in nodes
+        if (gap_s := each.metric("repair_gap_seconds")) > GAP_S_MAX
+    ]
+    advice = "hypercache sync compares them now, and says what is in the way"
+    return _warning(
+        "copies are compared",
+        seen,
+        advice,
+        "within the last 10 minutes",
+        "Replicas are not being compared",
+        passed="Replicas are compared",
+    )
+
+
+def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check whether nodes will soon refuse connections."""
+    seen = [
+        f"{each.id} has {count:.0f} of {most:.0f} of kind {kind}"
+        for each in nodes
+        for kind, most in each.by_label("connections_max", "kind").items()
+        if (count := each.by_label("connections", "kind").get(kind, 0.0))
+        > CONNECTIONS_SHARE_MAX * most
+    ]
+    advice = (
+        "let programs keep one client for each process, add nodes, or let these open more files "
+        "(docs/operating/memory.md)"
+    )
+    headline = "Connection slots are running out"
+    return _warning("there is room for connections", seen, advice, "at all nodes", headline)
+
+
+def _pops(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+    """Check for workers that lose a task if their node dies while it answers their pop."""
+    seen = [
+        f"{each.id}: {count:.0f} blocking pops could not have been undone"
+        for each in nodes
+        if (count := each.metric("ordered_unprotected_pops_total"))
+    ]
+    advice = (
+        "if they take tasks that may run twice (Huey, taskiq, RQ with several queues), start all "
+        "nodes with --resp-redeliver all (docs/ordered-databases.md)"
+    )
+    if seen:
+        yield _warning("popped tasks are kept", seen, advice, "", "A task can be lost with a node")
+
+
+def _transactions(nodes: Sequence[NodeAnswers]) -> Finding:
+    """Check for transactions of Redis clients that need one step over several keys."""
+    seen = []
+    for each in nodes:
+        watching = each.metric("resp_transactions_total", scope="watch_across_keys")
+        partial = each.metric("resp_transactions_total", outcome="partial")
+        if watching or partial:
+            seen.append(
+                f"{each.id}: {watching:.0f} used WATCH with several keys, {partial:.0f} were "
+                f"executed in part, since its start {age_text(each.uptime_s)} ago"
+            )
+    several = sum(each.metric("resp_transactions_total", scope="several_keys") for each in nodes)
+    well = f"{several:.0f} used several keys, a step for each" if several else "all used one key"
+    advice = (
+        "the logs of these nodes name the clients and commands; give such a program the address "
+        "of --resp-ordered, or keep its transactions to one key (docs/redis.md, Transactions)"
+    )
+    return _warning(
+        "Redis transactions are whole",
+        seen,
+        advice,
+        well,
+        "Redis transactions over several keys were not atomic",
+        passed="No Redis transaction was executed in part",
+    )

@@ -1,0 +1,1 @@
+"""The files of `hypercache export`: their format, and how compressed ones are read."""

@@ -1,0 +1,119 @@
+"""Finds the keys of Redis databases, and their records: a database is a prefix of stored keys.
+
+Database 0 has no prefix, so it holds the keys of all other clients. How a database is stored is
+known only here, and for ordered ones in `ordered`.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+
+import trio
+
+from cluster.client import Consistency
+from cluster.client.machine.operation import ReadOperation
+from cluster.client.values import encode_key, has_value
+from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.reserved_keys import DATABASES as ORDERED
+from cluster.errors import ClusterError
+from cluster.gateway.arguments import Arguments
+from cluster.gateway.bodies import text_or_b64
+from cluster.management.control.record_topics import KEYS_AT_ONCE, matcher_of
+from cluster.management.http.batch_endpoints import BatchEndpoints
+from cluster.management.http.browsing.ordered import BrowsedOrdered
+from cluster.management.http.data_endpoints import DataEndpoints
+from cluster.redis.port.keyspace import database_of, prefix_of
+
+PAGE_KEYS_MAX: Final = 3 * LISTED_KEYS_MAX
+"""Most keys of a page. In a large cluster the owners together list more than one of them may."""
+
+_ORDERED_CURSOR: Final = re.compile(rf"ordered-({'|'.join(map(str, ORDERED))})-(.*)")
+_PATTERN: Final = re.compile(rb"[*?\[]")
+
+
+class BrowsedDatabases:
+    """The databases of a cluster, for one node's console.
+
+    Args:
+        batches: lists the stored keys.
+        data: has the client of the cluster.
+        ordered: lists the keys of ordered databases.
+        timeout_s: for each read.
+    """
+
+    count: Final = ORDERED.stop
+
+    def __init__(
+        self,
+        batches: BatchEndpoints,
+        data: DataEndpoints,
+        ordered: BrowsedOrdered,
+        timeout_s: float,
+    ) -> None:
+        self._ordered: Final = ordered
+        self._batches: Final = batches
+        self._data: Final = data
+        self._timeout_s: Final = timeout_s
+
+    async def page(self, database: int | None, search: bytes, given: Arguments) -> dict[str, Any]:
+        """A page of the keys of a database, or of all: by database, and without its prefix.
+
+        Args:
+            database: its number; None for all.
+            search: the beginning of the keys, or a glob.
+            given: has the cursor, and the identity that asks.
+        """
+        is_glob = bool(_PATTERN.search(search))
+        glob = search if is_glob else search + b"*"
+        if ordered := _ORDERED_CURSOR.fullmatch(given.text("cursor")):
+            return await self._ordered_page(int(ordered[1]), ordered[2], glob, given, database)
+        if database is not None and database in ORDERED:
+            return await self._ordered_page(database, "", glob, given, database)
+        if database is None:
+            prefix, match = b"", search and b"*" + glob
+        else:
+            front = prefix_of(database)
+            prefix, match = (front, front + glob) if is_glob else (front + search, b"")
+        page = await self._batches.page(given, prefix, match, LISTED_KEYS_MAX, PAGE_KEYS_MAX)
+        like, found = matcher_of(glob), dict[str, list[Any]]()
+        for at, key in enumerate(page.keys):
+            if is_glob and not at % KEYS_AT_ONCE:
+                await trio.lowlevel.checkpoint()
+            number = database_of(key)
+            if number is not None and database in (None, number):
+                name = key.removeprefix(prefix_of(number))
+                if like(name):
+                    found.setdefault(str(number), []).append(text_or_b64(name))
+        cursor = page.cursor or (await self._ordered_after(0) if database is None else None)
+        return {"keys": found, "cursor": cursor, "done": page.done, "databases": self.count}
+
+    async def _ordered_page(
+        self, number: int, start: str, glob: bytes, given: Arguments, database: int | None
+    ) -> dict[str, Any]:
+        """A page of an ordered database. In a list of all, these follow the other keys."""
+        keys, after = await self._ordered.page(number, glob, start, given.asker)
+        cursor, done = after and f"ordered-{number}-{after.hex()}", 1.0
+        if after is None and database is None:
+            cursor = await self._ordered_after(number)
+        elif after is not None and database is not None:
+            done = int.from_bytes(after) / (1 << 8 * len(after))  # it is the digest of a key
+        found = {str(number): keys} if keys else {}
+        return {"keys": found, "cursor": cursor, "done": done, "databases": self.count}
+
+    async def _ordered_after(self, number: int) -> str | None:
+        following = await self._ordered.next_used(number)
+        return None if following is None else f"ordered-{following}-"
+
+    def stored_key(self, database: int, name: bytes) -> bytes:
+        """The key under which the cluster stores a key of a database. Raises `InvalidKey`."""
+        return encode_key(prefix_of(database) + name)
+
+    async def records(self, keys: Sequence[bytes]) -> list[bytes | ClusterError | None]:
+        """The record of each of these distinct stored keys; None if it has no value."""
+        driver = (await self._data.cache())._driver  # noqa: SLF001 - values hide type and expiry
+        reading = ReadOperation(Consistency.QUORUM, driver.deadline(self._timeout_s), list(keys))
+        await driver.run(reading)
+        return [
+            each if isinstance(each, ClusterError) or has_value(each) else None
+            for each in reading.outcomes
+        ]

@@ -1,0 +1,111 @@
+"""Shows the keys of ordered databases in the console, which cannot change them."""
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+import trio
+
+from cluster.core.identity.identity import Identity
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.gateway.bodies import text_or_b64
+from cluster.management.control.record_topics import KEYS_AT_ONCE, matcher_of
+from cluster.management.http.browsing.readable import SHOWN_BYTES_MAX, content_of
+from cluster.redis.core.commands.packed import Collection, Hash, Set, SortedSet, body_of_collection
+from cluster.redis.core.ordered.pieces import STREAM, STRING, KeyPiece
+from cluster.redis.core.ordered.snapshots import Loading, Snapshot
+from cluster.redis.topics.reading import OrderedTopics, cursor_in, seen_by
+
+SAMPLE_WEIGHT: Final = 2048
+"""The size of a collection is estimated from so much of it."""
+
+
+class BrowsedOrdered:
+    """The ordered databases, for one node's console.
+
+    Args:
+        reader: reads them.
+        timeout_s: for each read.
+    """
+
+    def __init__(self, reader: OrderedTopics, timeout_s: float) -> None:
+        self._reader: Final = reader
+        self._timeout_s: Final = timeout_s
+
+    async def next_used(self, after: int) -> int | None:
+        """The first database that was used and has a higher number."""
+        return next((x for x in await self._reader.used(self._timeout_s) if x > after), None)
+
+    async def page(
+        self, database: int, glob: bytes, cursor: str, asker: Identity
+    ) -> tuple[list[Any], bytes | None]:
+        """Some keys that match a glob, and the cursor of the next ones; None: there are none."""
+        start, is_seen, like = cursor_in(cursor), seen_by(asker, database, b""), matcher_of(glob)
+        page = await self._reader.at_last_commit(
+            database, lambda snapshot: snapshot.keys(start, is_seen), self._timeout_s
+        )
+        found = []
+        for at, key in enumerate(page.keys):
+            if not at % KEYS_AT_ONCE:
+                await trio.lowlevel.checkpoint()
+            if like(key):
+                found.append(text_or_b64(key))
+        return found, page.cursor
+
+    async def samples(
+        self, database: int, keys: Sequence[bytes], bytes_max: int
+    ) -> list[KeyPiece | None]:
+        """A few members of the first keys, until these have so many bytes; None: it is absent."""
+
+        def read(snapshot: Snapshot) -> Loading[list[KeyPiece | None]]:
+            pieces, room = list[KeyPiece | None](), bytes_max
+            while len(pieces) < len(keys) and room > 0:
+                piece = yield from snapshot.first_piece(keys[len(pieces)], SAMPLE_WEIGHT)
+                pieces.append(piece)
+                room -= piece.weight if piece else 0
+            return pieces
+
+        return await self._reader.at_last_commit(database, read, self._timeout_s)
+
+    async def beginning(self, database: int, key: bytes) -> KeyPiece | None:
+        """As much of a key as is shown; None if it is absent."""
+        return await self._reader.at_last_commit(
+            database, lambda snapshot: snapshot.first_piece(key, SHOWN_BYTES_MAX), self._timeout_s
+        )
+
+
+def summary_of_piece(piece: KeyPiece) -> dict[str, Any]:
+    """As `readable.summary_of`; the bytes of members that the piece lacks are estimated."""
+    size = sum(len(word) for each in piece.members for word in each)
+    return {
+        "type": "sorted set" if piece.type_name == "zset" else piece.type_name,
+        "bytes": size * piece.length // max(1, len(piece.members)),
+        "members": None if piece.type_name == STRING else piece.length,
+    }
+
+
+def content_of_piece(piece: KeyPiece) -> dict[str, Any]:
+    """As `readable.content_of`."""
+    if piece.type_name == STREAM:
+        entries = [b" ".join(words) for _, *words in piece.members]
+        content = _content_of(body_of_collection(entries)) if entries else {"rows": []}
+        for row, (entry_id, *_) in zip(content["rows"], piece.members, strict=False):
+            row[0] = entry_id.decode()
+    elif piece.type_name == STRING:
+        content = _content_of(bytes((rec.BYTES,)) + piece.members[0][0])
+    else:
+        content = _content_of(body_of_collection(_collection_of(piece)))
+    return content | {"is_cut": content.get("is_cut") or not piece.is_whole, "source": None}
+
+
+def _content_of(body: bytes) -> dict[str, Any]:
+    return content_of(bytes(STAMP_BYTES) + body)
+
+
+def _collection_of(piece: KeyPiece) -> Collection:
+    if piece.type_name == "hash":
+        return Hash({field: value for field, value in piece.members})  # noqa: C416 - lists of two
+    if piece.type_name == "zset":
+        return SortedSet({name: float(score) for score, name in piece.members})
+    words = [word for (word,) in piece.members]
+    return Set(dict.fromkeys(words)) if piece.type_name == "set" else words

@@ -1,0 +1,346 @@
+"""The value and expiry of one key, while a command reads and changes them.
+
+Redis knows texts only; clients of the SDK also store integers, lists and the like. So a command
+reads `str`, `bytes` and integers as the same text. It keeps the type that it finds: an integer that
+grows stays one for the SDK, and a text stays a text while it is valid UTF-8.
+"""
+
+import random
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Final, TypeAlias, TypeVar
+
+import attrs
+
+from cluster.core.storage import record as rec
+from cluster.core.storage.claims import is_claim
+from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
+from cluster.core.storage.record import BYTES, STR
+from cluster.core.values import CoreError
+from cluster.redis.core.commands.answers import Problem
+from cluster.redis.core.commands.packed import (
+    TYPE_NAMES,
+    Collection,
+    Hash,
+    List,
+    NoCollectionError,
+    Set,
+    SortedSet,
+    body_of_collection,
+    collection_of,
+    items_in,
+)
+
+WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
+NOT_INTEGER: Final = "ERR value is not an integer or out of range"
+SYNTAX: Final = "ERR syntax error"
+TOO_LONG: Final = Problem(
+    "ERR string exceeds maximum allowed size (proto-max-bulk-len)", is_limit=True
+)
+TOO_LARGE: Final = Problem(
+    "ERR the value would have more bytes than nodes store (--value-max)", is_limit=True
+)
+MEMBERS_MAX: Final = 10_000
+"""Most members of a collection: each command reads all of them, which takes some ms."""
+TOO_MANY: Final = Problem(
+    f"ERR a list, hash or set has at most {MEMBERS_MAX} members here", is_limit=True
+)
+
+_ITEM_BYTES_MAX: Final = 5 + 512
+"""By how much one more argument makes a packed collection longer than the argument is, at most: the
+result of a calculation may be stored in its place."""
+
+_INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
+_BYTES: Final = bytes((BYTES,))
+_STR: Final = bytes((STR,))
+_M = TypeVar("_M", List, Hash, Set, SortedSet)
+CellState: TypeAlias = tuple[bytes | None, Collection | None, int, bool]
+"""Body, or collection that is not packed; expiry, and whether it has changed."""
+
+
+class CommandError(CoreError):
+    """Raised by a command that cannot be executed; the message is the answer of Redis."""
+
+    @property
+    def problem(self) -> Problem:
+        """The answer, with its fields if the message is a `Problem`."""
+        return self.args[0] if isinstance(self.args[0], Problem) else Problem(self)
+
+
+@attrs.define
+class KeyCell:
+    """The value and the expiry of one key, while commands are executed on it.
+
+    A collection is packed only when `body` is read, so that not every command on the key encodes
+    all of it.
+
+    Attributes:
+        expiry_ms: when it expires, on the wall clock; 0 means never.
+        wall_ms: the wall clock.
+        value_max: most bytes of a value.
+        is_changed: whether a command has written the key, even if with the same value.
+        seed: of random choices, with the wall clock; it tells cells of the same millisecond apart.
+        is_claimed: whether the key is absent and has a claim, which a delete has to end.
+        handled: members that commands have sorted or returned so far.
+    """
+
+    _body: bytes | None
+    expiry_ms: int
+    wall_ms: int
+    value_max: int
+    is_changed: bool = False
+    seed: int | bytes = attrs.field(default=0, kw_only=True, eq=False)
+    is_claimed: bool = attrs.field(default=False, kw_only=True, eq=False)
+    handled: int = attrs.field(default=0, init=False, eq=False)
+    _unpacked: Collection | None = attrs.field(default=None, init=False, eq=False)
+    """The collection that the key holds, if it has been read or changed."""
+    _is_packed: bool = attrs.field(default=True, init=False)
+    """Whether the body is that of the collection."""
+    _bytes_max: int = attrs.field(default=0, init=False)
+    """Most bytes that the collection can have when it is packed, if it is not."""
+    _arguments: Sequence[bytes] = attrs.field(default=(), init=False, eq=False)
+    """The arguments of the current command."""
+    _rng: random.Random | None = attrs.field(default=None, init=False, eq=False)
+
+    @property
+    def rng(self) -> random.Random:
+        """The random numbers of all commands on this cell."""
+        if self._rng is None:
+            self._rng = random.Random(f"{self.wall_ms} {self.seed!r}")  # noqa: S311 - no secret
+        return self._rng
+
+    def copy(self) -> "KeyCell":
+        """Return a cell with the present value and expiry."""
+        return KeyCell(self.body, self.expiry_ms, self.wall_ms, self.value_max)
+
+    def reseed(self, seed: int) -> None:
+        """Begin the random numbers anew, so that the choices from here on can be repeated."""
+        self.seed, self._rng = seed, None
+
+    @property
+    def body(self) -> bytes | None:
+        """The value as `encoding byte | value`, as in a record; None: the key is absent."""
+        if not self._is_packed:
+            assert self._unpacked, "an empty collection deletes the key"
+            self._body, self._is_packed = body_of_collection(self._unpacked), True
+        return self._body
+
+    @body.setter
+    def body(self, body: bytes | None) -> None:
+        self._body, self._unpacked, self._is_packed = body, None, True
+
+    @property
+    def is_absent(self) -> bool:
+        """Whether there is no value."""
+        return self._is_packed and self._body is None
+
+    def begin(self, arguments: Sequence[bytes]) -> CellState:
+        """Prepare for a command; returns what `restore` needs if it fails.
+
+        If the outcome may be too large, the value is packed first, so that it is not lost then.
+        """
+        self._arguments = arguments
+        if not self._is_packed and not self._fits(len(self._unpacked or ()) + len(arguments)):
+            _ = self.body
+        unpacked = None if self._is_packed else self._unpacked
+        return self._body, unpacked, self.expiry_ms, self.is_changed
+
+    def restore(self, before: CellState) -> None:
+        """Become as before a command."""
+        body, unpacked, self.expiry_ms, self.is_changed = before
+        if unpacked is not None or not self._is_packed or self._body is not body:
+            self._unpacked = unpacked
+        self._body, self._is_packed = body, unpacked is None
+
+    def _fits(self, count: int) -> bool:
+        """Whether the collection certainly has no more bytes and members than it may."""
+        return count <= MEMBERS_MAX and self._most_bytes() <= self.value_max
+
+    def _most_bytes(self) -> int:
+        """Most bytes that the collection can have after the current command."""
+        size_max = len(self._body or b"") if self._is_packed else self._bytes_max
+        more = sum(map(len, self._arguments)) + _ITEM_BYTES_MAX * len(self._arguments)
+        return size_max + more
+
+    def type_name(self) -> str:
+        """The answer to TYPE."""
+        body = self.body
+        if body is None:
+            return "none"
+        with suppress(CommandError):
+            self.text()
+            return "string"
+        with suppress(NoCollectionError):
+            return TYPE_NAMES[type(collection_of(body))]
+        return "msgpack"
+
+    def text(self) -> bytes | None:
+        """The value as text; None if the key is absent.
+
+        Raises:
+            CommandError: it holds another type of value.
+        """
+        if not self._is_packed:
+            raise CommandError(WRONG_TYPE)
+        body = self._body
+        if body is None:
+            return None
+        if body[0] in (BYTES, STR):
+            return body[1:]
+        number = integer_of_body(body)
+        if number is None:
+            raise CommandError(WRONG_TYPE)
+        return b"%d" % number
+
+    def put(self, text: bytes) -> None:
+        """Replace the value by a text, and keep the expiry."""
+        if len(text) > self.value_max:
+            raise CommandError(TOO_LONG)
+        body = self._body if self._is_packed else None
+        if body is not None and body[0] == STR and is_utf8(text):
+            self.body = _STR + text
+        else:
+            self.body = _BYTES + text
+        self.is_changed = True
+
+    def put_integer(self, number: int) -> None:
+        """Replace the value by an integer: a text if the key holds one."""
+        body = self.body
+        if body is not None and body[0] in (BYTES, STR):
+            self.body = body[:1] + b"%d" % number
+        else:
+            self.body = body_of_integer(number)
+        self.is_changed = True
+
+    def replace(self, text: bytes, expiry_ms: int = 0) -> None:
+        """Replace a value of any type by a text, and set its expiry."""
+        self.body = None
+        self.put(text)
+        self.expire_at(expiry_ms)
+
+    def members(self, kind: type[_M]) -> _M:
+        """The collection that the key holds, to read or to change; an empty one if it is absent.
+
+        Args:
+            kind: `List`, `Hash`, `Set` or `SortedSet`.
+
+        Raises:
+            CommandError: it holds another type of value, or too many members.
+        """
+        if self.is_absent:
+            return kind()
+        if self._unpacked is None:
+            assert self._body is not None, "it is not absent"
+            try:
+                if items_in(self._body) > MEMBERS_MAX:
+                    raise CommandError(TOO_MANY)
+                self._unpacked = collection_of(self._body)
+            except NoCollectionError:
+                raise CommandError(WRONG_TYPE) from None
+        found = self._unpacked
+        if type(found) is not kind:
+            raise CommandError(WRONG_TYPE)
+        return found
+
+    def keep(self, collection: Collection) -> None:
+        """Replace the value by a collection; an empty one deletes the key.
+
+        One that was stored under a higher `value_max` may change as long as it does not grow.
+        """
+        if not collection:
+            self.end()
+            return
+        if self._fits(len(collection)):
+            self._bytes_max = self._most_bytes()
+            self._unpacked, self._is_packed, self.is_changed = collection, False, True
+            return
+        self._unpacked = None  # it was changed
+        if len(collection) > MEMBERS_MAX:
+            raise CommandError(TOO_MANY)
+        body = body_of_collection(collection)
+        if len(body) > max(self.value_max, len(self._body or b"")):
+            raise CommandError(TOO_LARGE)
+        self.body, self.is_changed = body, True
+        self._unpacked = collection
+
+    def end(self) -> None:
+        """Delete the key."""
+        self.is_changed |= self.is_claimed or not self.is_absent
+        self.body, self.expiry_ms = None, 0
+
+    def expire_at(self, expiry_ms: int) -> None:
+        """Set when the key expires, 0 for never; a time that has passed deletes it."""
+        self.expiry_ms, self.is_changed = expiry_ms, True
+        if 0 < expiry_ms <= self.wall_ms:
+            self.end()
+
+
+def integer(text: bytes) -> int:
+    """Read an integer of 64 bits, as Redis does: no sign but a minus, and no leading zeros.
+
+    Raises:
+        CommandError: it is none.
+    """
+    number = int(text) if _INTEGER.fullmatch(text) else INTEGER_MAX + 1
+    if not INTEGER_MIN <= number <= INTEGER_MAX:
+        raise CommandError(NOT_INTEGER)
+    return number
+
+
+def integer_from(least: int, text: bytes, error: str) -> int:
+    """Read an integer that is at least this large; else raise `CommandError` with this text."""
+    with suppress(CommandError):
+        if (number := integer(text)) >= least:
+            return number
+    raise CommandError(error)
+
+
+def count_in(arguments: Sequence[bytes], command: str = "") -> int:
+    """Read the optional number of members that a command takes out; 1 if there is none.
+
+    Args:
+        arguments: those after the key.
+        command: its name, if Redis names it in the error for further arguments.
+
+    Raises:
+        CommandError: it is no number from 0 on, or there are more arguments.
+    """
+    if len(arguments) > 1:
+        wrong = f"ERR wrong number of arguments for '{command}' command"
+        raise CommandError(wrong if command else SYNTAX)
+    if not arguments:
+        return 1
+    if not arguments[0].isdigit():
+        raise CommandError("ERR value is out of range, must be positive")
+    return integer(arguments[0])
+
+
+def is_utf8(text: bytes) -> bool:
+    """Whether a text is valid UTF-8."""
+    try:
+        text.decode()
+    except UnicodeDecodeError:
+        return False
+    return True
+
+
+def cell_of(record: bytes | None, wall_ms: int, value_max: int, seed: int | bytes = 0) -> KeyCell:
+    """Return the state of a key, as commands see it, from its record."""
+    if record is None or not rec.is_visible(record, wall_ms):
+        return KeyCell(None, 0, wall_ms, value_max, seed=seed, is_claimed=is_claim(record, wall_ms))
+    return KeyCell(rec.body_of(record), rec.expiry_of(record), wall_ms, value_max, seed=seed)
+
+
+def keys_of_script(words: Sequence[bytes]) -> tuple[list[bytes], list[bytes]]:
+    """Divide the arguments after a script into keys and others.
+
+    Raises:
+        CommandError: their number is wrong.
+    """
+    count = integer(words[0])
+    if count < 0:
+        raise CommandError("ERR Number of keys can't be negative")
+    if count > len(words) - 1:
+        raise CommandError("ERR Number of keys can't be greater than number of args")
+    return list(words[1 : 1 + count]), list(words[1 + count :])

@@ -1,0 +1,159 @@
+"""Commands on any key: whether it exists, its type, and when it expires."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
+from cluster.core.values import WALL_MS_MAX
+from cluster.redis.core.commands.answers import Answer
+from cluster.redis.core.commands.cell import CommandError, integer
+from cluster.redis.core.commands.interface import Value
+
+_MS: Final = 1000
+_UNITS: Final = {b"EX": (_MS, True), b"PX": (1, True), b"EXAT": (_MS, False), b"PXAT": (1, False)}
+"""Milliseconds of each unit, and whether the time counts from now."""
+
+INVALID_TIME: Final = "ERR invalid expire time in '{}' command"
+ABSENT: Final = -2
+NEVER: Final = -1
+"""Answers of TTL and the like."""
+
+
+def expiry_option(word: bytes) -> bool:
+    """Whether a word says in which unit a time to live follows."""
+    return word in _UNITS
+
+
+def expiry_of(cell: Value, unit: bytes, text: bytes, command: str) -> int:
+    """When a value expires that is to live for this time, or until then.
+
+    Raises:
+        CommandError: the time is no integer, not above 0, or too far ahead.
+    """
+    time = integer(text)
+    expiry_ms = _moment(cell, unit, time, command)
+    if time <= 0:
+        raise CommandError(INVALID_TIME.format(command))
+    return expiry_ms
+
+
+def _moment(cell: Value, unit: bytes, time: int, command: str) -> int:
+    """Return when this time ends on the wall clock.
+
+    A later time than clocks can show becomes the latest.
+    """
+    ms, is_from_now = _UNITS[unit]
+    moment = time * ms + (cell.wall_ms if is_from_now else 0)
+    if moment > INTEGER_MAX or time * ms < INTEGER_MIN:
+        raise CommandError(INVALID_TIME.format(command))
+    return min(moment, WALL_MS_MAX)
+
+
+def expire(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """EXPIRE key seconds [NX | XX | GT | LT]."""
+    return _expire(cell, arguments, b"EX", "expire")
+
+
+def pexpire(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """PEXPIRE key milliseconds [NX | XX | GT | LT]."""
+    return _expire(cell, arguments, b"PX", "pexpire")
+
+
+def expireat(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """EXPIREAT key unix-time-seconds [NX | XX | GT | LT]."""
+    return _expire(cell, arguments, b"EXAT", "expireat")
+
+
+def pexpireat(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """PEXPIREAT key unix-time-milliseconds [NX | XX | GT | LT]."""
+    return _expire(cell, arguments, b"PXAT", "pexpireat")
+
+
+def _expire(cell: Value, arguments: Sequence[bytes], unit: bytes, command: str) -> Answer:
+    time, *words = arguments
+    options = _options(words)
+    expiry_ms = _moment(cell, unit, integer(time), command)
+    if cell.is_absent:
+        if expiry_ms <= cell.wall_ms:
+            cell.end()  # as a delete, it ends a claim
+        return 0
+    before = cell.expiry_ms
+    if (
+        ("NX" in options and before)
+        or ("XX" in options and not before)
+        or ("GT" in options and (not before or expiry_ms <= before))
+        or ("LT" in options and before and expiry_ms >= before)
+    ):
+        return 0
+    cell.expire_at(max(1, expiry_ms))
+    return 1
+
+
+def _options(words: Sequence[bytes]) -> set[str]:
+    options = {word.upper().decode("latin-1") for word in words}
+    unknown = options - {"NX", "XX", "GT", "LT"}
+    if unknown:
+        word = next(word for word in words if word.upper().decode("latin-1") in unknown)
+        raise CommandError(f"ERR Unsupported option {word.decode(errors='replace')}")
+    if "NX" in options and len(options) > 1:
+        text = "NX and XX, GT or LT options at the same time are not compatible"
+        raise CommandError(f"ERR {text}")
+    if {"GT", "LT"} <= options:
+        raise CommandError("ERR GT and LT options at the same time are not compatible")
+    return options
+
+
+def persist(cell: Value, _: Sequence[bytes]) -> Answer:
+    """PERSIST key."""
+    if not cell.expiry_ms:
+        return 0
+    cell.expire_at(0)
+    return 1
+
+
+def ttl(cell: Value, _: Sequence[bytes]) -> Answer:
+    """TTL key."""
+    left_ms = _left_ms(cell)
+    return left_ms if left_ms < 0 else (left_ms + _MS // 2) // _MS
+
+
+def pttl(cell: Value, _: Sequence[bytes]) -> Answer:
+    """PTTL key."""
+    return _left_ms(cell)
+
+
+def _left_ms(cell: Value) -> int:
+    if cell.is_absent:
+        return ABSENT
+    return cell.expiry_ms - cell.wall_ms if cell.expiry_ms else NEVER
+
+
+def expiretime(cell: Value, _: Sequence[bytes]) -> Answer:
+    """EXPIRETIME key."""
+    end_ms = pexpiretime(cell, ())
+    assert isinstance(end_ms, int)
+    return end_ms if end_ms < 0 else end_ms // _MS
+
+
+def pexpiretime(cell: Value, _: Sequence[bytes]) -> Answer:
+    """PEXPIRETIME key."""
+    if cell.is_absent:
+        return ABSENT
+    return cell.expiry_ms or NEVER
+
+
+def delete(cell: Value, _: Sequence[bytes]) -> Answer:
+    """DEL key [key ...], UNLINK key [key ...]: 1 for each key that existed."""
+    existed = not cell.is_absent
+    cell.end()
+    return int(existed)
+
+
+def exists(cell: Value, _: Sequence[bytes]) -> Answer:
+    """EXISTS key [key ...], TOUCH key [key ...]: 1 for each key that exists."""
+    return int(not cell.is_absent)
+
+
+def type_(cell: Value, _: Sequence[bytes]) -> Answer:
+    """TYPE key."""
+    return cell.type_name()

@@ -1,0 +1,147 @@
+"""What a command needs of a key and of its collection, wherever they are stored.
+
+In an ordinary database a key is one record (`cell`, `packed`). In an ordered database each member
+has rows of its own (`redis.core.ordered.commands`), so a command asks only for the members that it
+needs. A command that has changed a collection passes it to `keep`. It changes none while it
+iterates.
+"""
+
+import random
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Protocol, TypeVar, overload
+
+from cluster.redis.core.commands.packed import Hash, List, Ranked, Set, SortedSet
+
+_V = TypeVar("_V")
+_D = TypeVar("_D")
+
+
+class Elements(Protocol):
+    """A list. Places count from 0, and are within the list."""
+
+    def __len__(self) -> int: ...
+    def __iter__(self) -> Iterator[bytes]: ...
+    def __reversed__(self) -> Iterator[bytes]: ...
+    def __getitem__(self, at: int, /) -> bytes: ...
+    def __setitem__(self, at: int, element: bytes, /) -> None: ...
+
+    def part(self, places: range) -> list[bytes]:
+        """The elements at these places."""
+
+    def push(self, elements: Sequence[bytes], *, is_left: bool) -> None:
+        """Add elements at one end, one after the other."""
+
+    def take(self, count: int, *, is_left: bool) -> list[bytes]:
+        """Remove up to this many elements at one end, one after the other."""
+
+    def trim(self, places: range) -> None:
+        """Keep only the elements at these places."""
+
+    def insert(self, at: int, element: bytes, /) -> None:
+        """Add an element before a place, or after the last one."""
+
+    def remove_equal(self, element: bytes, count: int) -> int:
+        """Remove the first that equal an element, the last if negative, all if 0; says how many."""
+
+
+class Named(Protocol[_V]):
+    """A hash, set or sorted set: names with values, as in a `dict`."""
+
+    def __len__(self) -> int: ...
+    def __iter__(self) -> Iterator[bytes]: ...
+    def __contains__(self, name: object, /) -> bool: ...
+    def __getitem__(self, name: bytes, /) -> _V: ...
+    def __setitem__(self, name: bytes, value: _V, /) -> None: ...
+
+    def get(self, name: bytes, /) -> _V | None:
+        """The value of a name; None if it is absent."""
+
+    def pop(self, name: bytes, default: _D, /) -> _V | _D:
+        """Remove a name, if it is there."""
+
+    def update(self, pairs: Iterable[tuple[bytes, _V]], /) -> None:
+        """Set the values of names."""
+
+    def copy(self) -> dict[bytes, _V]:
+        """All names with their values, as a new `dict`."""
+
+    def items(self) -> Iterable[tuple[bytes, _V]]:
+        """All names with their values."""
+
+    def values(self) -> Iterable[_V]:
+        """All values."""
+
+    def page(self, cursor: int, count: int) -> tuple[int, Iterable[tuple[bytes, _V]]]:
+        """The next cursor of a scan, 0 at its end, and about `count` items from this one on."""
+
+    def candidates(self, rng: random.Random, count: int) -> list[bytes]:
+        """Names among which `count` can be picked by chance: all, or more than that many."""
+
+
+class Scores(Named[float], Protocol):
+    """A sorted set."""
+
+    def by_score(self, least: float, most: float, *, is_reversed: bool) -> Iterable[Ranked]:
+        """The members with scores from `least` to `most`, in order."""
+
+    def count(self, least: float, most: float) -> int:
+        """How many members `by_score` would give."""
+
+    def rank(self, name: bytes, score: float) -> int:
+        """The place of a member."""
+
+    def part(self, places: range) -> list[Ranked]:
+        """The members at these places."""
+
+    def by_name(self, start: bytes, stop: bytes | None, *, is_reversed: bool) -> Iterable[Ranked]:
+        """The members with names from `start` on and before `stop`, if there is one, in order."""
+
+
+class Value(Protocol):
+    """The value and the expiry of one key; `KeyCell` explains each part."""
+
+    expiry_ms: int
+    wall_ms: int
+    value_max: int
+    handled: int
+
+    @property
+    def rng(self) -> random.Random:
+        """Random numbers."""
+
+    @property
+    def is_absent(self) -> bool:
+        """Whether there is no value."""
+
+    def type_name(self) -> str:
+        """The answer to TYPE."""
+
+    def text(self) -> bytes | None:
+        """The value as text."""
+
+    def put(self, text: bytes) -> None:
+        """Replace a text, and keep the expiry."""
+
+    def put_integer(self, number: int) -> None:
+        """Replace a text by an integer, and keep the expiry."""
+
+    def replace(self, text: bytes, expiry_ms: int = 0) -> None:
+        """Replace a value of any type, and its expiry."""
+
+    @overload
+    def members(self, kind: type[List]) -> Elements: ...
+    @overload
+    def members(self, kind: type[Hash]) -> Named[bytes]: ...
+    @overload
+    def members(self, kind: type[Set]) -> Named[None]: ...
+    @overload
+    def members(self, kind: type[SortedSet]) -> Scores: ...
+
+    def keep(self, collection: Any) -> None:
+        """Store what `members` has returned, after a change."""
+
+    def end(self) -> None:
+        """Delete the key."""
+
+    def expire_at(self, expiry_ms: int) -> None:
+        """Set when the key expires."""

@@ -1,0 +1,79 @@
+"""Patterns of Redis for names of keys, members and channels."""
+
+import re
+from collections.abc import Callable
+from typing import Final
+
+from cluster.redis.core.commands.cell import CommandError
+
+PATTERN_BYTES_MAX: Final = 1024
+"""Longest pattern: the work for a text grows with both."""
+
+
+def glob(pattern: bytes) -> Callable[[bytes], bool]:
+    r"""Make a function that tells whether a key matches a pattern of Redis.
+
+    `*` stands for any bytes, `?` for one, `[a-c]` and `[^a-c]` for one of some, and `\` takes the
+    next character as it is.
+
+    Raises:
+        CommandError: the pattern is too long.
+    """
+    if len(pattern) > PATTERN_BYTES_MAX:
+        raise CommandError(f"ERR a pattern has at most {PATTERN_BYTES_MAX} bytes here")
+    segments, at = [b""], 0
+    width = 0
+    """Characters in the last segment."""
+    while at < len(pattern):
+        char = pattern[at : at + 1]
+        at += 1
+        width += 1
+        if char == b"*":
+            segments.append(b"")
+            width = 0
+        elif char == b"?":
+            segments[-1] += b"."
+        elif char == b"[":
+            part, at = _one_of(pattern, at)
+            segments[-1] += part
+        else:
+            if char == b"\\" and at < len(pattern):
+                char = pattern[at : at + 1]
+                at += 1
+            segments[-1] += re.escape(char)
+    first, *others = segments
+    if others:
+        # Each part between two stars may match at its first place, so nothing is tried twice.
+        *middle, last = others
+        first += b"".join(b"(?>.*?%s)" % each for each in middle if each)
+        first += b"(?>.{%d,})(?<=%s)" % (width, last) if last else b".*"
+    found = re.compile(first, re.DOTALL).fullmatch
+    return lambda key: found(key) is not None
+
+
+def fixed_prefix(pattern: bytes) -> bytes:
+    """A text with which every key that matches a pattern begins."""
+    return re.split(rb"[*?[\\]", pattern, maxsplit=1)[0]
+
+
+def _one_of(pattern: bytes, at: int) -> tuple[bytes, int]:
+    """Translate a set in brackets; returns the position after it."""
+    is_not = pattern[at : at + 1] == b"^"
+    at += is_not
+    chars = set[int]()
+    while at < len(pattern) and pattern[at : at + 1] != b"]":
+        if pattern[at : at + 1] == b"\\" and at + 1 < len(pattern):
+            chars.add(pattern[at + 1])
+            at += 2
+        elif pattern[at + 1 : at + 2] == b"-" and at + 2 < len(pattern):
+            low, high = sorted((pattern[at], pattern[at + 2]))
+            chars.update(range(low, high + 1))
+            at += 3
+        else:
+            chars.add(pattern[at])
+            at += 1
+    if is_not:
+        chars = set(range(256)) - chars
+    if not chars:
+        return b"(?!)", at + 1
+    return b"[" + b"".join(re.escape(bytes((char,))) for char in sorted(chars)) + b"]", at + 1

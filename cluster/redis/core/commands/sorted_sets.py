@@ -1,0 +1,367 @@
+"""Commands on sorted sets."""
+
+from collections.abc import Iterable, Sequence, Sized
+from itertools import islice
+from math import inf, isnan, nextafter
+from typing import Final
+
+import attrs
+
+from cluster.redis.core.commands.answers import NO_LIST, Answer, Pairs
+from cluster.redis.core.commands.cell import SYNTAX, CommandError, count_in, integer
+from cluster.redis.core.commands.hashes import chosen, picks_in, without
+from cluster.redis.core.commands.interface import Scores, Value
+from cluster.redis.core.commands.lists import places_of
+from cluster.redis.core.commands.packed import Ranked, SortedSet
+
+NOT_FLOAT: Final = "ERR value is not a valid float"
+_SCORE_CHARS_MAX: Final = 512
+
+
+def score_in(text: bytes, error: str = NOT_FLOAT) -> float:
+    """Read a number; raises `CommandError` with this text if it is none."""
+    try:
+        score = float(text) if len(text) <= _SCORE_CHARS_MAX and b"_" not in text else None
+    except ValueError:
+        score = None
+    if score is None or isnan(score) or text != text.strip():
+        raise CommandError(error)
+    return score
+
+
+def _sorted(cell: Value) -> Scores:
+    """The members, for a command that needs their order."""
+    members = cell.members(SortedSet)
+    cell.handled += len(members)
+    return members
+
+
+def told(rows: Iterable[Ranked], *, has_scores: bool) -> Answer:
+    """Members as an answer."""
+    if has_scores:
+        return Pairs([member, score] for score, member in rows)
+    return [member for _, member in rows]
+
+
+# ---------------------------------------------------------------------- changing
+
+
+def zadd(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
+    options = set[bytes]()
+    rest = list(arguments)
+    while rest and rest[0].upper() in (b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"):
+        options.add(rest.pop(0).upper())
+    if not rest or len(rest) % 2:
+        raise CommandError(SYNTAX)
+    if {b"NX", b"XX"} <= options:
+        raise CommandError("ERR XX and NX options at the same time are not compatible")
+    if len(options & {b"NX", b"GT", b"LT"}) > 1:
+        text = "GT, LT, and/or NX options at the same time are not compatible"
+        raise CommandError(f"ERR {text}")
+    if b"INCR" in options and len(rest) > 2:  # noqa: PLR2004 - one pair
+        raise CommandError("ERR INCR option supports a single increment-element pair")
+    pairs = [(score_in(score), member) for score, member in zip(rest[::2], rest[1::2], strict=True)]
+    members = cell.members(SortedSet)
+    count = changed = 0
+    score: float | None = None
+    for given, member in pairs:
+        before = members.get(member)
+        score = _new_score(before, given, options)
+        if score is not None and score != before:
+            members[member] = score
+            count += before is None
+            changed += 1
+    if changed:
+        cell.keep(members)
+    if b"INCR" in options:
+        return score
+    return changed if b"CH" in options else count
+
+
+def _new_score(before: float | None, given: float, options: set[bytes]) -> float | None:
+    """The score that a member gets; None if the options do not allow it."""
+    if before is None:
+        return None if b"XX" in options else given
+    if b"NX" in options:
+        return None
+    score = before + given if b"INCR" in options else given
+    if isnan(score):
+        raise CommandError("ERR resulting score is not a number (NaN)")
+    if (b"GT" in options and score <= before) or (b"LT" in options and score >= before):
+        return None if b"INCR" in options else before
+    return score
+
+
+def zincrby(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZINCRBY key increment member."""
+    return zadd(cell, [b"INCR", *arguments])
+
+
+def zrem(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZREM key member [member ...]."""
+    return without(cell, cell.members(SortedSet), arguments)
+
+
+def _remove(cell: Value, rows: Iterable[Ranked]) -> int:
+    return without(cell, cell.members(SortedSet), [member for _, member in rows])
+
+
+def zpopmin(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZPOPMIN key [count]."""
+    return _pop(cell, arguments, is_highest=False)
+
+
+def zpopmax(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZPOPMAX key [count]."""
+    return _pop(cell, arguments, is_highest=True)
+
+
+def _pop(cell: Value, arguments: Sequence[bytes], *, is_highest: bool) -> Answer:
+    taken = take(cell, count_in(arguments), is_highest=is_highest)
+    if arguments:
+        return told(taken, has_scores=True)
+    return [taken[0][1], taken[0][0]] if taken else []
+
+
+def take(cell: Value, count: int, *, is_highest: bool) -> list[Ranked]:
+    """Remove up to this many members with the lowest or highest scores."""
+    taken = list(islice(_sorted(cell).by_score(-inf, inf, is_reversed=is_highest), count))
+    _remove(cell, taken)
+    return taken
+
+
+# ---------------------------------------------------------------------- reading
+
+
+def zcard(cell: Value, _: Sequence[bytes]) -> Answer:
+    """ZCARD key."""
+    return len(cell.members(SortedSet))
+
+
+def zscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZSCORE key member."""
+    return cell.members(SortedSet).get(arguments[0])
+
+
+def zmscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZMSCORE key member [member ...]."""
+    return list(map(cell.members(SortedSet).get, arguments))
+
+
+def zrank(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZRANK key member [WITHSCORE]."""
+    return _rank(cell, arguments, "zrank")
+
+
+def zrevrank(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZREVRANK key member [WITHSCORE]."""
+    return _rank(cell, arguments, "zrevrank")
+
+
+def _rank(cell: Value, arguments: Sequence[bytes], command: str) -> Answer:
+    member, *options = arguments
+    if len(options) > 1:
+        raise CommandError(f"ERR wrong number of arguments for '{command}' command")
+    if options and options[0].upper() != b"WITHSCORE":
+        raise CommandError(SYNTAX)
+    members = _sorted(cell)
+    score = members.get(member)
+    if score is None:
+        return NO_LIST if options else None
+    rank = members.rank(member, score)
+    rank = rank if command == "zrank" else len(members) - 1 - rank
+    return [rank, score] if options else rank
+
+
+def zrandmember(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZRANDMEMBER key [count [WITHSCORES]]."""
+    members = cell.members(SortedSet)
+    if not arguments:
+        return next(iter(chosen(cell, members, 1)), None)
+    has_scores = [word.upper() for word in arguments[1:]] == [b"WITHSCORES"]
+    if len(arguments) > 1 and not has_scores:
+        raise CommandError(SYNTAX)
+    names = chosen(cell, members, picks_in(arguments[0], has_pairs=has_scores))
+    return told([(members[name], name) for name in names], has_scores=has_scores)
+
+
+# ---------------------------------------------------------------------- ranges
+
+
+@attrs.frozen
+class _Range:
+    """How ZRANGE and the like choose members.
+
+    Attributes:
+        by: RANK, BYSCORE or BYLEX.
+        is_reversed: whether the highest come first.
+        offset: how many are left out.
+        count: how many are returned; negative: all.
+        has_scores: whether scores are returned, too.
+    """
+
+    by: bytes = b"RANK"
+    is_reversed: bool = False
+    offset: int = 0
+    count: int = -1
+    has_scores: bool = False
+
+
+def _options(words: Sequence[bytes], by: bytes, *, is_reversed: bool, is_fixed: bool) -> _Range:
+    """Read the options after the bounds; `is_fixed`: the command sets kind and direction."""
+    found = _Range(by, is_reversed)
+    rest = list(words)
+    while rest:
+        word = rest.pop(0).upper()
+        if word == b"WITHSCORES":
+            found = attrs.evolve(found, has_scores=True)
+        elif word == b"LIMIT" and len(rest) > 1:
+            offset, count = integer(rest.pop(0)), integer(rest.pop(0))
+            found = attrs.evolve(found, offset=offset, count=count)
+        elif word in (b"BYSCORE", b"BYLEX") and not is_fixed and found.by == b"RANK":
+            found = attrs.evolve(found, by=word)
+        elif word == b"REV" and not is_fixed and not found.is_reversed:
+            found = attrs.evolve(found, is_reversed=True)
+        else:
+            raise CommandError(SYNTAX)
+    if found.count != -1 and found.by == b"RANK":
+        text = "LIMIT is only supported in combination with either BYSCORE or BYLEX"
+        raise CommandError(f"{SYNTAX}, {text}")
+    if found.has_scores and found.by == b"BYLEX":
+        text = "WITHSCORES not supported in combination with BYLEX"
+        raise CommandError(f"{SYNTAX}, {text}")
+    return found
+
+
+def _ranged(cell: Value, first: bytes, last: bytes, wanted: _Range) -> Answer:
+    return told(_within(cell, first, last, wanted), has_scores=wanted.has_scores)
+
+
+def _within(cell: Value, first: bytes, last: bytes, wanted: _Range) -> Iterable[Ranked]:
+    if wanted.by == b"RANK":
+        return _by_rank(cell, first, last, is_reversed=wanted.is_reversed)
+    low, high = (last, first) if wanted.is_reversed else (first, last)
+    by = _by_score if wanted.by == b"BYSCORE" else _by_name
+    rows = by(cell, low, high, is_reversed=wanted.is_reversed)
+    if wanted.offset < 0:
+        return ()
+    return islice(islice(rows, wanted.offset, None), None if wanted.count < 0 else wanted.count)
+
+
+def _by_rank(cell: Value, first: bytes, last: bytes, *, is_reversed: bool = False) -> list[Ranked]:
+    """The members from one place to another."""
+    start, stop = integer(first), integer(last)
+    members = _sorted(cell)
+    places, length = places_of(len(members), start, stop), len(members)
+    if not places:
+        return []
+    if is_reversed:
+        return members.part(range(length - places.stop, length - places.start))[::-1]
+    return members.part(places)
+
+
+def _by_score(
+    cell: Value, low: bytes, high: bytes, *, is_reversed: bool = False
+) -> Iterable[Ranked]:
+    least, most = _bounds(low, high)
+    return _sorted(cell).by_score(least, most, is_reversed=is_reversed)
+
+
+def _bounds(low: bytes, high: bytes) -> tuple[float, float]:
+    """The lowest and highest score between two bounds, which `(` leaves out."""
+    error = "ERR min or max is not a float"
+    least, most = (score_in(each.removeprefix(b"("), error) for each in (low, high))
+    is_above, is_below = low.startswith(b"("), high.startswith(b"(")
+    if least == most and (is_above or is_below):  # also for infinity, which has no next number
+        return inf, -inf
+    least = nextafter(least, inf) if is_above else least
+    most = nextafter(most, -inf) if is_below else most
+    return least, most
+
+
+def _by_name(
+    cell: Value, low: bytes, high: bytes, *, is_reversed: bool = False
+) -> Iterable[Ranked]:
+    """The members between two bounds: `[a` with a, `(a` without; `-` and `+` are none."""
+    for bound in (low, high):
+        if bound not in (b"-", b"+") and bound[:1] not in (b"[", b"("):
+            raise CommandError("ERR min or max not valid string range item")
+    members = _sorted(cell)
+    if low == b"+":
+        return ()
+    start = low[1:] + b"\0" * low.startswith(b"(")  # the next name
+    stop = None if high == b"+" else high[1:] + b"\0" * high.startswith(b"[")
+    return members.by_name(start, stop, is_reversed=is_reversed)
+
+
+def range_to_store(cell: Value, arguments: Sequence[bytes]) -> list[Ranked]:
+    """The members that ZRANGESTORE takes from a key, given the arguments after it."""
+    first, last, *words = arguments
+    if b"WITHSCORES" in map(bytes.upper, words):
+        raise CommandError(SYNTAX)
+    wanted = _options(words, b"RANK", is_reversed=False, is_fixed=False)
+    return list(_within(cell, first, last, wanted))
+
+
+def zrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZRANGE key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]."""
+    first, last, *words = arguments
+    return _ranged(cell, first, last, _options(words, b"RANK", is_reversed=False, is_fixed=False))
+
+
+def zrevrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZREVRANGE key start stop [WITHSCORES]."""
+    first, last, *words = arguments
+    return _ranged(cell, first, last, _options(words, b"RANK", is_reversed=True, is_fixed=True))
+
+
+def zrangebyscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZRANGEBYSCORE key min max [WITHSCORES] [LIMIT offset count]."""
+    first, last, *words = arguments
+    return _ranged(cell, first, last, _options(words, b"BYSCORE", is_reversed=False, is_fixed=True))
+
+
+def zrevrangebyscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZREVRANGEBYSCORE key max min [WITHSCORES] [LIMIT offset count]."""
+    first, last, *words = arguments
+    return _ranged(cell, first, last, _options(words, b"BYSCORE", is_reversed=True, is_fixed=True))
+
+
+def zrangebylex(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZRANGEBYLEX key min max [LIMIT offset count]."""
+    first, last, *words = arguments
+    return _ranged(cell, first, last, _options(words, b"BYLEX", is_reversed=False, is_fixed=True))
+
+
+def zcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZCOUNT key min max."""
+    least, most = _bounds(*arguments)
+    return _sorted(cell).count(least, most)
+
+
+def zlexcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZLEXCOUNT key min max."""
+    found = _by_name(cell, *arguments)
+    if isinstance(found, Sized):
+        return len(found)
+    ends = [*islice(found, 1), *islice(_by_name(cell, *arguments, is_reversed=True), 1)]
+    if ends and ends[0][0] == ends[1][0]:  # with one score, all between them are in the range
+        first, last = (cell.members(SortedSet).rank(name, score) for score, name in ends)
+        return last - first + 1
+    return len(list(_by_name(cell, *arguments)))
+
+
+def zremrangebyscore(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZREMRANGEBYSCORE key min max."""
+    return _remove(cell, _by_score(cell, *arguments))
+
+
+def zremrangebylex(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZREMRANGEBYLEX key min max."""
+    return _remove(cell, _by_name(cell, *arguments))
+
+
+def zremrangebyrank(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZREMRANGEBYRANK key start stop."""
+    return _remove(cell, _by_rank(cell, *arguments))

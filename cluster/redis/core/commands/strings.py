@@ -1,0 +1,200 @@
+"""Commands on texts and counters: SET, APPEND, INCR and the like."""
+
+from collections.abc import Sequence
+from decimal import Decimal, InvalidOperation
+from typing import Final
+
+from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
+from cluster.redis.core.commands.answers import OK, Answer
+from cluster.redis.core.commands.cell import SYNTAX, TOO_LONG, CommandError, integer
+from cluster.redis.core.commands.expiry import expiry_of, expiry_option
+from cluster.redis.core.commands.interface import Value
+
+_CONDITIONS: Final = (b"NX", b"XX")
+_FRACTION: Final = Decimal(1).scaleb(-17)
+"""Redis keeps 17 digits after the point."""
+_FLOAT_CHARS_MAX: Final = 256
+
+
+def get(cell: Value, _: Sequence[bytes]) -> Answer:
+    """GET key."""
+    return cell.text()
+
+
+def set_(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]."""
+    value, *options = arguments
+    condition, gets, keeps = b"", False, False
+    time: tuple[bytes, bytes] | None = None
+    at = 0
+    while at < len(options):
+        word = options[at].upper()
+        if word in _CONDITIONS and condition in (b"", word):
+            condition = word
+        elif word == b"GET":
+            gets = True
+        elif word == b"KEEPTTL" and time is None:
+            keeps = True
+        elif expiry_option(word) and not keeps and time is None and at + 1 < len(options):
+            at += 1
+            time = word, options[at]
+        else:
+            raise CommandError(SYNTAX)
+        at += 1
+    expiry_ms = 0 if time is None else expiry_of(cell, *time, "set")
+    before = cell.text() if gets else None
+    if condition and (condition == b"XX") == cell.is_absent:
+        return before
+    cell.replace(value, cell.expiry_ms if keeps else expiry_ms)
+    return before if gets else OK
+
+
+def setnx(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """SETNX key value."""
+    if not cell.is_absent:
+        return 0
+    cell.replace(arguments[0])
+    return 1
+
+
+def setex(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """SETEX key seconds value."""
+    return _set_until(cell, arguments, b"EX", "setex")
+
+
+def psetex(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """PSETEX key milliseconds value."""
+    return _set_until(cell, arguments, b"PX", "psetex")
+
+
+def _set_until(cell: Value, arguments: Sequence[bytes], unit: bytes, name: str) -> Answer:
+    time, value = arguments
+    cell.replace(value, expiry_of(cell, unit, time, name))
+    return OK
+
+
+def getset(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """GETSET key value."""
+    before = cell.text()
+    cell.replace(arguments[0])
+    return before
+
+
+def getdel(cell: Value, _: Sequence[bytes]) -> Answer:
+    """GETDEL key."""
+    before = cell.text()
+    cell.end()
+    return before
+
+
+def getex(cell: Value, options: Sequence[bytes]) -> Answer:
+    """GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]."""
+    word = options[0].upper() if options else b""
+    is_persist = word == b"PERSIST" and len(options) == 1
+    has_time = expiry_option(word) and len(options) == 2  # noqa: PLR2004 - the unit and the time
+    if options and not (is_persist or has_time):
+        raise CommandError(SYNTAX)
+    before = cell.text()
+    if options and before is not None:
+        cell.expire_at(expiry_of(cell, word, options[1], "getex") if has_time else 0)
+    return before
+
+
+def strlen(cell: Value, _: Sequence[bytes]) -> Answer:
+    """STRLEN key."""
+    return len(cell.text() or b"")
+
+
+def append(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """APPEND key value."""
+    whole = (cell.text() or b"") + arguments[0]
+    cell.put(whole)
+    return len(whole)
+
+
+def getrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """GETRANGE key start end."""
+    start, end = map(integer, arguments)
+    text = cell.text() or b""
+    if start < 0 and end < 0 and start > end:
+        return b""
+    start, end = (at + len(text) if at < 0 else at for at in (start, end))
+    return text[max(0, start) : max(0, end) + 1]
+
+
+def setrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """SETRANGE key offset value."""
+    offset, value = integer(arguments[0]), arguments[1]
+    if offset < 0:
+        raise CommandError("ERR offset is out of range")
+    text = cell.text() or b""
+    if not value:
+        return len(text)
+    if offset + len(value) > cell.value_max:
+        raise CommandError(TOO_LONG)
+    whole = text[:offset].ljust(offset, b"\0") + value + text[offset + len(value) :]
+    cell.put(whole)
+    return len(whole)
+
+
+def incr(cell: Value, _: Sequence[bytes]) -> Answer:
+    """INCR key."""
+    return _add(cell, 1)
+
+
+def decr(cell: Value, _: Sequence[bytes]) -> Answer:
+    """DECR key."""
+    return _add(cell, -1)
+
+
+def incrby(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """INCRBY key increment."""
+    return _add(cell, integer(arguments[0]))
+
+
+def decrby(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """DECRBY key decrement."""
+    amount = integer(arguments[0])
+    if amount == INTEGER_MIN:
+        raise CommandError("ERR decrement would overflow")
+    return _add(cell, -amount)
+
+
+def _add(cell: Value, amount: int) -> int:
+    text = cell.text()
+    total = (0 if text is None else integer(text)) + amount
+    if not INTEGER_MIN <= total <= INTEGER_MAX:
+        raise CommandError("ERR increment or decrement would overflow")
+    cell.put_integer(total)
+    return total
+
+
+def incrbyfloat(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """INCRBYFLOAT key increment."""
+    text = cell.text()
+    total = added(b"0" if text is None else text, arguments[0])
+    cell.put(total)
+    return total
+
+
+def added(text: bytes, amount: bytes) -> bytes:
+    """The sum of two decimal numbers, as Redis writes it."""
+    total = _decimal(amount) + _decimal(text)
+    if not total.is_finite():
+        raise CommandError("ERR increment would produce NaN or Infinity")
+    rounded = total.quantize(_FRACTION) if total.adjusted() < 10 else total  # noqa: PLR2004 - 28 digits
+    digits = f"{rounded:f}"
+    digits = digits.rstrip("0").rstrip(".") if "." in digits else digits
+    return digits.encode() if digits not in ("-0", "") else b"0"
+
+
+def _decimal(text: bytes) -> Decimal:
+    try:
+        if len(text) > _FLOAT_CHARS_MAX or text != text.strip() or b"_" in text:
+            raise ValueError("no number")  # noqa: TRY301 - one answer for all
+        number = Decimal(text.decode("ascii"))
+    except (InvalidOperation, ValueError):
+        raise CommandError("ERR value is not a valid float") from None
+    if number.is_nan() or abs(number.adjusted()) > _FLOAT_CHARS_MAX:
+        raise CommandError("ERR value is not a valid float")
+    return number

@@ -1,0 +1,88 @@
+"""What all collections in rows have in common: an id, a length, and rows below the id."""
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import ClassVar, Final
+
+from cluster.redis.core.commands.cell import TOO_LARGE, CommandError
+from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.rows import Rows
+
+DELETED_AT_ONCE: Final = 16
+"""A deleted collection leaves its rows as garbage if it has more, or the transaction is long."""
+_EMPTY: Final = bytes(layout.CONTENT.size)
+
+
+class RowCollection:
+    """The members of one key. It changes their rows at once, and the key's row is written later.
+
+    Args:
+        rows: of the database.
+        value_max: most bytes of an element, field, value or member.
+        content: from the row of the key; by default the collection is new.
+    """
+
+    letter: ClassVar[bytes]
+    type_name: ClassVar[str]
+
+    def __init__(self, rows: Rows, value_max: int, content: bytes = _EMPTY) -> None:
+        self._rows: Final = rows
+        self._value_max: Final = value_max
+        numbers: tuple[int, int, int, int] = layout.CONTENT.unpack(content)
+        self._id, self._length, self._low, self._high = numbers
+        self._prefix = layout.MEMBER + layout.number_bytes(self._id)
+        """No rows have the id 0, which a collection has until its first member comes."""
+
+    def __len__(self) -> int:
+        return self._length
+
+    @property
+    def exists(self) -> bool:
+        """Whether its key exists."""
+        return self._length > 0
+
+    def content(self) -> bytes:
+        """What the row of the key holds."""
+        return layout.CONTENT.pack(self._id, self._length, self._low, self._high)
+
+    def drop(self) -> None:
+        """Delete the rows of the members, now or later."""
+        if self._length > (0 if self._rows.is_held else DELETED_AT_ONCE):
+            self._rows.put(layout.GARBAGE + layout.number_bytes(self._id), b"")
+        elif self._length:
+            layout.delete_all(self._rows, layout.below(self._rows, self._prefix))
+
+    def duplicate(self) -> "RowCollection":
+        """A collection with the same members in rows of its own."""
+        other = type(self)(self._rows, self._value_max, bytes(8) + self.content()[8:])
+        for key, value in list(layout.below(self._rows, self._prefix)):
+            other._put(key[len(self._prefix) :], value)  # noqa: SLF001 - of the same class
+        return other
+
+    def size_bytes(self, samples: int) -> int:
+        """Estimate the bytes of the members from some of them, or from all if that is 0."""
+        found = islice(layout.below(self._rows, self._prefix), samples or None)
+        sizes = [len(key) + len(value) for key, value in found]
+        return sum(sizes) * self._length // max(1, len(sizes))
+
+    def _check(self, *texts: bytes) -> None:
+        if max(map(len, texts)) > self._value_max:
+            raise CommandError(TOO_LARGE)
+
+    def create(self) -> None:
+        """Give it an id, unless it has one."""
+        if not self._id:
+            self._id = layout.add(self._rows, layout.LAST_ID, 1)
+            self._prefix = layout.MEMBER + layout.number_bytes(self._id)
+
+    def _put(self, member: bytes, value: bytes) -> None:
+        self.create()
+        self._rows.put(self._prefix + member, value)
+
+    def _scan(
+        self, start: bytes, stop: bytes, *, is_reversed: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """The rows of the members from `start` on and before `stop`."""
+        if not self._length or start >= stop:
+            return iter(())
+        return self._rows.scan(self._prefix + start, self._prefix + stop, reverse=is_reversed)

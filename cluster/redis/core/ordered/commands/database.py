@@ -1,0 +1,161 @@
+"""Executes commands on the rows of an ordered database."""
+
+from collections.abc import Mapping, Sequence
+from itertools import islice
+from math import inf
+from typing import Final
+
+from cluster.redis.core.commands.answers import OK, Answer
+from cluster.redis.core.commands.cell import CommandError
+from cluster.redis.core.commands.hashes import pairs_of
+from cluster.redis.core.commands.table import COMMANDS, Join, RedisCommand, Trait
+from cluster.redis.core.ordered.commands import (  # noqa: F401 - they add their commands to `ON_ROWS`
+    all_keys,
+    blocking,
+    combinations,
+    groups,
+    layout,
+    moves,
+    stream_reports,
+    streams,
+)
+from cluster.redis.core.ordered.commands.elements import RowList
+from cluster.redis.core.ordered.commands.entries import RowStream
+from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows
+from cluster.redis.core.ordered.commands.members import RowSortedSet
+from cluster.redis.core.ordered.rows import Rows
+
+KEY_ROWS: Final = 3
+"""The least rows that are written for a new key that expires."""
+DUE_MAX: Final = 10_000
+"""So many expired keys are deleted in the order of their rows, so that neighbours share pages."""
+
+_SEARCHES: Final = "keys", "scan", "lpos", "linsert"
+_UNBUDGETED: Final = frozenset(
+    name
+    for name, each in COMMANDS.items()
+    if name in _SEARCHES
+    or Trait.CONSUMES in each.traits
+    or (each.is_write and "denyoom" not in each.flags)
+)
+"""Commands that keep little of what they read, or that have to work when memory is short."""
+
+
+@ON_ROWS.executes("mget")
+def _mget(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    cells = map(keys.cell, arguments)
+    return [cell.text() if cell.type_name() == "string" else None for cell in cells]
+
+
+@ON_ROWS.executes("mset")
+def _mset(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    for key, value in pairs_of(arguments, "mset"):
+        keys.cell(key).replace(value)
+    return OK
+
+
+_POPPED: Final[Mapping[tuple[str, str], type]] = {
+    ("list", "list"): RowList,
+    ("sorted-set", "zset"): RowSortedSet,
+    ("stream", "stream"): RowStream,
+}
+"""What blocking pops take from, by their group and its type."""
+
+
+def runs(command: RedisCommand) -> bool:
+    """Whether `Database.call` executes a command: all that concern the keys of one database."""
+    return command.function is not None or command.name in ON_ROWS
+
+
+class Database:
+    """One transaction's view of a database. It keeps nothing but what is in the rows.
+
+    The errors of `Rows` pass through all methods. The transaction has to be undone then.
+
+    Args:
+        rows: of the database.
+        wall_ms: the wall clock.
+        value_max: most bytes of a text, an element, a field, a member or an entry.
+        seed: of random choices.
+        key_prefixes: if there are any, KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB see only the keys
+            that begin with one.
+
+    Attributes:
+        changed: the keys that were written, deleted or found expired.
+        stirred: further keys whose readers have to be woken.
+        bytes_max: what the budget allows a command to read and write; the caller sets it.
+    """
+
+    def __init__(
+        self,
+        rows: Rows,
+        wall_ms: int,
+        value_max: int,
+        seed: int,
+        key_prefixes: Sequence[bytes] = (),
+    ) -> None:
+        self._rows: Final = rows
+        self._keys: Final = KeyRows(rows, wall_ms, value_max, seed, tuple(key_prefixes))
+        self.changed: Final = self._keys.changed
+        self.stirred: Final = self._keys.stirred
+        self.bytes_max = inf
+
+    def call(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
+        """Execute a command whose arity is right; none waits.
+
+        One that fails answers a `Problem`, and changes nothing but that expired keys are deleted.
+        """
+        keys = self._keys
+        mark, count = self._rows.mark(), len(self.changed)
+        keys.expired.clear()
+        self._rows.begin_command(inf if command.name in _UNBUDGETED else self.bytes_max)
+        try:
+            return self._execute(command, words)
+        except CommandError as error:
+            self._rows.undo(mark)
+            while len(self.changed) > count:
+                self.changed.popitem()
+            for key in keys.expired.copy():  # the error may tell that they are gone
+                keys.cell(key)
+            return error.problem
+
+    def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
+        keys = self._keys
+        if "blocking" in command.flags and command.is_write:
+            blocking.wait_of(command, words)  # checks the timeout
+        if own := ON_ROWS.get(command.name):
+            return own(keys, words[1:])
+        assert command.function is not None, "see `runs`"
+        if command.join is Join.SUM:
+            return sum(command.function(keys.cell(key), ()) == 1 for key in words[1:])
+        return command.function(keys.cell(words[1]), words[2:])
+
+    def length(self, key: bytes, group: str) -> int:
+        """How many members the blocking pops of a group could take from a key."""
+        cell = self._keys.cell(key)
+        kind = _POPPED.get((group, cell.type_name()))
+        return 0 if kind is None else len(cell.collection(kind))
+
+    def upkeep(self, rows_max: int, due: list[bytes]) -> bool:
+        """Delete so many rows of expired keys, and of garbage; returns whether more is due.
+
+        The caller keeps `due` from one step to the next.
+        """
+        rows, left, count = self._rows, rows_max, -(-rows_max // KEY_ROWS)
+        due += [] if due else sorted(self._keys.due(DUE_MAX))
+        self._keys.expire(due[:count])
+        for key, _ in list(islice(layout.below(rows, layout.GARBAGE), left)):
+            members = layout.below(rows, layout.MEMBER + key[len(layout.GARBAGE) :])
+            left -= layout.delete_all(rows, islice(members, left))
+            if not left:
+                break
+            rows.delete(key)
+            left -= 1
+        del due[:count]
+        return bool(due) or any(layout.below(rows, layout.GARBAGE))
+
+    def next_expiry_ms(self) -> int:
+        """When the next key expires; 0 if none does."""
+        for key, _ in layout.below(self._rows, layout.EXPIRY):
+            return int.from_bytes(key[len(layout.EXPIRY) : -layout.DIGEST_BYTES])
+        return 0

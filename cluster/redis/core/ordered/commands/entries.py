@@ -1,0 +1,130 @@
+"""A stream in rows."""
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from cluster.redis.core.commands.cell import CommandError
+from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.commands.collection import RowCollection
+from cluster.redis.core.ordered.commands.stream_notes import (
+    ID_BYTES,
+    ID_MAX,
+    SEQUENCES,
+    UNKNOWN,
+    Note,
+    PendingEntry,
+    StreamConsumer,
+    StreamNotes,
+    StreamPast,
+)
+
+
+class RowStream(RowCollection):
+    """Entries by their ids."""
+
+    letter = b"x"
+    type_name = "stream"
+
+    @property
+    def exists(self) -> bool:
+        """A stream outlives its entries, so that ids are not used again."""
+        return self._id > 0
+
+    @property
+    def notes(self) -> StreamNotes:
+        """Its groups, and all else beside its entries."""
+        return StreamNotes(self._rows, self._value_max, self._id)
+
+    @property
+    def last_id(self) -> int:
+        """The highest id that an entry has ever had."""
+        return self._low * SEQUENCES + self._high
+
+    def append(self, entry_id: int, words: Sequence[bytes]) -> None:
+        """Add an entry, with an id above the last one."""
+        self._check(b"".join(words))
+        self._put(entry_id.to_bytes(ID_BYTES), b"".join(map(layout.sized, words)))
+        self._low, self._high = divmod(entry_id, SEQUENCES)
+        self._length += 1
+
+    def between(
+        self, first: int, last: int, *, is_reversed: bool = False
+    ) -> Iterator[tuple[int, list[bytes]]]:
+        """The entries from one id to another, with their fields and values."""
+        for key, row in self._within(first, last, is_reversed=is_reversed):
+            yield int.from_bytes(key[-ID_BYTES:]), words_in(row)
+
+    def entry(self, entry_id: int) -> list[bytes]:
+        """The fields and values of an entry; empty if it is absent."""
+        return words_in(self._rows.get(self._prefix + entry_id.to_bytes(ID_BYTES)) or b"")
+
+    def first_id(self) -> int:
+        """The id of the oldest entry; 0 if there is none."""
+        return next((entry_id for entry_id, _ in self.between(0, ID_MAX)), 0)
+
+    def rank(self, entry_id: int, past: StreamPast) -> int:
+        """How many entries were ever added up to an id. That is only known at the two ends."""
+        if entry_id == self.last_id:
+            return past.removed + len(self)
+        return past.removed + 1 if past.deleted_id < entry_id == self.first_id() else UNKNOWN
+
+    def remove(self, first: int, last: int, count: int) -> int:
+        """Remove up to `count` entries from one id to another; returns how many.
+
+        Trimming begins at 0. Any other removal may leave a gap.
+        """
+        if removed := layout.delete_all(self._rows, islice(self._within(first, last), count)):
+            self._length -= removed
+            past = self.notes.past()
+            self.notes.put(StreamPast(0, past.removed + removed, max(past.deleted_id, first)))
+        return removed
+
+    def drop(self) -> None:
+        """Delete the rows of entries and notes, now or later."""
+        super().drop()
+        self.notes.drop()
+
+    def duplicate(self) -> RowCollection:
+        """A stream with the same entries and notes."""
+        other = super().duplicate()
+        assert isinstance(other, RowStream)
+        for note in (self.notes.past(), *self.notes.on_groups()):
+            other.restore(note)
+        return other
+
+    def count_notes(self) -> int:
+        """How many notes a backup has: none if release 0.2.0 could have made this stream."""
+        notes = self.notes
+        count = len(notes.groups()) + notes.consumer_count() + notes.pending_count()
+        return count + 1 if count or (self.exists and not self.last_id) else 0
+
+    def restore(self, note: Note) -> None:
+        """Add a note; raises `CommandError` if it does not fit to those before it."""
+        self.create()
+        match note:
+            case StreamPast(last_id, removed) if 0 <= removed < SEQUENCES // 4:
+                self._low, self._high = divmod(max(self.last_id, last_id), SEQUENCES)
+            case StreamPast():
+                raise CommandError("ERR the number of removed entries is out of range")
+            case StreamConsumer(group) if not self.notes.group(group):
+                raise CommandError("NOGROUP a consumer comes after its group")
+            case PendingEntry(group, consumer) if not self.notes.has_consumer(group, consumer):
+                raise CommandError("NOGROUP a pending entry comes after its consumer")
+        self.notes.put(note)
+
+    def _within(
+        self, first: int, last: int, *, is_reversed: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        if first > last:
+            return iter(())
+        start, stop = first.to_bytes(ID_BYTES), last.to_bytes(ID_BYTES) + b"\0"
+        return self._scan(start, stop, is_reversed=is_reversed)
+
+
+def words_in(row: bytes) -> list[bytes]:
+    """The fields and values in the row of an entry."""
+    words, at = list[bytes](), 0
+    while at < len(row):
+        word, at = layout.sized_at(row, at)
+        words.append(word)
+    return words

@@ -1,0 +1,275 @@
+"""The keys of a database, and one of them as the `Value` of `redis.core.commands.interface`."""
+
+import random
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property
+from itertools import islice, takewhile
+from typing import Any, Final, TypeAlias, TypeVar
+
+import attrs
+from sortedcontainers import SortedSet as SortedNames
+
+from cluster.core.values import KEY_BYTES_MAX
+from cluster.redis.core.commands.answers import Answer, Problem
+from cluster.redis.core.commands.cell import TOO_LONG, WRONG_TYPE, CommandError
+from cluster.redis.core.commands.packed import Hash, List, Set, SortedSet
+from cluster.redis.core.commands.table import CommandFunctions
+from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.commands.collection import RowCollection
+from cluster.redis.core.ordered.commands.elements import RowList
+from cluster.redis.core.ordered.commands.entries import RowStream
+from cluster.redis.core.ordered.commands.layout import EXPIRY, HEAD, KEY, TEXT, number_bytes
+from cluster.redis.core.ordered.commands.members import RowHash, RowSet, RowSortedSet
+from cluster.redis.core.ordered.rows import Rows
+
+NAMES_MIN: Final = 100
+NAMES_MAX: Final = 1_000_000
+"""Databases with so many keys get an index of their names, once KEYS asks for a prefix."""
+
+_C = TypeVar("_C", bound=RowCollection)
+_IN_ROWS: Final[Mapping[type, type[RowCollection]]] = {
+    List: RowList,
+    Hash: RowHash,
+    Set: RowSet,
+    SortedSet: RowSortedSet,
+}
+_KINDS: Final[Sequence[type[RowCollection]]] = (*_IN_ROWS.values(), RowStream)
+_BY_LETTER: Final = {each.letter: each for each in _KINDS}
+_SHORT: Final = b"s"
+_LONG: Final = b"t"
+_ABSENT: Final = b""
+
+
+@attrs.define(slots=False)
+class KeyRows:
+    """The keys of a database at one moment.
+
+    Attributes:
+        rows: hold them.
+        wall_ms: the wall clock.
+        value_max: most bytes of a text or a member.
+        seed: of random choices.
+        prefixes: if there are any, commands on all keys see only those that begin with one.
+        changed: the keys that were written or deleted.
+        expired: those that were deleted because their time had come.
+        stirred: streams whose groups have changed. That concerns their readers, but not WATCH.
+    """
+
+    rows: Rows
+    wall_ms: int
+    value_max: int
+    seed: int
+    prefixes: tuple[bytes, ...]
+    changed: dict[bytes, None] = attrs.Factory(dict)
+    expired: list[bytes] = attrs.Factory(list)
+    stirred: list[bytes] = attrs.Factory(list)
+
+    @cached_property
+    def rng(self) -> random.Random:
+        """The random numbers of all commands."""
+        return random.Random(f"{self.wall_ms} {self.seed}")  # noqa: S311 - no secret
+
+    def cell(self, key: bytes) -> "RowCell":
+        """Read a key. Only the cell that was read last may change it."""
+        digest = layout.digest_of(key)
+        return self._unless_expired(RowCell(self, key, digest, self.rows.get(KEY + digest)))
+
+    def cell_in(self, row: bytes) -> "RowCell":
+        """The key that has this row. This may write, so a scan has to end first."""
+        key = key_in(row)
+        self.rows.spend(1)
+        return self._unless_expired(RowCell(self, key, layout.digest_of(key), row))
+
+    def candidates(self, prefix: bytes) -> Iterable[bytes]:
+        """The rows of all keys that begin with a prefix, and maybe of others.
+
+        The index is only in memory. Deleted keys stay in it, since a delete may be undone.
+        """
+        rows = self.rows
+        every = (row for _, row in layout.below(rows, KEY))
+        if not prefix or not NAMES_MIN <= layout.counter(rows, layout.KEY_COUNT) < NAMES_MAX:
+            return every
+        if rows.names is None:
+            names = SortedNames(self.changed)
+            for row in every:
+                names.add(key_in(row))
+            rows.names = names
+        found = takewhile(lambda name: name.startswith(prefix), rows.names.irange(prefix))
+        return filter(None, rows.get_many(KEY + layout.digest_of(name) for name in found))
+
+    def due(self, count: int) -> list[bytes]:
+        """The digests of up to this many keys that have expired."""
+        due = self.rows.scan(EXPIRY, EXPIRY + number_bytes(self.wall_ms + 1))
+        return [key[-layout.DIGEST_BYTES :] for key, _ in islice(due, count)]
+
+    def expire(self, digests: Sequence[bytes]) -> None:
+        """Delete those of some keys that have expired."""
+        for row in filter(None, self.rows.get_many(KEY + digest for digest in digests)):
+            self.cell_in(row)
+
+    def _unless_expired(self, cell: "RowCell") -> "RowCell":
+        """Delete a key whose time has come, so that no slower clock brings it back."""
+        if 0 < cell.expiry_ms <= self.wall_ms:
+            self.expired.append(cell.key)
+            cell.end()
+        return cell
+
+
+def key_in(row: bytes) -> bytes:
+    """The key that has this row."""
+    return row[HEAD.size : HEAD.size + HEAD.unpack_from(row)[-1]]
+
+
+class RowCell:
+    """One key. Each change is written to the rows at once; see `KeyCell` for the methods."""
+
+    def __init__(self, keys: KeyRows, key: bytes, digest: bytes, row: bytes | None) -> None:
+        self.key: Final = key
+        self.wall_ms, self.value_max, self.handled = keys.wall_ms, keys.value_max, 0
+        self._keys: Final = keys
+        self._rows: Final = keys.rows
+        self._digest: Final = digest
+        self._letter: bytes = _ABSENT
+        self._content, self.expiry_ms = b"", 0
+        self._collection: RowCollection | None = None
+        if row is not None:
+            self._letter, self.expiry_ms, _ = HEAD.unpack_from(row)
+            self._content = row[HEAD.size + len(key) :]
+            if kind := _BY_LETTER.get(self._letter):
+                self._collection = kind(self._rows, self.value_max, self._content)
+
+    @property
+    def rng(self) -> random.Random:
+        """Random numbers."""
+        return self._keys.rng
+
+    @property
+    def is_absent(self) -> bool:
+        """Whether there is no value."""
+        return self._letter == _ABSENT
+
+    def type_name(self) -> str:
+        """The answer to TYPE."""
+        if self._collection is not None:
+            return self._collection.type_name
+        return "none" if self.is_absent else "string"
+
+    def size_bytes(self, samples: int) -> int:
+        """About how many bytes its rows have."""
+        own = len(KEY + self._digest) + HEAD.size + len(self.key)
+        if self._collection is None:
+            return own + len(self.text() or b"")
+        return own + len(self._content) + self._collection.size_bytes(samples)
+
+    def text(self) -> bytes | None:
+        """The value as text."""
+        if self._collection is not None:
+            raise CommandError(WRONG_TYPE)
+        if self._letter == _LONG:
+            return self._rows.get(TEXT + self._digest)
+        return None if self.is_absent else self._content
+
+    def put(self, text: bytes) -> None:
+        """Replace a text, and keep the expiry."""
+        self.replace(text, self.expiry_ms)
+
+    def put_integer(self, number: int) -> None:
+        """Replace a text by an integer, and keep the expiry."""
+        self.put(b"%d" % number)
+
+    def replace(self, text: bytes, expiry_ms: int = 0) -> None:
+        """Replace a value of any type, and its expiry."""
+        if len(text) > self.value_max:
+            raise CommandError(TOO_LONG)
+        self._drop()
+        if len(text) > layout.SHORT_BYTES:
+            self._rows.put(TEXT + self._digest, text)
+            self._write(_LONG, b"", expiry_ms)
+        else:
+            self._write(_SHORT, text, expiry_ms)
+
+    def members(self, kind: type) -> Any:
+        """The collection, given the class that it has in ordinary databases."""
+        return self.collection(_IN_ROWS[kind])
+
+    def collection(self, kind: type[_C]) -> _C:
+        """The collection that the key holds; a new one if it is absent.
+
+        Raises:
+            CommandError: it holds another type of value.
+        """
+        if self.is_absent:
+            return kind(self._rows, self.value_max)
+        if not isinstance(self._collection, kind):
+            raise CommandError(WRONG_TYPE)
+        return self._collection
+
+    def keep(self, collection: RowCollection) -> None:
+        """Store the collection after a change."""
+        self._collection = collection
+        if collection.exists:
+            self._write(collection.letter, collection.content(), self.expiry_ms)
+        else:
+            self.end()
+
+    def end(self) -> None:
+        """Delete the key."""
+        if not self.is_absent:
+            self._drop()
+            self._write(_ABSENT, b"", 0)
+
+    def expire_at(self, expiry_ms: int) -> None:
+        """Set when the key expires."""
+        self._write(self._letter, self._content, expiry_ms)
+
+    def give(self, other: "RowCell", *, is_copy: bool) -> None:
+        """Move or copy value and expiry to another key. A move touches no members."""
+        collection = self._collection
+        if collection is None:
+            other.replace(self.text() or b"", self.expiry_ms)
+        else:
+            other.end()
+            other.keep(collection.duplicate() if is_copy else collection)
+            other.expire_at(self.expiry_ms)
+        if not is_copy:
+            self._collection = None
+            self.end()
+
+    def _drop(self) -> None:
+        """Delete the rows that the value has apart from that of the key."""
+        if self._collection is not None:
+            self._collection.drop()
+            self._collection = None
+        elif self._letter == _LONG:
+            self._rows.delete(TEXT + self._digest)
+
+    def _write(self, letter: bytes, content: bytes, expiry_ms: int) -> None:
+        """Write the row of the key, and keep the number of keys and the index by expiry right."""
+        rows, key, digest = self._rows, self.key, self._digest
+        if len(key) > KEY_BYTES_MAX:
+            text = f"ERR a key has at most {KEY_BYTES_MAX} bytes here, not {len(key)}"
+            raise CommandError(Problem(text, is_limit=True))
+        if letter == _ABSENT:
+            rows.delete(KEY + digest)
+        else:
+            rows.put(KEY + digest, HEAD.pack(letter, expiry_ms, len(key)) + key + content)
+        if self.is_absent != (letter == _ABSENT):
+            count = layout.add(rows, layout.KEY_COUNT, 1 if self.is_absent else -1)
+            if rows.names is not None:
+                rows.names.add(key)
+                if len(rows.names) > min(2 * count + NAMES_MIN, NAMES_MAX):
+                    rows.names = None
+        if self.expiry_ms and self.expiry_ms != expiry_ms:
+            rows.delete(EXPIRY + number_bytes(self.expiry_ms) + digest)
+        if expiry_ms and self.expiry_ms != expiry_ms:
+            rows.put(EXPIRY + number_bytes(expiry_ms) + digest, b"")
+        self._letter, self._content, self.expiry_ms = letter, content, expiry_ms
+        self._keys.changed[key] = None
+        if 0 < expiry_ms <= self.wall_ms:
+            self.end()
+
+
+KeysFunction: TypeAlias = Callable[[KeyRows, Sequence[bytes]], Answer]
+"""Executes a command, given its arguments."""
+ON_ROWS: Final = CommandFunctions[KeysFunction]()
+"""The commands that are more here than the `function` of their row on each key."""

@@ -1,0 +1,162 @@
+"""How keys lie in rows. This is a stored format: later releases have to read it.
+
+Numbers are unsigned and big-endian, and have 8 bytes unless another size is given. A digest is
+BLAKE2b of 16 bytes. It keeps row keys short, and gives names the order in which scans go.
+
+| row key | value |
+|---|---|
+| `k`, digest of the key | type (1), expiry or 0, length of the key (2), key, content |
+| `t`, digest of the key | a text of more than `SHORT_BYTES` |
+| `e`, expiry, digest of the key | empty |
+| `n` | number of keys; absent if there is none |
+| `i` | the id that the last new collection got |
+| `m`, id, member | see below |
+| `g`, id | empty: the collection was deleted, and the rows of its members are garbage |
+
+The types are `s` (a text, which is the content), `t` (a long text, without content), and the
+collections `l` (list), `h` (hash), `u` (set), `z` (sorted set) and `x` (stream). The content of a
+collection is its id, its length, and two numbers that are 0 unless they are named here:
+
+| type | member | value | the two numbers |
+|---|---|---|---|
+| `l` | position | element | the positions are from the first on, and before the second |
+| `h` | `n`, digest of the field | length of the field (4), field, value | |
+| `u` | `n`, digest of the member | length of the member (4), member | |
+| `z` | `n`, digest of the member | length of the member (4), member, score (a double) | |
+| `z` | `s`, sortable score, short name | empty | |
+| `x` | the two parts of the entry's id | each field and value after its length (4) | the last id |
+
+A list begins at position 2^63, and has gaps where elements were removed. A sortable score is the
+double with its sign bit inverted, or all bits if it is negative; -0 is 0. A short name is the
+member, or its first `SHORT_BYTES` and its digest if it has at least that many.
+
+The notes of a stream (`stream_notes`) lie as members below its id plus `NOTES`, where release 0.2.0
+does not look. Groups and consumers stand for the digests of their names:
+
+| member | value |
+|---|---|
+| `c`; `g`, group; `n`, group, consumer; `p`, group, entry's id | a note, as a packed list |
+| `q`, group, consumer, entry's id | empty: the entry is pending at that consumer |
+| `r`, group, consumer | the number of these |
+"""
+
+import struct
+from collections.abc import Iterable, Iterator
+from hashlib import blake2b
+from typing import Final
+
+from cluster.redis.core.ordered.rows import Rows
+
+KEY: Final = b"k"
+TEXT: Final = b"t"
+EXPIRY: Final = b"e"
+KEY_COUNT: Final = b"n"
+LAST_ID: Final = b"i"
+MEMBER: Final = b"m"
+GARBAGE: Final = b"g"
+BY_NAME: Final = b"n"
+BY_SCORE: Final = b"s"
+NOTES: Final = 1 << 63
+
+SHORT_BYTES: Final = 256
+DIGEST_BYTES: Final = 16
+CURSOR_BYTES: Final = 6
+"""A cursor is the beginning of a digest. Lua and JavaScript have exact integers up to 2^53."""
+HEAD: Final = struct.Struct(">cQH")
+CONTENT: Final = struct.Struct(">QQQQ")
+DOUBLE: Final = struct.Struct(">d")
+
+_LENGTH_BYTES: Final = 4
+_SIGN: Final = 1 << 63
+_ALL_BITS: Final = (1 << 64) - 1
+
+
+def digest_of(name: bytes) -> bytes:
+    """What stands for a name in a row key."""
+    return blake2b(name, digest_size=DIGEST_BYTES).digest()
+
+
+def number_bytes(number: int) -> bytes:
+    """A number as rows have it."""
+    return number.to_bytes(8)
+
+
+def sized(text: bytes) -> bytes:
+    """A text after its length."""
+    return len(text).to_bytes(_LENGTH_BYTES) + text
+
+
+def sized_at(data: bytes, at: int = 0) -> tuple[bytes, int]:
+    """Read what `sized` has written; returns the position after it, too."""
+    start = at + _LENGTH_BYTES
+    end = start + int.from_bytes(data[at:start])
+    return data[start:end], end
+
+
+def sortable(score: float) -> bytes:
+    """Bytes that have the order of the scores."""
+    bits = int.from_bytes(DOUBLE.pack(score + 0.0))
+    return number_bytes(bits ^ (_ALL_BITS if bits & _SIGN else _SIGN))
+
+
+def score_of(data: bytes) -> float:
+    """Read what `sortable` has written."""
+    bits = int.from_bytes(data)
+    return float(DOUBLE.unpack(number_bytes(bits ^ (_SIGN if bits & _SIGN else _ALL_BITS)))[0])
+
+
+def after(prefix: bytes) -> bytes:
+    """The first row key after all that begin with a prefix."""
+    kept = prefix.rstrip(b"\xff")
+    return kept[:-1] + bytes((kept[-1] + 1,))
+
+
+def below(rows: Rows, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """The rows whose keys begin with a prefix."""
+    return rows.scan(prefix, after(prefix))
+
+
+def page_of(rows: Rows, prefix: bytes, cursor: int, count: int) -> tuple[int, list[bytes]]:
+    """The next cursor, or 0, and the values of some rows whose keys are a prefix and a digest.
+
+    Rows with the same cursor are in the same page, so a scan has each row once at most.
+    """
+    values, last = list[bytes](), b""
+    if cursor < 1 << 8 * CURSOR_BYTES:
+        for key, value in rows.scan(prefix + cursor.to_bytes(CURSOR_BYTES), after(prefix)):
+            place = key[len(prefix) : len(prefix) + CURSOR_BYTES]
+            if len(values) >= count and place != last:
+                return int.from_bytes(place), values
+            values.append(value)
+            last = place
+    return 0, values
+
+
+def around(rows: Rows, prefix: bytes, digest: bytes) -> Iterator[bytes]:
+    """The values of all rows with a prefix: those from a digest on, then those before it."""
+    for start, stop in ((prefix + digest, after(prefix)), (prefix, prefix + digest)):
+        for _, value in rows.scan(start, stop):
+            yield value
+
+
+def counter(rows: Rows, key: bytes) -> int:
+    """The number in a row; 0 if it is absent."""
+    return int.from_bytes(rows.get(key) or b"")
+
+
+def add(rows: Rows, key: bytes, amount: int) -> int:
+    """Add to the number in a row; returns the sum."""
+    total = counter(rows, key) + amount
+    if total:
+        rows.put(key, number_bytes(total))
+    else:
+        rows.delete(key)
+    return total
+
+
+def delete_all(rows: Rows, found: Iterable[tuple[bytes, bytes]]) -> int:
+    """Delete the rows that a scan finds; returns how many."""
+    keys = [key for key, _ in found]
+    for key in keys:
+        rows.delete(key)
+    return len(keys)

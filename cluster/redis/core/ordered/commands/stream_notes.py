@@ -1,0 +1,257 @@
+"""What a stream has beside its entries: **notes** on removals, groups, consumers and deliveries.
+
+A note is a list of words: its kind, and then its fields in their order. Rows and backups hold these
+words, so later releases have to read them. `layout` has the row keys.
+"""
+
+import re
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any, Final, TypeAlias
+
+import attrs
+
+from cluster.redis.core.commands.cell import SYNTAX, TOO_LARGE, CommandError, integer
+from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.commands.collection import DELETED_AT_ONCE
+from cluster.redis.core.ordered.commands.layout import digest_of
+from cluster.redis.core.ordered.packing import packed, unpacked
+from cluster.redis.core.ordered.rows import Rows
+
+SEQUENCES: Final = 1 << 64
+"""The id of an entry is one number here: milliseconds * `SEQUENCES` + sequence."""
+ID_MAX: Final = SEQUENCES**2 - 1
+ID_BYTES: Final = 16
+ID: Final = re.compile(rb"([0-9]{1,20})(?:-([0-9]{1,20}))?")
+UNKNOWN: Final = -1
+
+
+def id_in(text: bytes, sequence: int = 0) -> int:
+    """Read an id; `sequence` stands in for a second part that is left out."""
+    found = ID.fullmatch(text)
+    ms, sequence = (int(found[1]), int(found[2] or sequence)) if found else (SEQUENCES, 0)
+    if max(ms, sequence) >= SEQUENCES:
+        raise CommandError("ERR Invalid stream ID specified as stream command argument")
+    return ms * SEQUENCES + sequence
+
+
+def id_text(entry_id: int) -> bytes:
+    """Write an id."""
+    return b"%d-%d" % divmod(entry_id, SEQUENCES)
+
+
+@attrs.define
+class StreamPast:
+    """How many entries were removed, and the highest one by XDEL. Only backups use `last_id`."""
+
+    last_id: int = 0
+    removed: int = 0
+    deleted_id: int = 0
+
+
+@attrs.define
+class StreamGroup:
+    """A consumer group: its last delivered entry, and how many were ever added up to that."""
+
+    name: bytes
+    last_id: int
+    read: int = UNKNOWN
+
+
+@attrs.define
+class StreamConsumer:
+    """A consumer: when it has last asked for entries, and when it has last got one."""
+
+    group: bytes
+    name: bytes
+    seen_ms: int
+    active_ms: int = UNKNOWN
+
+
+@attrs.define
+class PendingEntry:
+    """An entry that is not acknowledged: to whom, when and how often it was delivered."""
+
+    group: bytes
+    consumer: bytes
+    entry_id: int
+    at_ms: int
+    count: int = 1
+
+
+Note: TypeAlias = StreamPast | StreamGroup | StreamConsumer | PendingEntry
+KINDS: Final[dict[bytes, type[Note]]] = {
+    b"stream": StreamPast,
+    b"group": StreamGroup,
+    b"consumer": StreamConsumer,
+    b"pending": PendingEntry,
+}
+_WORDS: Final = {kind: word for word, kind in KINDS.items()}
+_PAST, _GROUP, _CONSUMER, _PENDING, _OWNED, _COUNT = b"c", b"g", b"n", b"p", b"q", b"r"
+
+
+def note_in(words: Sequence[bytes]) -> Any:
+    """Read a note; raises `CommandError` if these words are none."""
+    kind = KINDS.get(words[0])
+    if kind is None or len(words) != 1 + len(attrs.fields(kind)):
+        raise CommandError(SYNTAX)
+    values: list[Any] = [
+        word if field.type is bytes else (id_in if field.name.endswith("id") else integer)(word)
+        for field, word in zip(attrs.fields(kind), words[1:], strict=True)
+    ]
+    return kind(*values)
+
+
+def words_of(note: Note) -> list[bytes]:
+    """Write a note."""
+    return [_WORDS[type(note)]] + [
+        each if isinstance(each, bytes) else id_text(each) if name.endswith("id") else b"%d" % each
+        for name, each in attrs.asdict(note, recurse=False).items()
+    ]
+
+
+class StreamNotes:
+    """The notes of the stream that has a collection's id. None is larger than `value_max`."""
+
+    def __init__(self, rows: Rows, value_max: int, collection_id: int) -> None:
+        self._rows: Final = rows
+        self._value_max: Final = value_max
+        self._id: Final = layout.number_bytes(collection_id + layout.NOTES)
+        self._prefix: Final = layout.MEMBER + self._id
+
+    def _key(self, letter: bytes, *names: bytes, entry_id: int | None = None) -> bytes:
+        end = b"" if entry_id is None else entry_id.to_bytes(ID_BYTES)
+        return b"".join((self._prefix, letter, *map(digest_of, names), end))
+
+    def _get(self, key: bytes) -> Any:
+        row = self._rows.get(key)
+        return None if row is None else note_in(unpacked(row))
+
+    def _present(self, key: bytes, row: bytes) -> Any:
+        """Read a note, with the visits that its row lacks."""
+        note = note_in(unpacked(row))
+        if isinstance(note, StreamConsumer):
+            note.seen_ms = max(note.seen_ms, self._rows.visits.last_ms(key))
+        return note
+
+    def _by_name(self, prefix: bytes) -> list[Any]:
+        found = (self._present(key, row) for key, row in layout.below(self._rows, prefix))
+        return sorted(found, key=lambda each: each.name)
+
+    def past(self) -> StreamPast:
+        """The note on removed entries."""
+        return self._get(self._key(_PAST)) or StreamPast()
+
+    def group(self, name: bytes) -> StreamGroup | None:
+        """A group, if it exists."""
+        return self._get(self._key(_GROUP, name)) or None
+
+    def groups(self) -> list[StreamGroup]:
+        """All groups, in the order of their names."""
+        return self._by_name(self._key(_GROUP))
+
+    def has_consumer(self, group: bytes, name: bytes) -> bool:
+        """Whether a consumer exists."""
+        return self._rows.get(self._key(_CONSUMER, group, name)) is not None
+
+    def consumers(self, group: bytes) -> list[StreamConsumer]:
+        """The consumers of a group, in the order of their names."""
+        return self._by_name(self._key(_CONSUMER, group))
+
+    def consumer_count(self, *group: bytes) -> int:
+        """How many consumers a group has, or all groups."""
+        prefix = self._key(_CONSUMER, *group)
+        return self._rows.count(prefix, layout.after(prefix))
+
+    def add_consumer(self, group: bytes, name: bytes, wall_ms: int) -> bool:
+        """Create a consumer unless it exists; returns whether it is new."""
+        is_new = not self.has_consumer(group, name)
+        if is_new:
+            self.put(StreamConsumer(group, name, wall_ms))
+        return is_new
+
+    def note_visit(self, group: bytes, name: bytes, wall_ms: int) -> None:
+        """Note that a consumer has asked for entries in vain. Only a new one changes a row."""
+        if not self.add_consumer(group, name, wall_ms):
+            self._rows.visits.note(self._key(_CONSUMER, group, name), wall_ms)
+
+    def pending_counts(self, group: bytes) -> dict[bytes, int]:
+        """How many entries are pending at each consumer that has any, by its name."""
+        consumers = self._key(_CONSUMER, group)
+        return {
+            self._get(consumers + key[-layout.DIGEST_BYTES :]).name: int.from_bytes(count)
+            for key, count in layout.below(self._rows, self._key(_COUNT, group))
+        }
+
+    def pending_count(self, *owner: bytes) -> int:
+        """How many entries are pending: in all, in a group, or at one of its consumers."""
+        counts = layout.below(self._rows, self._key(_COUNT, *owner))
+        return sum(int.from_bytes(count) for _, count in counts)
+
+    def pending_at(self, group: bytes, entry_id: int) -> PendingEntry | None:
+        """An entry, if it is pending in a group."""
+        return self._get(self._key(_PENDING, group, entry_id=entry_id)) or None
+
+    def pending(
+        self, *owner: bytes, first: int = 0, last: int = ID_MAX, is_reversed: bool = False
+    ) -> Iterator[PendingEntry]:
+        """The pending entries of a group, or of one of its consumers. Do not write meanwhile."""
+        if first <= last:
+            letter, whole = _OWNED if owner[1:] else _PENDING, self._key(_PENDING, owner[0])
+            start, end = (self._key(letter, *owner, entry_id=each) for each in (first, last))
+            for key, row in self._rows.scan(start, end + b"\0", reverse=is_reversed):
+                yield note_in(unpacked(row)) if row else self._get(whole + key[-ID_BYTES:])
+
+    def written(self, start: bytes) -> Iterator[tuple[bytes, list[bytes]]]:
+        """The words of the notes on groups, from a place on, each after its place."""
+        for key, row in self._rows.scan(self._key(start or _GROUP), self._key(_OWNED)):
+            yield key[len(self._prefix) :], unpacked(row)
+
+    def on_groups(self) -> list[Note]:
+        """All notes on groups, in the order in which they can be restored."""
+        found = self._rows.scan(self._key(_GROUP), self._key(_OWNED))
+        return [self._present(key, row) for key, row in found]
+
+    def put(self, note: Note) -> None:
+        """Add a note, or replace the one on the same thing."""
+        match note:
+            case StreamPast():
+                key = self._key(_PAST)
+            case StreamGroup():
+                key = self._key(_GROUP, note.name)
+            case StreamConsumer():
+                key = self._key(_CONSUMER, note.group, note.name)
+                self._rows.visits.note(key, note.seen_ms)
+            case PendingEntry(group, consumer, entry_id):
+                key = self._key(_PENDING, group, entry_id=entry_id)
+                self.acknowledge(group, entry_id)
+                self._rows.put(self._key(_OWNED, group, consumer, entry_id=entry_id), b"")
+                layout.add(self._rows, self._key(_COUNT, group, consumer), 1)
+        words = words_of(note)
+        if sum(map(len, words[1:])) > self._value_max:
+            raise CommandError(TOO_LARGE)
+        self._rows.put(key, packed(words))
+
+    def acknowledge(self, group: bytes, entry_id: int) -> bool:
+        """Remove a pending entry; returns whether there was one."""
+        if found := self.pending_at(group, entry_id):
+            self._rows.delete(self._key(_PENDING, group, entry_id=entry_id))
+            self._rows.delete(self._key(_OWNED, group, found.consumer, entry_id=entry_id))
+            layout.add(self._rows, self._key(_COUNT, group, found.consumer), -1)
+        return found is not None
+
+    def remove(self, *owner: bytes) -> int:
+        """Remove a group, or one of its consumers; returns how many entries were pending."""
+        owned = [key for key, _ in layout.below(self._rows, self._key(_OWNED, *owner))]
+        for key in owned:
+            self._rows.delete(key)
+            self._rows.delete(self._key(_PENDING, owner[0]) + key[-ID_BYTES:])
+        for letter in (_GROUP, _CONSUMER, _COUNT):
+            layout.delete_all(self._rows, layout.below(self._rows, self._key(letter, *owner)))
+        return len(owned)
+
+    def drop(self) -> None:
+        """Delete all notes, now or later."""
+        some = islice(layout.below(self._rows, self._prefix), DELETED_AT_ONCE)
+        if layout.delete_all(self._rows, some) == DELETED_AT_ONCE:
+            self._rows.put(layout.GARBAGE + self._id, b"")

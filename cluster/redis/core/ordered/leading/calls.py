@@ -1,0 +1,189 @@
+"""The commands of one transaction and of its scripts, with the checks before each of them."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from cluster.core.identity.identity import ALL_SCOPES, Identity, shown
+from cluster.redis.core.commands.answers import Answer, Problem, pieces
+from cluster.redis.core.commands.calls import command_in_script, keyless_in_script
+from cluster.redis.core.commands.cell import CommandError, keys_of_script
+from cluster.redis.core.commands.shebang import flags_of
+from cluster.redis.core.commands.table import RedisCommand, Trait, names_with
+from cluster.redis.core.ordered.commands.database import Database, runs
+from cluster.redis.core.ordered.flows import Flows
+from cluster.redis.core.ordered.rows import STEP_BYTES, Rows, TooManyRowsError
+from cluster.redis.core.ordered.transactions import Transaction, TransactionKind, Words, command_of
+
+FULL: Final = Problem(
+    "OOM command not allowed when used memory > 'maxmemory': a node is at --memory-max or at "
+    "its container's limit, and ordered databases are never evicted"
+)
+SCRIPTS: Final = names_with(Trait.HAS_SOURCE)
+
+PIECE_STEPS: Final = 200
+"""The work of writing a full piece of an answer."""
+
+_SEED_BITS: Final = 48
+_NEW_IN_GROUP: Final = frozenset((b"create", b"createconsumer", b"restore"))
+
+
+def needs_memory(words: Words) -> bool:
+    """Whether a full database refuses a command. Moves go on, since workers take tasks by them."""
+    command = command_of(words)
+    if command is None or Trait.CONSUMES in command.traits:
+        return False
+    if command.name == "xgroup":
+        return b"".join(words[1:2]).lower() in _NEW_IN_GROUP
+    return "denyoom" in command.flags
+
+
+class LimitMetError(TooManyRowsError):
+    """Raised with the error of a command or script that has met a limit which Redis lacks.
+
+    No program expects to be stopped there, so its transaction is undone.
+    """
+
+
+class TransactionCalls:
+    """Executes commands. Raises `LimitMetError`, and what `Rows` raises.
+
+    Args:
+        flows: for the limits, the clock and random numbers.
+        number: of the database.
+        rows: of the database.
+        transaction: for its client's rights and protocol.
+        time_us: returns the answer to TIME in a script.
+        bytes_max: for the transaction, as far as the budget allows it now.
+
+    Attributes:
+        database: knows which keys have changed.
+        messages: that scripts have published: channels and messages in turn.
+        answer_bytes: of all answers and messages so far.
+        answer_bytes_max: the most that these may have.
+        uses_reserve: whether producers are refused; the caller sets it.
+    """
+
+    def __init__(
+        self,
+        flows: Flows,
+        number: int,
+        rows: Rows,
+        transaction: Transaction,
+        time_us: Callable[[], int],
+        bytes_max: int,
+    ) -> None:
+        self._flows: Final = flows
+        self._rows: Final = rows
+        self._transaction: Final = transaction
+        self._time_us: Final = time_us
+        self._own: tuple[bytes, ...] = ()
+        """The prefixes of the keys that a restricted client may use."""
+        if transaction.key_prefixes:
+            prefix = b"redis-db%d:" % number
+            within = Identity("", ALL_SCOPES, transaction.key_prefixes).within(prefix)
+            self._own = tuple(each.removeprefix(prefix) for each in within)
+        seen = () if b"" in self._own else self._own
+        seed = flows.rng.getrandbits(_SEED_BITS)
+        self.database: Final = Database(rows, flows.wall_ms, flows.limits.value_max, seed, seen)
+        self.database.bytes_max = bytes_max
+        self.messages: Final[list[bytes]] = []
+        self.answer_bytes = 0
+        self.answer_bytes_max = bytes_max
+        self.uses_reserve = self._may_push = False
+
+    def written(self, answer: Answer) -> bytes:
+        """An answer as the client gets it."""
+        written = list[bytes]()
+        for piece in pieces(answer, self._transaction.protocol):
+            self._count(len(piece), PIECE_STEPS if written else 0)
+            written.append(piece)
+        return b"".join(written)
+
+    def _count(self, size_bytes: int, steps: int = 0) -> None:
+        self._rows.spend(steps + size_bytes // STEP_BYTES)
+        self.answer_bytes += size_bytes
+        if self.answer_bytes > self.answer_bytes_max:
+            raise TooManyRowsError("the answers are too large")
+
+    def call(self, words: Words, *, is_full: bool) -> Answer:
+        """Execute a command of the client."""
+        answer = self._answer_to(words, is_full=is_full)
+        if isinstance(answer, Problem) and answer.is_limit:
+            raise LimitMetError(answer)
+        return answer
+
+    def _answer_to(self, words: Words, *, is_full: bool) -> Answer:
+        command = command_of(words)
+        if command is None or not (runs(command) or command.name in (*SCRIPTS, "publish")):
+            return Problem("ERR the node that leads this database does not know the command")
+        if not command.takes(len(words)):
+            return Problem(f"ERR wrong number of arguments for '{command.name}' command")
+        if command.name == "publish":  # among scripts; its answer is the place of its message
+            return self._publish(*words[1:]) or len(self.messages) // 2 - 1
+        if self.uses_reserve and self._transaction.kind is TransactionKind.PIPELINE:
+            self._may_push = False
+            is_full = Trait.PUSHES in command.traits
+        if command.name not in SCRIPTS:
+            return self._call_on_keys(command, words, is_full=is_full)
+        try:
+            return self._evaluate(command, words, is_full=is_full)
+        except CommandError as error:
+            return error.problem
+
+    def _evaluate(self, command: RedisCommand, words: Words, *, is_full: bool) -> Answer:
+        keys, arguments = keys_of_script(words[2:])
+        writes, mark = command.is_write, self._rows.mark() if is_full else -1
+        if (flags := flags_of(words[1], may_write=writes)) is not None:
+            writes, mark = "no-writes" not in flags, -1
+            self._may_push |= "allow-oom" in flags
+            if is_full and writes and "allow-oom" not in flags:
+                self._flows.counts.refused_full += 1
+                return FULL
+        call = partial(self._call_of_script, writes=writes, full_at=mark)
+        seed = self._flows.rng.getrandbits(_SEED_BITS)
+        return self._flows.run_script(words[1], keys, arguments, call, seed, self._rows.spend)
+
+    def _call_on_keys(self, command: RedisCommand, words: Words, *, is_full: bool) -> Answer:
+        if self._transaction.key_prefixes and not (
+            self._own and all(key.startswith(self._own) for key in command.keys_of(words))
+        ):
+            return self._forbidden()
+        if is_full and needs_memory(words):
+            self._flows.counts.refused_full += 1
+            return FULL
+        if self.uses_reserve and Trait.PUSHES in command.traits and not self._may_push:
+            self._flows.counts.refused_full += 1
+            raise LimitMetError(FULL)
+        if Trait.CONSUMES in command.traits:  # whatever the budget: else a backlog could not drain
+            self.answer_bytes_max = self._flows.limits.bytes_max
+        mark, answer = self._rows.mark(), self.database.call(command, words)
+        # A transaction that pushes is a producer's, unless it has taken something before.
+        self._may_push |= Trait.CONSUMES in command.traits and self._rows.mark() > mark
+        return answer
+
+    def _forbidden(self) -> Problem:
+        prefixes = shown(self._transaction.key_prefixes)
+        return Problem(f"NOPERM this identity may only use keys that begin with {prefixes}")
+
+    def _call_of_script(self, words: list[bytes], *, writes: bool, full_at: int) -> Answer:
+        """Execute a command of a script. One that has written may go on at a full node."""
+        command = command_in_script(words, writes=writes)
+        if isinstance(command, Problem):
+            return command
+        if runs(command):
+            return self._call_on_keys(command, words, is_full=self._rows.mark() == full_at)
+        if command.name == "publish":
+            return self._publish(*words[1:])
+        return keyless_in_script(command.name, words, self._time_us)
+
+    def _publish(self, channel: bytes, message: bytes) -> Answer:
+        """Note a message, which the client's node publishes after the commit."""
+        prefixes, value_max = self._transaction.key_prefixes, self._flows.limits.value_max
+        if prefixes and not channel.startswith(prefixes):
+            return self._forbidden()
+        if max(len(channel), len(message)) > value_max:
+            return Problem(f"ERR a message has at most {value_max} bytes here (--value-max)")
+        self._count(len(channel) + len(message))
+        self.messages.extend((channel, message))
+        return 0

@@ -1,0 +1,297 @@
+"""The tree of one leader: loads the pages that are needed, and writes the tail into new ones."""
+
+from bisect import bisect_right
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+from itertools import accumulate
+from math import inf
+from typing import Final, TypeVar
+
+from cluster.redis.core.ordered.budget import CACHE_BYTES_MIN, LARGE_WORK_BYTES
+from cluster.redis.core.ordered.commands.layout import MEMBER
+from cluster.redis.core.ordered.flows import Flow, Flows
+from cluster.redis.core.ordered.head import Head
+from cluster.redis.core.ordered.leading.backups import KeptPages
+from cluster.redis.core.ordered.leading.space import REMOVE_AFTER_S, DatabaseSpace
+from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.storing import (
+    DatabaseStore,
+    LostPageError,
+    PageNames,
+    StoreFailedError,
+)
+from cluster.redis.core.ordered.tree import MissingPagesError, PageCache, PageId, TreeRewrite
+
+T = TypeVar("T")
+
+QUIET_S: Final = 10.0
+"""A short tail is written after this time, too: its deletes may free large values."""
+RETRY_S: Final = 1.0
+"""The same if the owners are full, and the pause after a checkpoint has failed."""
+SHRINK_S: Final = 1.0
+"""How often a cache is compared with the budget, which shrinks while its database is idle, too."""
+CHECKPOINT_STEPS: Final = 1_000
+"""A longer tail takes several checkpoints, so that none holds up the node."""
+MEMBER_PAGES: Final = 4
+"""Pages of members are so many times as large as those of keys, which change one row at a time."""
+LOADED_KEYS: Final = 64
+"""Keys whose pages a checkpoint loads at a time."""
+CACHES_MAX: Final = 8
+"""One transaction or checkpoint loads at most so many times the size of the cache."""
+
+
+class LoadedTree:
+    """The `rows` of a commit with all changes since, and the pages that are loaded for them.
+
+    Attributes:
+        is_in_use: whether a leader is executing or committing batches; that leader sets it.
+    """
+
+    def __init__(self, flows: Flows, store: DatabaseStore, head: Head) -> None:
+        self._flows: Final = flows
+        self._store: Final = store
+        self._cache: Final = PageCache()
+        self.rows: Final = Rows(self._cache, head.root, head.tail)
+        self._loaders = 0
+        self._counted_bytes = 0
+        self.is_in_use = False
+
+    def loading(self, read: Callable[[], T], *, needs_all: bool = False) -> Flow[T]:
+        """Call a function until it misses no page, and return at once after that call.
+
+        Each attempt loads twice as many neighbours of the missing page, so long reads need few.
+        It does not if the missing pages are scattered, or a few keys would load all pages. A script
+        does not tell that. So on a guess, neighbours get only half of the memory for pages.
+
+        Raises:
+            StoreFailedError: a page cannot be read.
+        """
+        most = None if needs_all else 1
+        near: Sequence[PageId] = ()
+        self._loaders += 1
+        try:
+            while True:
+                try:
+                    return read()
+                except MissingPagesError as missing:
+                    if most and near and (missing.ids[0] in near or not missing.others):
+                        most *= 2
+                    if most and missing.ids[0] not in near and self._is_crowded:
+                        most = 1
+                    near, ids = missing.ids, [*missing.ids[:most], *missing.others]
+                yield from self._load([*dict.fromkeys(ids)])
+        finally:
+            self._loaders -= 1
+
+    @property
+    def _cache_bytes(self) -> int:
+        """The size of the cache, as far as the budget allows it now."""
+        allowed_bytes = self._flows.budget.cache_bytes(self._store.database)
+        return min(self._flows.limits.cache_bytes, allowed_bytes)
+
+    @property
+    def _is_crowded(self) -> bool:
+        return self._cache.memory_bytes > CACHES_MAX // 2 * self._cache_bytes
+
+    def _load(self, ids: Sequence[PageId]) -> Flow[None]:
+        """Load the first of these pages, and about as many others as the cache holds."""
+        if self._cache.memory_bytes > CACHES_MAX * self._flows.limits.cache_bytes:
+            raise StoreFailedError("it needs more pages at a time than a node loads")
+        cache_bytes = self._cache_bytes
+        ends = [*accumulate(map(self._store.least_bytes, ids))]
+        count = max(bisect_right(ends, cache_bytes), 1)
+        if ends[count - 1] >= LARGE_WORK_BYTES:
+            yield from self._flows.wait_for_memory(self._store.database, ends[count - 1])
+        pages = yield from self._store.load(ids[:count], cache_bytes)
+        yield from self._flows.before_copy(pages.values())
+        for page_id, data in pages.items():
+            self._cache.load(page_id, data)
+        if ids[0] not in pages:
+            raise LostPageError(
+                "a part of this database is lost, since a majority of its owners has lost its "
+                "memory: empty it by FLUSHDB, and import a backup if you have one"
+            )
+
+    def trim(self) -> None:
+        """Forget pages beyond the size of the cache, unless a flow is collecting them.
+
+        Call it after any work: it also tells the budget what is still used.
+        """
+        if not self._loaders:
+            caches = CACHES_MAX - 2 if self.rows.is_held else 1
+            is_small = self._cache.memory_bytes <= CACHE_BYTES_MIN  # so the budget allows it
+            size_bytes = self._flows.limits.cache_bytes if is_small else self._cache_bytes
+            self._cache.trim(caches * size_bytes)
+        self._count()
+
+    def close(self) -> None:
+        """Forget all pages, and leave the budget to others."""
+        self._cache.trim(0)
+        self.is_in_use = False
+        self._count()
+
+    def _count(self) -> None:
+        budget, database = self._flows.budget, self._store.database
+        if self._cache.memory_bytes != self._counted_bytes:
+            self._counted_bytes = self._cache.memory_bytes
+            budget.note_cached(database, self._counted_bytes)
+        if not self.is_in_use and budget.end_large(database):
+            self._flows.nudge()
+
+
+class Checkpoints(LoadedTree):
+    """See the module.
+
+    Attributes:
+        is_running: whether a checkpoint is under way.
+        damage: why no checkpoint can be made until the database is flushed; empty: one can.
+        kept: the pages that backups need.
+    """
+
+    def __init__(
+        self, flows: Flows, store: DatabaseStore, space: DatabaseSpace, head: Head
+    ) -> None:
+        super().__init__(flows, store, head)
+        self._space: Final = space
+        self._names: Final = PageNames(flows)
+        self.kept: Final = KeptPages(flows, head, self._names, store.page_of)
+        self.damage = ""
+        self._replaced: list[PageId] = []
+        """By checkpoints whose root is not committed yet."""
+        self._writing: Collection[PageId] = ()
+        self.is_running = False
+        self._changed_at = flows.now if head.tail else inf
+        self._not_before = -inf
+        self._clears = 0
+
+    def changed(self) -> None:
+        """Note that rows have changed."""
+        self._changed_at = min(self._changed_at, self._flows.now)
+        if self.rows.clears != self._clears:
+            self._clears, self.damage = self.rows.clears, ""
+            self._space.sweep_soon(REMOVE_AFTER_S)
+        self._flows.nudge()
+
+    def take_replaced(self) -> list[bytes]:
+        """Return the keys of the pages that are unused once the present root is committed."""
+        replaced, self._replaced = self._replaced, []
+        return [key for each in replaced for key in self._store.keys_of(each)]
+
+    def unused_among(self, keys: Sequence[bytes]) -> Flow[list[bytes]]:
+        """Return those keys of pages that are unused once the present root is committed."""
+        used = yield from self.loading(
+            lambda: self._cache.reachable(self.rows.root), needs_all=True
+        )
+        used.update(self._writing)
+        return [key for key in keys if self._store.page_of(key) not in used]
+
+    def shorten_tail(self, bytes_max: int) -> Flow[None]:
+        """Wait until the tail has at most so many bytes; raises `StoreFailedError`."""
+        while self.rows.tail_bytes > bytes_max:
+            if self.is_running:
+                yield inf
+            else:
+                yield from self._checkpoint()
+
+    def run(self, tail_bytes: int) -> Flow[None]:
+        """Make a checkpoint whenever the tail has so many bytes, or is old."""
+        flows = self._flows
+        while True:
+            quiet_s = RETRY_S if self._space.is_full else QUIET_S
+            # The answers to polls lengthen the tail, too, but are no change that has to be saved.
+            is_long = self.rows.tail_bytes > tail_bytes and self._changed_at < inf
+            due_at = -inf if is_long else self._changed_at + quiet_s
+            due_at = inf if self.is_running or self.rows.is_held else max(due_at, self._not_before)
+            if due_at > flows.now:
+                yield due_at
+                continue
+            try:
+                yield from self._checkpoint()
+            except LostPageError:  # the leader says so, once it knows that it still leads
+                self._not_before = flows.now + RETRY_S
+            except StoreFailedError as error:
+                self._not_before = flows.now + RETRY_S
+                flows.lines.append(("warning", f"pages cannot be written now: {error}"))
+
+    def follow_budget(self) -> Flow[None]:
+        """Trim the cache between commits, too: a database may be idle, or wait for its turn."""
+        while True:
+            while self._counted_bytes <= CACHE_BYTES_MIN:
+                yield inf
+            yield from self._flows.sleep(SHRINK_S)
+            if self.is_in_use or not (self.is_running or self._loaders):  # these keep their turn
+                self.trim()
+
+    def _checkpoint(self) -> Flow[None]:
+        rows, store = self.rows, self._store
+        root, all_changes, clears = rows.root, rows.changes(CHECKPOINT_STEPS), rows.clears
+        tail_rows = rows.tail_rows
+        changed_at, self._changed_at, self.is_running = self._changed_at, inf, True
+
+        try:
+            yield from self._flows.before_copy(filter(None, all_changes.values()))
+            changes = yield from self._loaded_among(root, all_changes)
+            if len(changes) < tail_rows:
+                self._changed_at = -inf
+            new = TreeRewrite(self._cache, root, changes, self._page_bytes, self._names.new_id)
+            self._writing = [*new.written]
+            self._space.note_room((yield from store.has_room()), rows.tail_bytes)
+            yield from store.save(new.written)
+            if rows.clears == clears:
+                rows.saved(new.root, changes)
+                self._replaced += new.replaced
+                self._space.reserve_bytes -= new.growth_bytes
+                self._forget(new.replaced)
+                self._writing, self.damage = (), ""
+                self._flows.counts.checkpoints += 1
+        except StoreFailedError as error:
+            self._changed_at = min(self._changed_at, changed_at)
+            if isinstance(error, LostPageError) and rows.clears == clears:
+                self.damage = str(error)
+            raise
+        finally:
+            self.is_running = False
+            self._flows.nudge()
+            unpublished, self._writing = self._writing, ()
+            self._forget(unpublished)
+            self._space.add_pages(unpublished)
+            self.trim()
+
+    def _page_bytes(self, key: bytes) -> int:
+        return self._flows.limits.page_bytes * (MEMBER_PAGES if key.startswith(MEMBER) else 1)
+
+    def _loaded_among(
+        self, root: PageId, changes: dict[bytes, bytes | None]
+    ) -> Flow[dict[bytes, bytes | None]]:
+        """Load the pages that the first changes replace, as far as the cache has room for them."""
+        keys, cache = sorted(changes), self._cache
+        bytes_max, count = 2 * self._cache_bytes, 0
+
+        def require_more() -> int:
+            """Return how many further keys have their pages; 0: there is no room for those."""
+            try:
+                cache.require(root, keys[count : count + LOADED_KEYS])
+            except MissingPagesError:
+                if cache.memory_bytes <= bytes_max:
+                    raise
+                if count:
+                    return 0
+                cache.require(root, keys[:1])
+                return 1
+            return LOADED_KEYS
+
+        self._loaders += 1
+        try:
+            while count < len(keys):
+                more = yield from self.loading(require_more, needs_all=True)
+                if not more:
+                    return {key: changes[key] for key in keys[:count]}
+                count += more
+            yield from self.loading(partial(cache.require, root, ()), needs_all=True)
+        finally:
+            self._loaders -= 1
+        return changes
+
+    def _forget(self, pages: Collection[PageId]) -> None:
+        for page_id in pages:
+            self._cache.drop(page_id)

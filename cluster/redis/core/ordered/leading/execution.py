@@ -1,0 +1,344 @@
+"""Executes transactions on the rows of a leader, and keeps track of watched keys and waiting pops.
+
+Nothing here is committed yet. If the commit fails, all of it is dropped with the leader.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Mapping
+from functools import partial
+from itertools import count
+from math import inf
+from typing import Any, Final, TypeVar
+
+from cluster.core.storage.clock import reading_of
+from cluster.core.values import CoreError, NodeId, Stamp, hash_of
+from cluster.redis.core.commands.answers import NO_LIST, Problem, encoded
+from cluster.redis.core.commands.table import COMMANDS
+from cluster.redis.core.ordered.budget import TOO_LARGE, transaction_bytes_max, why_beyond_budget
+from cluster.redis.core.ordered.commands.blocking import group_of, wait_of
+from cluster.redis.core.ordered.commands.database import Database
+from cluster.redis.core.ordered.flows import Flows
+from cluster.redis.core.ordered.leading import redelivery, tasks
+from cluster.redis.core.ordered.leading.calls import (
+    FULL,
+    LimitMetError,
+    TransactionCalls,
+    needs_memory,
+)
+from cluster.redis.core.ordered.leading.foresight import missing_pages
+from cluster.redis.core.ordered.leading.waiters import STREAM, Waiters
+from cluster.redis.core.ordered.rows import Rows, TooManyRowsError
+from cluster.redis.core.ordered.transactions import (
+    PLACE_BYTES,
+    PLACES_OF_A_LEADER,
+    POPS,
+    Ending,
+    Transaction,
+    TransactionKind,
+    TransactionOutcome,
+    command_of,
+)
+from cluster.redis.core.ordered.tree import MissingPagesError
+
+T = TypeVar("T")
+
+WATCHED_MAX: Final = 200_000
+"""Most watched keys of a database. Beyond that, those that were watched first count as changed."""
+SHARE_ROWS: Final = 5_000
+SHARE_BYTES: Final = 1 << 20
+SHARE_S: Final = 0.1
+"""Once a pipeline or a batch has used so many rows or so much time, or has answers of so many
+bytes, its rest waits for the next commit."""
+UPKEEP_ROWS: Final = 300
+UPKEEP_ROWS_MAX: Final = 3_000
+"""A step of upkeep deletes as many rows as clients have written since the last one, so that it
+keeps up with them. It deletes `UPKEEP_ROWS` more if the database has time for that."""
+UPKEEP_BYTES: Final = 16 << 20
+SLICES_AT_ONCE: Final = 3
+"""A transaction with more work than so many slices runs in slices."""
+FORESEEN_ROWS: Final = 20_000
+"""Most rows that are tried to learn which further pages a transaction needs."""
+
+_FIRST_US_MAX: Final = 500
+
+
+class NeedsSlicesError(CoreError):
+    """Raised if a transaction is too long to run at once."""
+
+
+class Executor:
+    """See the module. After `MissingPagesError` or `NeedsSlicesError`, nothing was done.
+
+    Attributes:
+        waiters: the blocking pops.
+        rows_used: by all transactions so far.
+        has_changed: whether rows have changed since the caller has cleared this.
+    """
+
+    def __init__(self, flows: Flows, database: int, rows: Rows, stamp: Stamp) -> None:
+        self._flows: Final = flows
+        self._database: Final = database
+        self._rows: Final = rows
+        rows.visits.missed_until(flows.wall_ms)
+        self.waiters: Final = Waiters(int.from_bytes(reading_of(stamp)) * PLACES_OF_A_LEADER + 1)
+        self._watched: Final = OrderedDict[int, tuple[bytes, bool]]()
+        """By the hash of a key that is unchanged since WATCH: its token, and whether it exists."""
+        self._tokens: Final = count(flows.rng.getrandbits(63) << 64)
+        self._time_us = 0
+        self._due: Final[list[bytes]] = []
+        self._rows_written = 0
+        self.rows_used = 0.0
+        self.has_changed = False
+
+    def run(
+        self, node: NodeId, transaction: Transaction, *, is_full: bool, has_reserve: bool = False
+    ) -> TransactionOutcome:
+        """Execute a transaction of a node."""
+        rows, limits = self._rows, self._flows.limits
+        budget_bytes = self._flows.budget.access.size_bytes()
+        bytes_max = min(limits.bytes_max, transaction_bytes_max(budget_bytes, limits.value_max))
+        calls = TransactionCalls(
+            self._flows, self._database, rows, transaction, self._next_time_us, bytes_max
+        )
+        calls.uses_reserve, is_full = is_full and has_reserve, is_full and not has_reserve
+        if transaction.kind in POPS:
+            run = partial(self._pop, node)
+        elif transaction.kind is TransactionKind.WATCH:
+            run = partial(self._watch)
+        else:
+            run = partial(self._all, node)
+        steps_max = limits.steps_max
+        if self._flows.in_turns and not rows.is_held:
+            steps_max = min(steps_max, SLICES_AT_ONCE * limits.slice_steps)
+        rows.allow(steps_max, limits.bytes_max)
+        try:
+            return self._whole(calls.database, partial(run, transaction, calls, is_full=is_full))
+        except MissingPagesError as missing:
+            steps_left = rows.steps_left
+            rows.allow(FORESEEN_ROWS, limits.bytes_max)
+            found = missing_pages(rows, self._own_view(), transaction.commands)
+            missing.others = [each for each in (*missing.others, *found) if each != missing.ids[0]]
+            rows.steps_left = steps_left
+            raise
+        except TooManyRowsError as limit:
+            if rows.steps_left < 0 and steps_max < limits.steps_max:
+                raise NeedsSlicesError from None
+            self.waiters.remove((node, transaction.ticket))
+            error = encoded(Problem(self._why_refused(limit, calls)))
+            is_pipeline = transaction.kind is TransactionKind.PIPELINE  # only its first one fails
+            return TransactionOutcome(Ending.DONE if is_pipeline else Ending.REFUSED, [error])
+        finally:
+            self.rows_used += steps_max - rows.steps_left
+            rows.allow(inf, inf)
+
+    def _why_refused(self, limit: TooManyRowsError, calls: TransactionCalls) -> str:
+        rows, limits = self._rows, self._flows.limits
+        if isinstance(limit, LimitMetError):
+            return str(limit)
+        if rows.steps_left < 0:
+            return f"ERR {TOO_LARGE} {limits.steps_max} steps here (--ordered-steps-max)"
+        allowed_bytes = calls.database.bytes_max
+        answers_too_much = calls.answer_bytes > allowed_bytes == calls.answer_bytes_max
+        is_budgeted = answers_too_much or rows.command_bytes_max == allowed_bytes
+        if is_budgeted and allowed_bytes < limits.bytes_max:
+            self._flows.counts.refused_full += 1
+            return why_beyond_budget(int(allowed_bytes))
+        return f"ERR {TOO_LARGE} {limits.bytes_max} bytes here (--ordered-bytes-max)"
+
+    def _whole(self, database: Database, change: Callable[[], T]) -> T:
+        """Make all of a change or nothing, and tell those that watch or wait."""
+        rows, clears = self._rows, self._rows.clears
+        try:
+            result = change()
+        except CoreError:
+            rows.undo(0)
+            raise
+        self._rows_written += rows.mark()
+        self.has_changed |= rows.keep()
+        if rows.clears != clears:
+            self.waiters.changed(key for key, _ in self.waiters.counts())
+            for key_hash in [each for each, (_, exists) in self._watched.items() if exists]:
+                del self._watched[key_hash]
+        changed = database.changed
+        for key in changed if self._watched else ():
+            self._watched.pop(hash_of(key), None)
+        self.waiters.changed(changed)
+        self.waiters.changed(database.stirred)
+        return result
+
+    def _next_time_us(self) -> int:
+        """Limiters use the time as the name of a member, so scripts should not see the same one."""
+        if self._time_us // 1000 == self._flows.wall_ms:
+            self._time_us += 1
+        else:
+            self._time_us = self._flows.wall_ms * 1000 + self._flows.rng.randrange(_FIRST_US_MAX)
+        return self._time_us
+
+    # ------------------------------------------------------------------ kinds of transactions
+
+    def _all(
+        self, node: NodeId, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
+    ) -> TransactionOutcome:
+        if transaction.kind is TransactionKind.PIPELINE:
+            return self._held(
+                node, transaction, self._pipeline(transaction, calls, is_full=is_full)
+            )
+        if transaction.watched and not self._is_unchanged(transaction.watched, calls.database):
+            return TransactionOutcome(Ending.CHANGED)
+        tag = tasks.recorded_by(transaction)
+        is_full = is_full and not (tag and redelivery.is_held(self._rows, tag))  # it only moves
+        if is_full and any(map(needs_memory, transaction.commands)):
+            self._flows.counts.refused_full += 1
+            return TransactionOutcome(Ending.REFUSED, [encoded(FULL)])
+        answers = [
+            calls.written(calls.call(words, is_full=is_full)) for words in transaction.commands
+        ]
+        if tag and answers[1].startswith(b":"):
+            self._rows.allow(self._rows.steps_left, inf)  # large tasks must not make a record fail
+            redelivery.note_record(self._rows, calls.database, tag)
+        return TransactionOutcome(Ending.DONE, answers, calls.messages)
+
+    def _is_unchanged(self, watched: Mapping[bytes, bytes], database: Database) -> bool:
+        for key, token in watched.items():
+            known = self._watched.get(hash_of(key))
+            if known is None or known[0] != token:
+                return False
+            _exists(database, key)
+        return not database.changed
+
+    def _pipeline(
+        self, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
+    ) -> TransactionOutcome:
+        rows, answers = self._rows, list[bytes]()
+        share_left = rows.steps_left - SHARE_ROWS
+        for words in transaction.commands:
+            mark, published = rows.mark(), len(calls.messages)
+            try:
+                answers.append(calls.written(calls.call(words, is_full=is_full)))
+            except TooManyRowsError:
+                if not answers:
+                    raise
+                rows.undo(mark)
+                del calls.messages[published:]
+                break
+            is_over = rows.steps_left < share_left or calls.answer_bytes > SHARE_BYTES
+            if is_over or rows.is_held or self._flows.busy_s > SHARE_S:
+                break
+        return TransactionOutcome(Ending.DONE, answers, calls.messages)
+
+    def _watch(
+        self, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
+    ) -> TransactionOutcome:
+        del calls, is_full
+        keys, database, tokens = transaction.commands[0][1:], self._own_view(), list[bytes]()
+        # First, since a key that has expired before WATCH is no change.
+        existing = self._whole(database, lambda: [_exists(database, key) for key in keys])
+        for key, exists in zip(keys, existing, strict=True):
+            new = next(self._tokens).to_bytes(16), exists
+            tokens.append(self._watched.setdefault(hash_of(key), new)[0])
+            self._watched.move_to_end(hash_of(key))
+        while len(self._watched) > WATCHED_MAX:
+            self._watched.popitem(last=False)
+        return TransactionOutcome(Ending.DONE, tokens)
+
+    def _pop(
+        self, node: NodeId, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
+    ) -> TransactionOutcome:
+        (words,), ticket = transaction.commands, (node, transaction.ticket)
+        command = command_of(words)
+        answer: Any = None
+        if command is None or "blocking" not in command.flags:  # of a later release
+            return TransactionOutcome(Ending.DONE, [calls.written(calls.call([], is_full=is_full))])
+        awaited = [(key, command.group) for key in wait_of(command, words)[0]]
+        may_wait = transaction.kind is not TransactionKind.POP_LAST
+        group = group_of(command, words)
+        if group is not None or self._has_turn(ticket, transaction, awaited, calls.database):
+            answer = calls.call(words, is_full=is_full)
+        if may_wait and (answer is None or answer is NO_LIST):
+            place = self.waiters.add(ticket, awaited, self._flows.now, transaction.place, group)
+            return TransactionOutcome(Ending.BLOCKED, [place.to_bytes(PLACE_BYTES)])
+        written = calls.written(NO_LIST if answer is None else answer)  # also for BLMOVE
+        outcome = self._held(node, transaction, TransactionOutcome(Ending.DONE, [written]))
+        self.waiters.remove(ticket)
+        return outcome
+
+    def _held(
+        self, node: NodeId, pop: Transaction, outcome: TransactionOutcome
+    ) -> TransactionOutcome:
+        """Note how to undo a pop, if its node wants that. Returns its outcome."""
+        if pop.redelivers or pop.redelivers_tasks:
+            push = redelivery.undoing(pop.commands[0], outcome.answers[0])
+            if (tag := tasks.tag_of(push)) or (push and pop.redelivers):
+                redelivery.hold(self._rows, (node, pop.ticket), push, self._flows.wall_ms)
+                outcome.ending = Ending.HELD
+            if tag:
+                outcome.expected = redelivery.note_task(self._rows, node, pop, push, tag)
+        return outcome
+
+    def _has_turn(
+        self,
+        ticket: tuple[NodeId, int],
+        transaction: Transaction,
+        awaited: list[tuple[bytes, str]],
+        database: Database,
+    ) -> bool:
+        """Whether a pop is executed now. A new one also is for empty keys, to learn of errors."""
+        is_last = transaction.kind is TransactionKind.POP_LAST
+        is_new = transaction.kind is not TransactionKind.POP_AGAIN and ticket not in self.waiters
+        for each in awaited:
+            if length := database.length(*each):
+                is_free = is_last or each[1] == STREAM
+                return is_free or self.waiters.may_take(ticket, each, length, is_new=is_new)
+        return is_new
+
+    # ------------------------------------------------------------------ without a client
+
+    def _own_view(self) -> Database:
+        return Database(self._rows, self._flows.wall_ms, self._flows.limits.value_max, 0)
+
+    def wake(self) -> dict[NodeId, list[int]]:
+        """Return the pops that have to be woken, for each node."""
+        database = self._own_view()
+
+        def length(key: bytes, group: str) -> int:
+            mark = self._rows.mark()
+            try:
+                return database.length(key, group)
+            except MissingPagesError:  # the pop itself will load them
+                self._rows.undo(mark)
+                return 1
+
+        return self._whole(database, partial(self.waiters.wake, length, self._flows.now))
+
+    def upkeep(self, *, has_time: bool) -> int:
+        """Remove what has expired, and undo late pops. Returns when more is due; 0: never."""
+        database, wall_ms = self._own_view(), self._flows.wall_ms
+        rows_max = min(self._rows_written + has_time * UPKEEP_ROWS, UPKEEP_ROWS_MAX)
+
+        def change() -> tuple[int, int]:
+            put_back, late_ms = redelivery.put_back(self._rows, database, wall_ms)
+            expiry_ms = wall_ms if self._clean(database, rows_max) else database.next_expiry_ms()
+            return put_back, min(filter(None, (late_ms, expiry_ms)), default=0)
+
+        put_back, due_ms = self._whole(database, change)
+        self._flows.counts.redelivered += put_back
+        self._rows_written = 0
+        return due_ms
+
+    def _clean(self, database: Database, rows_max: int) -> bool:
+        """Take a step of upkeep, a smaller one if rows are large. Returns whether more is due."""
+        rows, mark = self._rows, self._rows.mark()
+        while True:
+            rows.allow(inf, UPKEEP_BYTES if rows_max > 1 else inf)
+            try:
+                return database.upkeep(rows_max, self._due)
+            except TooManyRowsError:
+                rows.undo(mark)
+                rows_max = rows_max // 10 or 1
+            finally:
+                rows.allow(inf, inf)
+
+
+def _exists(database: Database, key: bytes) -> bool:
+    """Whether a key exists. One that has expired is deleted, which is a change."""
+    return bool(database.call(COMMANDS["exists"], (b"exists", key)))

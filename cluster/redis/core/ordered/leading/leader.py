@@ -1,0 +1,509 @@
+"""The leader of a database, from its takeover to the first commit that fails.
+
+It executes all batches that wait, replaces the register if nobody else has written it since, and
+only then answers. If they have changed nothing, it reads the register instead, and checks that
+nobody else has written it. So all that a client learns comes from an unbroken chain of commits, and
+it does no harm if several nodes believe that they lead. See also `TransactionBatch.is_alone`.
+
+The number of each node's last batch is committed with it, and so are the answers of its writes. So
+any later leader answers that batch again without executing it again. Writes that find nothing to
+change, such as polls of an empty queue, need no commit for that if their batch is bound.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from itertools import count
+from math import inf
+from typing import Final
+
+from cluster.core.values import NODE_ID_CHARS_MAX, NodeId, Stamp, hash_of
+from cluster.redis.core.commands.answers import Problem, encoded
+from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
+from cluster.redis.core.ordered.flows import Flow, Flows
+from cluster.redis.core.ordered.head import NODE_BYTES, Head
+from cluster.redis.core.ordered.leading import redelivery
+from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
+from cluster.redis.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, SHARE_S, Executor
+from cluster.redis.core.ordered.leading.queues import DatabaseQueues, QueueWatch
+from cluster.redis.core.ordered.leading.slices import in_slices
+from cluster.redis.core.ordered.leading.space import DatabaseSpace
+from cluster.redis.core.ordered.leading.waiters import STREAM
+from cluster.redis.core.ordered.names import register_key
+from cluster.redis.core.ordered.packing import nested_pieces, unpacked
+from cluster.redis.core.ordered.parts import outcome_in, outcome_pieces
+from cluster.redis.core.ordered.storing import DatabaseStore, LostPageError, StoreFailedError
+from cluster.redis.core.ordered.transactions import (
+    BatchCommitted,
+    BatchUnderWay,
+    Ending,
+    LeadInstead,
+    NotLeading,
+    TookOver,
+    Transaction,
+    TransactionBatch,
+    TransactionKind,
+    TransactionOutcome,
+    WakePops,
+    command_of,
+)
+
+UPKEEP_S: Final = 1.0
+"""How soon after a change the leader looks for expired keys and deleted collections."""
+UPKEEP_PAUSE_S: Final = 0.02
+"""The pause between two steps of that, while more is due."""
+UPKEEP_MAX_S: Final = 60.0
+"""The longest wait for an expiry, since the wall clock may be set meanwhile."""
+HAND_OVER_S: Final = 10.0
+"""The least time between two requests to lead instead, since that owner may fail to."""
+RESIGN_S: Final = 0.25
+SUCCESSORS_MAX: Final = 3
+"""A leader that stops asks so many nodes in turn, and waits so long for each."""
+DISK_SHARE: Final = 0.6
+DISK_LOST_S: Final = 0.5
+"""The own disk is slow if commits have waited so long for it alone, beyond that share of their
+time. One commit counts for at most a quarter of this."""
+UNCHECKED_S: Final = 0.5
+"""For so long after a commit or a check of the stamp, readers of streams are told to wait without
+a further one: their clients learn nothing by that. A worker's pop has to fail soon if there is no
+majority, or its client would time out first."""
+LONG_S: Final = 1.0
+"""A commit of this age is long, if no request has failed since it began."""
+STALL_S: Final = 2.5
+"""After so long a commit, the renewals of pops that have waited behind it come before upkeep."""
+
+_ANSWERS: Final = b"\0a"
+"""The prefix of the rows that hold the outcomes of each node's last batch."""
+_HEAD_BYTES: Final = 160
+_NODE_BYTES: Final = NODE_ID_CHARS_MAX + NODE_BYTES
+"""Most bytes of the head without tail and nodes, and for each node."""
+_ANSWERS_GONE: Final = TransactionOutcome(Ending.UNKNOWN, [b"its answers were lost"])
+
+
+class DatabaseLeader:
+    """See the module. It begins to take over when it is made.
+
+    Attributes:
+        has_ended: whether it leads no longer.
+        failure: why not.
+        damage: why a part of the database cannot be read; empty: no such part is known.
+    """
+
+    def __init__(
+        self, flows: Flows, database: int, store: DatabaseStore, space: DatabaseSpace
+    ) -> None:
+        self._flows: Final = flows
+        self._database: Final = database
+        self._store: Final = store
+        self._space: Final = space
+        self._waiting: dict[NodeId, TransactionBatch] = {}
+        self._under_way: dict[NodeId, TransactionBatch] = {}
+        self._term: _Term | None = None
+        self.has_ended = False
+        self.failure = ""
+        self._began, self._disk_lost_s = inf, 0.0
+        self._taken_at: Final[dict[NodeId, float]] = {}
+        self._flow: Final = flows.start(self._lead())
+
+    @property
+    def damage(self) -> str:
+        """See the class."""
+        return "" if self._term is None or self.has_ended else self._term.damage
+
+    def queues(self, until: float) -> Flow[DatabaseQueues] | None:
+        """A flow that returns the queues, see `QueueWatch.look`; None unless it leads."""
+        term = None if self.has_ended else self._term
+        return None if term is None else term.queues.look(term.executor.waiters.counts(), until)
+
+    def take(self, node: NodeId, batch: TransactionBatch) -> None:
+        """Take a batch for the next commit."""
+        if batch.term and (self._term is None or batch.term != self._term.number):
+            return  # its node sends it again, unbound
+        known = self._waiting.get(node) or self._under_way.get(node)
+        if known is None or known.number < batch.number:
+            self._waiting[node], self._taken_at[node] = batch, self._flows.clock()
+            self._flows.nudge()
+        elif known.number == batch.number:
+            self._flows.send(node, self._database, BatchUnderWay(batch.number, self._is_long()))
+
+    def _is_long(self) -> bool:
+        return self._flows.failed_at < self._began <= self._flows.clock() - LONG_S
+
+    def renew(self, node: NodeId, tickets: Sequence[int]) -> None:
+        """Note the pops that sleep at a node, and wake those that should not."""
+        if self._term is not None:
+            waiters, now = self._term.executor.waiters, self._flows.now
+            if missed := [each for each in tickets if not waiters.renew((node, each), now)]:
+                self._flows.send(node, self._database, WakePops(missed))
+
+    def forget(self, node: NodeId) -> None:
+        """Note that a node cannot be reached: it would not get what its pops take."""
+        self._waiting.pop(node, None)
+        if self._term is not None:
+            self._term.executor.waiters.drop(node)
+            self._flows.nudge()
+
+    def _lead(self) -> Flow[None]:
+        flows, why = self._flows, ""
+        try:
+            stamp, head = yield from self._store.take_over()
+            flows.counts.takeovers += 1
+            for node in flows.reachable:
+                if node != flows.node:
+                    flows.send(node, self._database, TookOver())
+            flows.lines.append(("info", f"this node leads ordered database {self._database}"))
+            self._term = _Term(flows, self._database, self._store, self._space, stamp, head)
+            yield from self._commit_all(self._term)
+        except StoreFailedError as error:
+            why = str(error)
+        flows.lines.append(
+            ("info", f"this node does not lead ordered database {self._database}: {why}")
+        )
+        self.has_ended, self.failure = True, why
+        flows.serving.pop(self._flow, None)
+        waiting = [] if self._term is None else self._term.end()
+        for node in dict.fromkeys([flows.node, *self._under_way, *self._waiting, *waiting]):
+            flows.send(node, self._database, NotLeading())
+
+    def _commit_all(self, term: "_Term") -> Flow[None]:
+        for commits in count(1):
+            while not self._waiting and (due_at := term.due_at) > self._flows.now:
+                yield due_at
+            yield from self._commit_waiting(term, is_first=commits == 1)
+            is_slow = self._disk_lost_s >= DISK_LOST_S
+            if is_slow or not commits % self._flows.limits.hand_over_commits:
+                self._hand_over(is_slow=is_slow)
+
+    def _commit_waiting(self, term: "_Term", *, is_first: bool) -> Flow[None]:
+        """Execute, commit and answer the batches that wait. Nothing of them is kept afterwards."""
+        self._under_way, self._waiting = self._waiting, {}
+        outcomes = dict[NodeId, list[TransactionOutcome]]()
+        began = self._began = self._trace_start(is_first=is_first)
+        for node, batch in self._under_way.items():
+            outcomes[node] = yield from term.execute(node, batch)
+        for node, batch in self._under_way.items():
+            if self._is_long():  # it may have answered no repeat meanwhile
+                self.take(node, batch)
+            self._flows.waited(batch.number, "execution", max(began, self._flows.now))
+        term.note_stall(began)
+        sent_at, self._flows.disk_s = self._flows.clock(), 0.0
+        yield from term.commit(has_answers=self._needs_check(term, outcomes))
+        term.note_stall(began)
+        lost_s = self._flows.disk_s - DISK_SHARE * (self._flows.clock() - sent_at)
+        self._disk_lost_s = max(0.0, self._disk_lost_s + min(lost_s, DISK_LOST_S / 4))
+        for trace in [x for batch in self._flows.serving.pop(self._flow) for x in batch.traces]:
+            self._flows.emit_commit(trace, began)
+        for node, batch in self._under_way.items():
+            self._flows.send(node, self._database, term.answer(node, batch, outcomes[node]))
+        self._under_way = {}
+
+    def _needs_check(
+        self, term: "_Term", outcomes: Mapping[NodeId, Sequence[TransactionOutcome]]
+    ) -> bool:
+        """Whether the batches under way are answered only if this node still leads."""
+        if self._flows.now >= term.checked_at + UNCHECKED_S:
+            return bool(outcomes)
+        return not all(_only_waits(self._under_way[node], outcomes[node]) for node in outcomes)
+
+    def _trace_start(self, *, is_first: bool) -> float:
+        flows, what = self._flows, "the takeover" if is_first else "the commit before"
+        flows.serving[self._flow] = [*self._under_way.values()]
+        for node, batch in self._under_way.items():
+            flows.waited(batch.number, what, self._taken_at.pop(node))
+        return flows.clock()
+
+    def _hand_over(self, *, is_slow: bool) -> None:
+        """Commits wait for the leader's disk. They take two rounds if it is no owner."""
+        flows, self._disk_lost_s = self._flows, 0.0 if is_slow else self._disk_lost_s
+        owners = flows.owners_of(register_key(self._database))
+        reachable = [each for each in owners if each in flows.reachable]
+        is_due = flows.hand_over_at.get(self._database, -inf) <= flows.now
+        if reachable and (is_slow or flows.node not in owners) and is_due:
+            flows.hand_over_at[self._database] = flows.now + HAND_OVER_S
+            self._ask_to_lead(flows.rng.choice(reachable))
+
+    def resign(self) -> Flow[None]:
+        """Ask other nodes to lead, owners first. It serves until one of them does."""
+        flows, owners = self._flows, self._flows.owners_of(register_key(self._database))
+        for node in sorted(flows.reachable, key=lambda each: each not in owners)[:SUCCESSORS_MAX]:
+            if not self.has_ended and node in flows.reachable:
+                self._ask_to_lead(node)
+                yield from flows.wait_for(lambda: self.has_ended, RESIGN_S)
+
+    def _ask_to_lead(self, node: NodeId) -> None:
+        flows = self._flows
+        flows.send(node, self._database, LeadInstead(flows.limits.value_max, flows.has_lua))
+
+
+class _Term:
+    """The state of a leader that has taken over: the last commit, and the changes since."""
+
+    def __init__(
+        self,
+        flows: Flows,
+        database: int,
+        store: DatabaseStore,
+        space: DatabaseSpace,
+        stamp: Stamp,
+        head: Head,
+    ) -> None:
+        self._flows: Final = flows
+        self._database: Final = database
+        self._store: Final = store
+        self._space: Final = space
+        self._stamp = stamp
+        self._head: Final = head
+        self.number: Final = hash_of(stamp) or 1
+        self.checked_at = flows.now
+        """When the register was last seen to have this leader's stamp."""
+        self._unsaved: Final = set[NodeId]()
+        """The nodes whose last batch has answers of writes that no commit has yet."""
+        self._tree: Final = Checkpoints(flows, store, space, head)
+        self._rows: Final = self._tree.rows
+        self.queues: Final = QueueWatch(flows, database, self._tree)
+        self.executor: Final = Executor(flows, database, self._rows, stamp)
+        self._upkeep_at = flows.now + UPKEEP_S
+        self.damage = ""
+        self._suspicion = ""
+        """A page was missing. It is lost if the next commit shows that this node still leads."""
+        self._clears, self._must_commit = 0, False
+        space.begin()
+        tail_bytes = min(flows.limits.checkpoint_bytes, self._tail_bytes_max() // 2)
+        self._checkpoints: Final = flows.start(self._tree.run(tail_bytes))
+        self._trims: Final = flows.start(self._tree.follow_budget())
+
+    def end(self) -> list[NodeId]:
+        """Stop; returns the nodes whose pops wait here."""
+        self._flows.cancel(self._checkpoints)
+        self._flows.cancel(self._trims)
+        self._tree.close()
+        self._space.end()
+        return self.executor.waiters.nodes
+
+    def note_stall(self, began: float) -> None:
+        """Put upkeep off if a commit began long ago; see `STALL_S`."""
+        if self._flows.now >= began + STALL_S:
+            self._upkeep_at = max(self._upkeep_at, self._flows.now + UPKEEP_S)
+
+    def _tail_bytes_max(self) -> int:
+        limits = self._flows.limits
+        left = limits.value_max - _HEAD_BYTES - _NODE_BYTES * len(self._head.numbers)
+        return max(0, min(limits.tail_bytes_max, left))
+
+    @property
+    def due_at(self) -> float:
+        """When there is something to do without a batch."""
+        if self._rows.root != self._head.root or self._space.listed is not None:
+            return -inf
+        if self._tree.damage and not self.damage:
+            return -inf
+        return min(self._upkeep_at, self.executor.waiters.due_at, self._tree.kept.due_at)
+
+    # ------------------------------------------------------------------ batches
+
+    def execute(self, node: NodeId, batch: TransactionBatch) -> Flow[list[TransactionOutcome]]:
+        """Execute a batch, unless that was done before; returns its outcomes."""
+        self._tree.is_in_use = True
+        if batch.number == self._head.numbers.get(node):
+            self._flows.counts.repeats += 1
+            self._must_commit |= node in self._unsaved and not batch.term
+            return (yield from self._repeat(node, batch))
+        if batch.number <= self._head.last_of(node):
+            return [_ANSWERS_GONE] * len(batch.transactions)
+        # A batch takes no further transaction after a large one.
+        if batch.transactions and batch.transactions[-1].size_bytes >= LARGE_WORK_BYTES:
+            yield from self._prepare_large(batch.transactions[-1])
+        self._must_commit |= not batch.is_alone
+        self._unsaved.discard(node)
+        room_bytes = self._flows.limits.value_max - _HEAD_BYTES
+        for forgotten in self._head.note(node, batch.number, room_bytes):
+            self._rows.delete(_ANSWERS + forgotten.encode())
+        for ticket in batch.confirmed:
+            redelivery.confirm(self._rows, (node, ticket))
+        for ticket in batch.renewed:
+            redelivery.renew(self._rows, (node, ticket), self._flows.wall_ms)
+        for ticket in batch.left:
+            self.executor.waiters.remove((node, ticket))
+        self._keep()
+        outcomes = yield from self._run_all(node, batch.transactions)
+        stored = [
+            outcome_pieces(outcome) if each.may_write else []
+            for each, outcome in zip(batch.transactions, outcomes, strict=True)
+        ]
+        if any(stored):
+            pieces = nested_pieces([[batch.number.to_bytes(8)], *stored])
+            yield from self._flows.before_copy(pieces)
+            row = b"".join(pieces)
+            yield from self._flows.before_copy([row])
+            self._rows.put(_ANSWERS + node.encode(), row)
+            if batch.term:
+                self._rows.keep()  # the next commit saves it, together with the batch's number
+                self._unsaved.add(node)
+            else:
+                self._keep()
+        return outcomes
+
+    def _prepare_large(self, transaction: Transaction) -> Flow[None]:
+        """Wait for memory, store earlier large changes, and learn whether the owners have room.
+
+        Pages are taken beyond the owners' limit, so the next checkpoint would learn that too late.
+        """
+        yield from self._flows.wait_for_memory(self._database, transaction.size_bytes)
+        if transaction.may_write:
+            yield from self._tree.shorten_tail(self._tail_bytes_max())
+            self._space.note_room((yield from self._store.has_room()), self._rows.tail_bytes)
+
+    def answer(
+        self, node: NodeId, batch: TransactionBatch, outcomes: Sequence[TransactionOutcome]
+    ) -> BatchCommitted:
+        """Return the answer to a batch, after `commit`."""
+        last = self._head.last_of(node)
+        return BatchCommitted(batch.number, outcomes, last, self.number, node in self._unsaved)
+
+    def _keep(self) -> None:
+        self.executor.has_changed |= self._rows.keep()
+
+    def _repeat(self, node: NodeId, batch: TransactionBatch) -> Flow[list[TransactionOutcome]]:
+        """Answer a batch again: writes as before, and reads as of now."""
+        writes = [each.may_write for each in batch.transactions]
+        stored = dict[int, memoryview]()
+        if any(writes):
+            try:
+                row = yield from self._tree.loading(
+                    partial(self._rows.get, _ANSWERS + node.encode())
+                )
+            except LostPageError as error:
+                row, self._suspicion = None, str(error)
+            yield from self._flows.before_copy([row or b""])
+            number, *items = unpacked(memoryview(row)) if row else [memoryview(b"")]
+            stored = dict(enumerate(items)) if int.from_bytes(number) == batch.number else {}
+        reads = [each for each, write in zip(batch.transactions, writes, strict=True) if not write]
+        read = iter((yield from self._run_all(node, reads)))
+        return [  # a leader stores no answer to a command that it does not know
+            (outcome_in(stored[at]) if stored.get(at) else _ANSWERS_GONE) if write else next(read)
+            for at, write in enumerate(writes)
+        ]
+
+    def _run_all(
+        self, node: NodeId, transactions: Sequence[Transaction]
+    ) -> Flow[list[TransactionOutcome]]:
+        outcomes, answer_bytes, failure = list[TransactionOutcome](), 0, None
+        rows_max = self.executor.rows_used + SHARE_ROWS
+        for transaction in transactions:
+            is_over = answer_bytes > SHARE_BYTES or self.executor.rows_used > rows_max
+            if failure or is_over or (outcomes and self._flows.busy_s > SHARE_S):
+                outcomes.append(TransactionOutcome(Ending.LATER))
+                continue
+            try:
+                outcome = yield from self._run(node, transaction)
+            except LostPageError as error:
+                self._suspicion = str(error)
+                outcome = _refused(str(error))
+            except StoreFailedError as error:
+                failure = outcome = TransactionOutcome(Ending.UNAVAILABLE, [str(error).encode()])
+            outcomes.append(outcome)
+            answer_bytes += sum(map(len, outcome.answers))
+        return outcomes
+
+    def _run(self, node: NodeId, transaction: Transaction) -> Flow[TransactionOutcome]:
+        if transaction.kind is TransactionKind.KEEP_PAGES:
+            return TransactionOutcome(Ending.DONE, self._tree.kept.keep(transaction))
+        if self._tree.damage and transaction.may_write and not _flushes(transaction):
+            return _refused(self._tree.damage)
+        has_reserve = self._space.is_full and self._space.has_reserve(transaction.size_bytes)
+        room = {"is_full": self._space.is_full, "has_reserve": has_reserve}
+        run = partial(self.executor.run, node, transaction, **room)
+        outcome = yield from in_slices(self._flows, self._tree, run)
+        if self._rows.clears != self._clears:
+            self._clears, self.damage, self._suspicion = self._rows.clears, "", ""
+            self._tree.changed()
+        return outcome
+
+    # ------------------------------------------------------------------ commits
+
+    def commit(self, *, has_answers: bool) -> Flow[None]:
+        """Do what is due, and replace the register; raises `StoreFailedError`."""
+        flows, head, executor = self._flows, self._head, self.executor
+        self._tree.is_in_use = True
+        if self._upkeep_at <= flows.now:
+            yield from self._upkeep()
+        for node, tickets in executor.wake().items():  # asking again does no harm
+            flows.send(node, self._database, WakePops(tickets))
+        has_changed, executor.has_changed = executor.has_changed, False
+        if has_changed:
+            self._upkeep_at = min(self._upkeep_at, flows.now + UPKEEP_S)
+            self._tree.changed()
+        yield from self._tree.shorten_tail(self._tail_bytes_max())
+        unused = yield from self._swept()
+        suspicion, self._suspicion = self._suspicion or self._tree.damage, ""
+        kept, began_ms = self._tree.kept, flows.wall_ms
+        is_new = head.root != self._rows.root or head.keep_until_ms < kept.until_ms
+        if has_changed or is_new or self._must_commit or kept.due_at <= flows.now:
+            unused += self._tree.take_replaced()
+            head.root, head.tail = self._rows.root, self._rows.tail()
+            head.keep_until_ms, self._must_commit = kept.until_ms, False
+            self._stamp = yield from self._store.commit(self._stamp, head)
+            self.checked_at = flows.now
+            self._unsaved.clear()
+            flows.counts.commits += 1
+        elif has_answers or unused or suspicion:
+            yield from self._store.confirm(self._stamp)
+            self.checked_at = flows.now
+        self._space.add_keys(kept.committed(unused, began_ms))
+        if suspicion and not self.damage:
+            self.damage = suspicion
+            flows.lines.append(("error", f"ordered database {self._database}: {suspicion}"))
+        self._tree.is_in_use = False
+        self._tree.trim()
+
+    def _upkeep(self) -> Flow[None]:
+        flows = self._flows
+        has_time = self._space.has_few_unused and not self._tree.is_running
+        has_time = has_time and self._rows.tail_bytes <= flows.limits.checkpoint_bytes
+        try:
+            due_ms = yield from self._tree.loading(partial(self.executor.upkeep, has_time=has_time))
+        except StoreFailedError as error:
+            self._note(error, "expired keys cannot be removed now")
+            self._upkeep_at = flows.now + UPKEEP_MAX_S / 10
+            return
+        wait_s = (due_ms - flows.wall_ms) / 1000
+        wait_s = UPKEEP_PAUSE_S if wait_s <= 0 else min(max(wait_s, UPKEEP_S), UPKEEP_MAX_S)
+        self._upkeep_at = flows.now + wait_s if due_ms else inf
+
+    def _swept(self) -> Flow[list[bytes]]:
+        """The keys of a sweep that are unused, once a commit that begins now has succeeded.
+
+        Who has written a listed page had taken over before the list was made. So it is this leader,
+        or one that can never commit again.
+        """
+        listed, self._space.listed = self._space.listed, None
+        try:
+            return (yield from self._tree.unused_among(listed)) if listed else []
+        except StoreFailedError as error:
+            self._note(error, "unused pages cannot be found now")
+            if not isinstance(error, LostPageError):
+                self._space.sweep_soon()
+            return []
+
+    def _note(self, error: StoreFailedError, what: str) -> None:
+        if isinstance(error, LostPageError):
+            self._suspicion = str(error)
+        else:
+            self._flows.lines.append(("warning", f"{what}: {error}"))
+
+
+def _only_waits(batch: TransactionBatch, outcomes: Sequence[TransactionOutcome]) -> bool:
+    """Whether a batch only lets readers of streams wait. An unbound one also asks who leads."""
+    if not batch.term or batch.confirmed or batch.renewed:
+        return False
+    if any(each.ending is not Ending.BLOCKED for each in outcomes):
+        return False
+    commands = (command_of(each.commands[0]) for each in batch.transactions if each.commands)
+    return all(each is not None and each.group == STREAM for each in commands)
+
+
+def _refused(why: str) -> TransactionOutcome:
+    return TransactionOutcome(Ending.REFUSED, [encoded(Problem(f"ERR {why}"))])
+
+
+def _flushes(transaction: Transaction) -> bool:
+    return bool(transaction.commands) and transaction.commands[0][0].lower() == b"flushdb"

@@ -1,0 +1,140 @@
+"""The queues of a database, for people who watch them: its lists, sorted sets and streams.
+
+A leader sees each change of a queue. It finds the unchanged ones by reading the rows of all keys
+once, and only when it is asked for them. Nothing is written.
+"""
+
+from collections.abc import Iterable, Mapping
+from heapq import nlargest
+from itertools import islice
+from typing import Final
+
+import attrs
+
+from cluster.redis.core.ordered.commands import layout
+from cluster.redis.core.ordered.commands.keys import key_in
+from cluster.redis.core.ordered.flows import Flow, Flows
+from cluster.redis.core.ordered.leading.checkpoints import LoadedTree
+from cluster.redis.core.ordered.leading.waiters import Awaited
+from cluster.redis.core.ordered.storing import StoreFailedError
+
+KEPT_MAX: Final = 1_000
+"""Of twice as many queues, only the longest are remembered."""
+TREND_S: Final = 30.0
+"""A trend covers this time, or up to twice as much."""
+SEARCH_KEYS: Final = 500
+SEARCH_PAUSE_S: Final = 0.002
+SEARCH_S: Final = 0.2
+"""Keys in a step of the search, the pause after it, and its time for one answer."""
+
+_TYPES: Final = {b"l": "list", b"z": "sorted-set", b"x": "stream"}
+_PRIORITY: Final = b"\x06\x16"
+"""Celery waits for a key with this for each priority, also if it is never used."""
+
+
+@attrs.frozen
+class QueueState:
+    """A queue, how much it has grown in a second of late, and how many pops wait for it."""
+
+    key: bytes
+    type: str
+    length: int
+    growth_per_s: float
+    waiting: int
+
+
+@attrs.frozen
+class DatabaseQueues:
+    """The queues of a database, the longest first. `gap` says why some may be missing."""
+
+    database: int
+    has_leader: bool
+    queues: tuple[QueueState, ...]
+    gap: str
+
+
+class QueueWatch:
+    """Follows the queues in a tree; see the module."""
+
+    def __init__(self, flows: Flows, database: int, tree: LoadedTree) -> None:
+        self._flows: Final = flows
+        self._database: Final = database
+        self._tree: Final = tree
+        self._rows: dict[bytes, bytes] = {}
+        """The rows of their keys."""
+        self._older, self._newer = [(flows.now, dict[bytes, bytes]()) for _ in range(2)]
+        """The same at two earlier times."""
+        self._cursor = layout.KEY if tree.rows.root or tree.rows.tail_bytes else b""
+        """Where the search goes on; empty: it is over."""
+        self._has_forgotten = False
+        self._clears = 0
+        tree.rows.on_keep = self._note
+
+    def _note(self, keys: Iterable[bytes], rows: Mapping[bytes, bytes | None]) -> None:
+        if self._flows.now >= self._newer[0] + TREND_S:
+            is_old = self._flows.now >= self._newer[0] + 2 * TREND_S
+            self._older = (self._flows.now - TREND_S, self._rows.copy()) if is_old else self._newer
+            self._newer = self._flows.now, self._rows.copy()
+        if self._clears != self._tree.rows.clears:
+            self._clears, self._rows, self._has_forgotten = self._tree.rows.clears, {}, False
+        for key in keys:
+            if key[:1] != layout.KEY:
+                continue
+            if (row := rows[key]) is None or row[:1] not in _TYPES:
+                self._rows.pop(key, None)
+                continue
+            if (self._cursor or self._has_forgotten) and key not in self._rows:  # it may be old
+                for _, earlier in (self._older, self._newer):
+                    earlier.setdefault(key, row)
+            self._rows[key] = row
+        for kept in (self._rows, self._older[1], self._newer[1]):
+            if len(kept) > 2 * KEPT_MAX:
+                longest = nlargest(KEPT_MAX, kept.items(), key=lambda each: _length(each[1]))
+                kept.clear()
+                kept.update(longest)
+                self._has_forgotten |= kept is self._rows
+
+    def _search(self) -> None:
+        if self._cursor and not self._tree.rows.is_held:  # another asker may have ended it
+            scan = self._tree.rows.scan(self._cursor, layout.after(layout.KEY))
+            rows = dict(islice(scan, SEARCH_KEYS))
+            self._note(rows, rows)
+            self._cursor = max(rows) + b"\0" if len(rows) == SEARCH_KEYS else b""
+
+    def close(self) -> None:
+        """Forget the pages of a tree that has no leader."""
+        self._tree.close()
+
+    def look(self, waiting: Mapping[Awaited, int] | None, until: float) -> Flow[DatabaseQueues]:
+        """Search until some time, and return the queues. `waiting` is None without a leader."""
+        flows = self._flows
+        try:
+            while self._cursor and flows.now < until:
+                yield from self._tree.loading(self._search)
+                self._tree.trim()
+                yield from flows.sleep(SEARCH_PAUSE_S)
+            gap = "its keys are still being searched" if self._cursor else ""
+        except StoreFailedError as error:
+            self._tree.trim()
+            gap = str(error)
+        self._note((), {})
+        lengths, before = self._lengths(self._rows), self._lengths(self._older[1])
+        seconds, pops = max(1.0, flows.now - self._older[0]), waiting or {}
+        awaited = islice((each for each in pops if _PRIORITY not in each[0]), KEPT_MAX)
+        queues = [
+            QueueState(x[0], x[1], length, (length - before.get(x, 0)) / seconds, pops.get(x, 0))
+            for x, length in (dict.fromkeys([*before, *awaited], 0) | lengths).items()
+        ]
+        queues.sort(key=lambda each: (-each.length, -each.waiting, each.key))
+        return DatabaseQueues(self._database, waiting is not None, tuple(queues), gap)
+
+    def _lengths(self, rows: Mapping[bytes, bytes]) -> dict[Awaited, int]:
+        return {
+            (key_in(row), _TYPES[row[:1]]): _length(row)
+            for row in rows.values()
+            if not 0 < layout.HEAD.unpack_from(row)[1] <= self._flows.wall_ms
+        }
+
+
+def _length(row: bytes) -> int:
+    return int(layout.CONTENT.unpack_from(row, -layout.CONTENT.size)[1])

@@ -1,0 +1,68 @@
+"""Executes a long transaction in slices. Its database waits, and the node serves all else.
+
+A transaction is first tried at once. If it needs too many steps for that, it is undone, and runs
+again on a stack of its own. There it pauses after each slice, and while missing pages are loaded.
+"""
+
+from collections.abc import Callable
+from contextlib import closing, suppress
+from math import inf
+
+from cluster.redis.core.ordered.flows import Flow, Flows
+from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
+from cluster.redis.core.ordered.leading.execution import NeedsSlicesError
+from cluster.redis.core.ordered.rows import Pause
+from cluster.redis.core.ordered.storing import StoreFailedError
+from cluster.redis.core.ordered.transactions import TransactionOutcome
+from cluster.redis.core.ordered.tree import MissingPagesError
+
+
+def in_slices(
+    flows: Flows, tree: Checkpoints, run: Callable[[], TransactionOutcome]
+) -> Flow[TransactionOutcome]:
+    """Execute a transaction. After `StoreFailedError`, nothing was done."""
+    with suppress(NeedsSlicesError):
+        return (yield from tree.loading(run))
+    yield from flows.pause()
+    while tree.is_running:
+        yield inf
+    return (yield from _sliced(flows, tree, run))
+
+
+def _sliced(
+    flows: Flows, tree: Checkpoints, run: Callable[[], TransactionOutcome]
+) -> Flow[TransactionOutcome]:
+    outcomes, failures = list[TransactionOutcome](), list[StoreFailedError]()
+
+    def run_held(give_turn: Pause) -> None:
+        def pause(missing: MissingPagesError | None) -> None:
+            give_turn(missing)
+            if missing and failures:
+                raise failures[0]
+
+        # The failure only has to undo the transaction here, which takes further slices.
+        with tree.rows.held(pause, flows.limits.slice_steps), suppress(StoreFailedError):
+            outcomes.append(run())
+
+    def run_slice() -> None:
+        if missing := next(turns, None):
+            try:
+                raise missing
+            finally:
+                del missing  # as in `Rows`
+
+    assert flows.in_turns is not None, "else no transaction needs slices"
+    with closing(flows.in_turns(run_held)) as turns:
+        while tree.rows.is_held or not (outcomes or failures):
+            if tree.rows.is_held:
+                yield from flows.pause()
+                tree.trim()
+            flows.counts.slices += 1
+            try:
+                yield from tree.loading(run_slice)
+            except StoreFailedError as error:
+                failures.append(error)
+    flows.nudge()
+    if failures:
+        raise failures[0]
+    return outcomes[0]

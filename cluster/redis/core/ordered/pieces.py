@@ -1,0 +1,205 @@
+"""Keys of ordered databases outside of them, for backups: a large key is several **pieces**.
+
+A piece is a packed list (`packing`): the numbers `expiry_ms`, `length` and `at`, then `key`,
+`type_name` and `last_id`, and then each member as a packed list of its words. This is stored data:
+every later release has to read it.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from itertools import chain, pairwise, takewhile
+from typing import Final, TypeAlias
+
+import attrs
+
+from cluster.core.values import KEY_BYTES_MAX, WALL_MS_MAX
+from cluster.redis.core.commands.cell import CommandError
+from cluster.redis.core.commands.sorted_sets import score_in
+from cluster.redis.core.ordered.commands.stream_notes import KINDS, id_in, note_in
+from cluster.redis.core.ordered.packing import (
+    UnpackError,
+    packed,
+    packed_numbers,
+    unpacked,
+    unpacked_numbers,
+)
+
+Member: TypeAlias = Sequence[bytes]
+
+STRING: Final = "string"
+STREAM: Final = "stream"
+TYPES: Final[Mapping[str, tuple[int, bytes, bytes]]] = {
+    STRING: (1, b"set", b"exists"),
+    "list": (1, b"rpush", b"llen"),
+    "set": (1, b"sadd", b"scard"),
+    "hash": (2, b"hset", b"hlen"),
+    "zset": (2, b"zadd", b"zcard"),
+    STREAM: (0, b"xadd", b"xlen"),
+}
+"""For each type: the words of a member (0: they vary), and the commands that add and count them."""
+
+KEY_WEIGHT: Final = 512
+MEMBER_WEIGHT: Final = 128
+"""What a piece and a member weigh beside their bytes, for the work that they take."""
+_WEIGHTS: Final = 16 * 1024, 256 * 1024
+
+
+def weight_max(value_max: int) -> int:
+    """The weight of the pieces in one message, which then fits into a frame of such a node."""
+    return min(max(value_max, _WEIGHTS[0]), _WEIGHTS[1])
+
+
+def weight_of(member: Member) -> int:
+    """How much a member adds to the weight of its piece."""
+    return MEMBER_WEIGHT + sum(map(len, member)) + 4 * len(member)
+
+
+def name_of(database: int, key: bytes) -> bytes:
+    """The name of a key in the rules of identities, and for `--prefix`."""
+    return b"redis-db%d:%b" % (database, key)
+
+
+@attrs.frozen
+class KeyPiece:
+    """Some consecutive members of one key.
+
+    Attributes:
+        key: without a prefix of its database.
+        type_name: one of `TYPES`.
+        members: the text of a string; elements of a list; members of a set; fields of a hash with
+            their values; scores of a zset with their members; ids of a stream with their fields
+            and values, and after these its notes if it has groups (`commands.stream_notes`).
+        length: how many members the whole key has.
+        at: how many of them come before this piece.
+        expiry_ms: when the key expires; 0: never.
+        last_id: the highest id that a stream has ever had.
+    """
+
+    key: bytes
+    type_name: str
+    members: Sequence[Member]
+    length: int
+    at: int = 0
+    expiry_ms: int = 0
+    last_id: bytes = b""
+
+    @property
+    def end(self) -> int:
+        """How many members come before the next piece."""
+        return self.at + len(self.members)
+
+    @property
+    def is_last(self) -> bool:
+        """Whether no piece of this key follows."""
+        return self.end == self.length
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether it is the only piece of its key."""
+        return len(self.members) == self.length
+
+    @property
+    def weight(self) -> int:
+        """More than the bytes of `written`."""
+        return KEY_WEIGHT + len(self.key) + sum(map(weight_of, self.members))
+
+    @property
+    def value_bytes(self) -> int:
+        """The size of the largest thing in it to which `--value-max` applies."""
+        if self.type_name == STREAM:
+            return max((sum(map(len, each[1:])) for each in self.members), default=0)
+        return max(map(len, chain.from_iterable(self.members)))
+
+    def divided(self, most: int) -> Iterator["KeyPiece"]:
+        """The same members in pieces of at most this weight, unless a single one has more."""
+        start, weight = 0, KEY_WEIGHT + len(self.key)
+        for index, member in enumerate(self.members):
+            weight += weight_of(member)
+            if weight > most and index > start:
+                yield attrs.evolve(self, members=self.members[start:index], at=self.at + start)
+                start, weight = index, KEY_WEIGHT + len(self.key) + weight_of(member)
+        yield attrs.evolve(self, members=self.members[start:], at=self.at + start)
+
+    def adding(self, key: bytes) -> list[list[bytes]]:
+        """The commands that add the members to a key which holds just those before them."""
+        add = TYPES[self.type_name][1]
+        if self.type_name != STREAM:
+            return [[add, key, *chain.from_iterable(self.members)]]
+        entries, notes = self.entries_and_notes()
+        commands = [[add, key, *each] for each in entries]
+        if (
+            self.is_last
+            and not notes
+            and id_in(self.last_id) > id_in(entries[-1][0] if entries else b"0")
+        ):
+            commands += [[add, key, self.last_id, b"", b""], [b"xdel", key, self.last_id]]
+        return commands + [[b"xgroup", b"restore", key, *each] for each in notes]
+
+    def counting(self, key: bytes) -> list[bytes]:
+        """The command that counts the members of a key, just before or after `adding`."""
+        if self.type_name == STREAM and self.entries_and_notes()[1]:
+            return [b"xgroup", b"restore", key]
+        return [TYPES[self.type_name][2], key]
+
+    def entries_and_notes(self) -> tuple[Sequence[Member], Sequence[Member]]:
+        """The two kinds of members of a stream."""
+        entries = [*takewhile(lambda each: not (each and each[0] in KINDS), self.members)]
+        return entries, self.members[len(entries) :]
+
+    def written(self) -> bytes:
+        """The piece as bytes."""
+        numbers = packed_numbers((self.expiry_ms, self.length, self.at))
+        head = numbers, self.key, self.type_name.encode(), self.last_id
+        return packed([*head, *map(packed, self.members)])
+
+
+def piece_in(data: bytes) -> KeyPiece:
+    """Read what `KeyPiece.written` has written; raises `UnpackError` if it is no valid piece."""
+    try:
+        numbers, key, type_name, last_id, *members = unpacked(data)
+        expiry_ms, length, at = unpacked_numbers(numbers)
+        words = [*map(unpacked, members)]
+        piece = KeyPiece(key, type_name.decode(), words, length, at, expiry_ms, last_id)
+    except ValueError as error:
+        raise UnpackError(f"no piece of a key: {error}") from None
+    return checked(piece)
+
+
+def checked(piece: KeyPiece) -> KeyPiece:
+    """Return a piece whose commands cannot fail, or raise `UnpackError`."""
+    kind, members = piece.type_name, piece.members
+    if kind not in TYPES:
+        raise UnpackError(f"the type {kind!r:.80} is none of {', '.join(TYPES)}")
+    if len(piece.key) > KEY_BYTES_MAX or piece.expiry_ms > WALL_MS_MAX:
+        raise UnpackError(f"a key has at most {KEY_BYTES_MAX} bytes, and a sane expiry")
+    is_empty = not members and (kind != STREAM or piece.length > 0)
+    if is_empty or not 0 <= piece.at <= piece.end <= (1 if kind == STRING else piece.length):
+        raise UnpackError(f"a {kind} cannot have members {piece.at} to {piece.end}")
+    if kind == STREAM:
+        _check_entries(piece)
+    elif {*map(len, members)} != {TYPES[kind][0]}:
+        raise UnpackError(f"a member of a {kind} has {TYPES[kind][0]} words")
+    elif kind == "zset" and not all(_is_score(score) for score, _ in members):
+        raise UnpackError("a member of a zset begins with its score")
+    return piece
+
+
+def _check_entries(piece: KeyPiece) -> None:
+    entries, notes = piece.entries_and_notes()
+    if not all(len(each) > 1 and len(each) % 2 for each in entries):
+        raise UnpackError("an entry of a stream is an id, and fields with their values")
+    try:
+        ids, last_id = [0, *(id_in(each[0]) for each in entries)], id_in(piece.last_id)
+        for each in notes:
+            note_in(each or [b""])
+    except CommandError as error:
+        raise UnpackError(f"a stream has a wrong id or note: {error.problem}") from None
+    if any(a >= b for a, b in pairwise(ids)) or last_id < max(ids[-1], 0 if notes else 1):
+        raise UnpackError("the ids of a stream rise from 0-1 on, up to its last id")
+
+
+def _is_score(text: bytes) -> bool:
+    with suppress(CommandError):
+        score_in(text)
+        return True
+    return False

@@ -1,0 +1,368 @@
+"""The sorted map that an ordered database is: a tree, and the changes that it lacks so far.
+
+These changes are the **tail**, which lies in the register. Each of its rows is the lengths of key
+and value (4 bytes each), the key and the value. A deleted key has the highest length, and no value.
+"""
+
+import struct
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from math import inf
+from typing import Any, Final, TypeAlias, TypeVar
+
+import attrs
+from sortedcontainers import SortedDict, SortedSet
+
+from cluster.core.values import CoreError
+from cluster.redis.core.ordered.packing import UnpackError
+from cluster.redis.core.ordered.tree import EMPTY, MissingPagesError, PageCache, PageId, Row
+from cluster.redis.core.ordered.visits import ConsumerVisits
+
+T = TypeVar("T")
+Pause: TypeAlias = Callable[[MissingPagesError | None], None]
+"""Returns when the node has done other work, or has loaded the missing page."""
+
+STEP_BYTES: Final = 1024
+"""A row is one **step** of work, and one more for so many of its bytes."""
+CHANGE_BYTES: Final = 100
+"""What a change counts beside its bytes, since small ones take memory, too."""
+MISSED_MAX: Final = 1_000
+"""Most pages that `get_many` asks for at a time."""
+KEPT_AT_ONCE: Final = 500
+"""Most keys for one call of `on_keep`."""
+GAP_ROWS: Final = 8
+GAPS_MAX: Final = 16
+"""So many runs of so many deleted rows are remembered, or each pop in a loop would pass them."""
+
+_LENGTHS: Final = struct.Struct(">II")
+_DELETED: Final = 0xFFFFFFFF
+
+
+class TooManyRowsError(CoreError):
+    """Raised if a transaction needs more steps, or more bytes, than it may."""
+
+
+@attrs.define
+class _Cleared:
+    """What `Rows.clear` has dropped."""
+
+    root: PageId
+    changes: SortedDict
+
+
+class Rows:
+    """The rows of one database.
+
+    Reading raises `MissingPagesError` if a page is not in the cache. Changes can be undone until
+    `keep` is called. Reading and writing raise `TooManyRowsError` beyond what `allow` has allowed.
+
+    Args:
+        cache: the loaded pages.
+        root: of the tree.
+        tail: as `tail` has returned it.
+
+    Attributes:
+        root: of the tree.
+        tail_bytes: the length of `tail`.
+        clears: how often `clear` was called and kept.
+        steps_left: of those that `allow` has allowed.
+        command_bytes_max: the limit for bytes that applies to the present command.
+        names: an index that commands keep here; it is dropped if it may lack a name.
+        visits: the times of consumers, which commands keep here, too.
+        on_keep: called by `keep` with the keys that have changed, and a map with their values.
+    """
+
+    def __init__(
+        self, cache: PageCache | None = None, root: PageId = EMPTY, tail: bytes = b""
+    ) -> None:
+        self._cache: Final = cache or PageCache()
+        self.root = root
+        self._changes = SortedDict(_changes_in(tail))
+        self._written = {key: _written(key, value) for key, value in self._changes.items()}
+        self.tail_bytes = len(tail)
+        self.clears = 0
+        self.names: SortedSet | None = None
+        self.visits: Final = ConsumerVisits()
+        self._gaps: Final[dict[tuple[bytes, bool], tuple[bytes, bytes]]] = {}
+        """Ranges without rows, by the beginning and direction of the scans that found them."""
+        self._uncounted: SortedSet | None = None
+        """The changed keys that `count` has not compared with the tree yet; None: all."""
+        self._added, self._removed = SortedSet(), SortedSet()
+        self._undo: Final = deque[tuple[bytes, bool, bytes | None] | _Cleared]()
+        """For each change: the key, whether it had one before, and that one."""
+        self._pause: Pause | None = None
+        self._slice_steps = self._slice_left = inf
+        self.allow(inf, inf)
+        self.on_keep: Callable[[Iterable[bytes], Mapping[bytes, bytes | None]], None] | None = None
+
+    # ------------------------------------------------------------------ limits and pauses
+
+    def allow(self, steps_max: float, bytes_max: float) -> None:
+        """Limit the steps from now on, the written bytes, and the bytes that a command reads."""
+        self.steps_left = steps_max
+        self._bytes_max = self.command_bytes_max = self._read_left = bytes_max
+        self._written_bytes = 0
+
+    def begin_command(self, bytes_max: float = inf) -> None:
+        """Note that earlier rows take no memory any more. This command may have a lower limit."""
+        self.command_bytes_max = self._read_left = min(self._bytes_max, bytes_max)
+
+    @contextmanager
+    def held(self, pause: Pause, slice_steps: int) -> Iterator[None]:
+        """Pause after each so many steps, and for missing pages. Others leave the rows alone."""
+        self._pause, self._slice_steps, self._slice_left = pause, slice_steps, slice_steps
+        try:
+            yield
+        finally:
+            self._pause = None
+
+    @property
+    def is_held(self) -> bool:
+        """Whether a transaction runs in slices."""
+        return self._pause is not None
+
+    def spend(self, steps: int, size_bytes: int = 0) -> float:
+        """Count work, and the bytes that it has read; returns the steps that are left."""
+        steps += size_bytes // STEP_BYTES
+        self.steps_left -= steps
+        self._read_left -= size_bytes
+        if (
+            self.steps_left < 0
+            or self._read_left < 0
+            or self._written_bytes > self.command_bytes_max
+        ):
+            raise TooManyRowsError("too many steps or bytes")
+        if self._pause:
+            self._pace(steps)
+        return self.steps_left
+
+    def _pace(self, steps: int) -> None:
+        self._slice_left -= steps
+        if self._slice_left < 0 and self._pause:
+            self._slice_left = self._slice_steps
+            self._pause(None)
+
+    def _in_tree(self, read: Callable[..., T], *arguments: Any) -> T:
+        while True:
+            try:
+                return read(self.root, *arguments)
+            except MissingPagesError as missing:
+                self._wait_for(missing)
+
+    def _wait_for(self, missing: MissingPagesError) -> None:
+        if self._pause is None:
+            try:
+                raise missing
+            finally:
+                del missing  # a cycle with its traceback would keep the values of all frames
+        self._pause(missing)
+
+    # ------------------------------------------------------------------ reading
+
+    def get(self, key: bytes) -> bytes | None:
+        """The value of a key; None if it is absent."""
+        value = self._changes[key] if key in self._changes else self._in_tree(self._cache.get, key)
+        self.spend(1, len(key) + len(value or b""))
+        return value
+
+    def get_many(self, keys: Iterable[bytes]) -> list[bytes | None]:
+        """The values of scattered keys. It misses all their pages at once, but no neighbours."""
+        values, missed = list[bytes | None](), dict[PageId, None]()
+        for key in keys:
+            try:
+                values.append(self.get(key))
+            except MissingPagesError as missing:
+                missed[missing.ids[0]] = None
+                if len(missed) == MISSED_MAX:
+                    break
+        if missed:
+            first, *others = missed
+            raise MissingPagesError([first], others)
+        return values
+
+    def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[Row]:
+        """The rows from one key up to another, which is left out. Do not write meanwhile."""
+        edge, gaps, passed = stop if reverse else start, self._gaps, 0.0
+        low, high = gaps.get((edge, reverse), (edge, edge))
+        for key, value in self._merged(*((start, low) if reverse else (high, stop)), reverse):
+            self.spend(1, len(key) + len(value or b""))
+            if value is not None:
+                passed = -inf
+                yield key, value
+            elif (passed := passed + 1) > GAP_ROWS:
+                gaps[edge, reverse] = (key, edge) if reverse else (edge, key)
+                if len(gaps) > GAPS_MAX:
+                    del gaps[next(iter(gaps))]
+
+    def _merged(
+        self, start: bytes, stop: bytes, reverse: bool
+    ) -> Iterator[tuple[bytes, bytes | None]]:
+        stored = self._stored(start, stop, reverse)
+        row = next(stored, None)
+        for key in self._changes.irange(start, stop, (True, False), reverse):
+            while row is not None and (row[0] >= key if reverse else row[0] <= key):
+                if row[0] != key:
+                    yield row
+                row = next(stored, None)
+            yield key, self._changes[key]
+        if row is not None:
+            yield row
+            yield from stored
+
+    def _stored(self, start: bytes, stop: bytes, reverse: bool) -> Iterator[Row]:
+        row = None
+        while True:
+            try:
+                for row in self._cache.scan(self.root, start, stop, reverse=reverse):
+                    yield row
+            except MissingPagesError as missing:
+                self._wait_for(missing)
+                if row is not None:
+                    start, stop = (start, row[0]) if reverse else (row[0] + b"\0", stop)
+            else:
+                return
+
+    def count(self, start: bytes, stop: bytes) -> int:
+        """How many rows `scan` would give, without reading them."""
+        if start >= stop:
+            return 0
+        added, removed = self._differences(start, stop)
+        return self._in_tree(self._cache.skip, start, stop, inf)[0] + added - removed
+
+    def near(self, start: bytes, stop: bytes, place: int) -> bytes:
+        """A key of a range with at most `place` rows before it, and not many fewer."""
+        most = place - self._differences(start, stop)[0]
+        return (most > 0 and self._in_tree(self._cache.skip, start, stop, most)[1]) or start
+
+    def _differences(self, start: bytes, stop: bytes) -> list[int]:
+        """How many rows of a range the changes add to the tree, and how many they remove."""
+        if self._uncounted is None:
+            self._uncounted, self._added, self._removed = map(SortedSet, (self._changes, (), ()))
+        for key in [*self._uncounted.irange(start, stop)]:
+            is_stored = self._in_tree(self._cache.get, key) is not None
+            differing = self._removed if is_stored else self._added
+            (differing.add if is_stored == (self.get(key) is None) else differing.discard)(key)
+            self._uncounted.remove(key)
+        return [x.bisect_left(stop) - x.bisect_left(start) for x in (self._added, self._removed)]
+
+    # ------------------------------------------------------------------ writing
+
+    def put(self, key: bytes, value: bytes) -> None:
+        """Set the value of a key."""
+        self._change(key, value)
+
+    def delete(self, key: bytes) -> None:
+        """Delete a key, whether or not it exists."""
+        self._change(key, None)
+
+    def _change(self, key: bytes, value: bytes | None) -> None:
+        size_bytes = len(key) + len(value or b"")
+        self._written_bytes += size_bytes + CHANGE_BYTES
+        self.spend(1 + size_bytes // STEP_BYTES)
+        self._undo.append((key, key in self._changes, self._changes.get(key)))
+        self._changes[key] = value
+        self._note_change(key)
+
+    def _note_change(self, key: bytes) -> None:
+        if self._uncounted is not None:
+            self._uncounted.add(key)
+        if self._gaps:
+            for each in [each for each, (low, high) in self._gaps.items() if low <= key < high]:
+                del self._gaps[each]
+
+    def clear(self) -> None:
+        """Delete all rows; this needs no page."""
+        self._undo.append(_Cleared(self.root, self._changes))
+        self._replace(EMPTY, SortedDict())
+
+    def _replace(self, root: PageId, changes: SortedDict) -> None:
+        self.root, self._changes, self._uncounted, self.names = root, changes, None, None
+        self._gaps.clear()
+
+    def mark(self) -> int:
+        """Return a point to which `undo` can go back; 0 is that of the last `keep`."""
+        return len(self._undo)
+
+    def undo(self, mark: int) -> None:
+        """Take back all changes since a mark."""
+        while len(self._undo) > mark:
+            step = self._undo.pop()
+            if isinstance(step, _Cleared):
+                self._replace(step.root, step.changes)
+                continue
+            if step[1]:
+                self._changes[step[0]] = step[2]
+            else:
+                del self._changes[step[0]]
+            self._note_change(step[0])
+            self._pace(1)
+
+    def keep(self) -> bool:
+        """Make all changes a part of the tail; returns whether there were any."""
+        has_changed, undo, keys = bool(self._undo), self._undo, dict[bytes, None]()
+        self._gaps.clear()
+        while undo:
+            if isinstance(step := undo.popleft(), _Cleared):
+                keys, self._written, self.tail_bytes = {}, {}, 0
+                self.clears += 1
+            elif (key := step[0]) not in keys and key in self._changes:  # or cleared later
+                keys[key], row = None, _written(key, self._changes[key])
+                self.tail_bytes += len(row) - len(self._written.get(key, b""))
+                self._written[key] = row
+                if self._pause:
+                    self._pace(1 + len(row) // STEP_BYTES)
+            if self.on_keep is not None and (not undo or len(keys) == KEPT_AT_ONCE):
+                self.on_keep(keys, self._changes)
+                keys = {}
+        return has_changed
+
+    # ------------------------------------------------------------------ the tail
+
+    def tail(self) -> bytes:
+        """The kept changes that the tree lacks, as they lie in the register."""
+        return b"".join(self._written.values())
+
+    def changes(self, steps_max: float = inf) -> dict[bytes, bytes | None]:
+        """The first of them, as far as `TreeRewrite` should take them at a time."""
+        assert not self._undo, "no transaction is open"
+        first = dict[bytes, bytes | None]()
+        for key in self._changes:
+            first[key] = self._changes[key]
+            if (steps_max := steps_max - 1 - len(self._written[key]) // STEP_BYTES) < 0:
+                break
+        return first
+
+    @property
+    def tail_rows(self) -> int:
+        """How many changes the tree lacks."""
+        return len(self._written)
+
+    def saved(self, root: PageId, changes: Mapping[bytes, bytes | None]) -> None:
+        """Go on with a tree that was made from the present one and some of `changes`."""
+        assert not self._undo, "no transaction is open"
+        self.root, self._uncounted = root, None
+        for key, value in changes.items():
+            if self._changes[key] == value:
+                del self._changes[key]
+                self.tail_bytes -= len(self._written.pop(key))
+
+
+def _written(key: bytes, value: bytes | None) -> bytes:
+    if value is None:
+        return _LENGTHS.pack(len(key), _DELETED) + key
+    return _LENGTHS.pack(len(key), len(value)) + key + value
+
+
+def _changes_in(tail: bytes) -> dict[bytes, bytes | None]:
+    changes, at = dict[bytes, bytes | None](), 0
+    while at + _LENGTHS.size <= len(tail):
+        key_bytes, value_bytes = _LENGTHS.unpack_from(tail, at)
+        start = at + _LENGTHS.size + key_bytes
+        at = start if value_bytes == _DELETED else start + value_bytes
+        changes[tail[start - key_bytes : start]] = (
+            None if value_bytes == _DELETED else tail[start:at]
+        )
+    if at != len(tail):
+        raise UnpackError("a tail ends within a row")
+    return changes

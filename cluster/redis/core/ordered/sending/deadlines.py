@@ -1,0 +1,78 @@
+"""When a batch is sent again, and how long transactions wait while the leader does long work."""
+
+from math import inf
+from typing import Final
+
+from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
+from cluster.redis.core.ordered.flows import Flows
+
+RESEND_S: Final = 0.25
+RESEND_BYTES_S: Final = 4 << 20
+"""A batch is sent again after that time, and a second more for so many of its bytes."""
+BACKOFF_MAX: Final = 8
+"""Each further copy of a large batch gets twice the time to arrive, up to so many times the first.
+Otherwise copies would pile up before a link that is slower than that."""
+LONG_MAX_S: Final = 600.0
+"""The most by which long work extends the deadline of a transaction."""
+USUAL_CLIENT_S: Final = 1.0
+"""redis-py gives up this long after a transaction's deadline. A long command that runs beyond that
+has a patient client, so it gets enough further time for a takeover."""
+
+
+class BatchDeadlines:
+    """The times that depend on the size of the last batch, and on the leader's signs of work.
+
+    Attributes:
+        resend_at: when the next copy of the batch is due.
+    """
+
+    def __init__(self, flows: Flows) -> None:
+        self._flows: Final = flows
+        self._began_at = -inf
+        self._travel_s = 0.0
+        """How long one copy of the batch may take to arrive."""
+        self._next_travel_s = self._travel_max_s = 0.0
+        self._works_until = -inf
+        """Until then the leader counts as busy, and nothing is given up. It outlives the batch."""
+        self._takeover_until = -inf
+        """Until then a long command of a patient client may wait for another leader."""
+        self.resend_at = 0.0
+
+    @property
+    def empty_batch_until(self) -> float:
+        """When a batch is given up that has no transactions, and so no deadline of theirs."""
+        return max(self._began_at + self._flows.limits.give_up_s, self._works_until)
+
+    def extended(self, deadline: float, *, allows_takeover: bool) -> float:
+        """Return a transaction's deadline with the time that long work has added to it."""
+        until = max(deadline, self._works_until)
+        if allows_takeover:
+            until = max(until, self._takeover_until)
+        return min(until, deadline + LONG_MAX_S)
+
+    def begin_batch(self, size_bytes: int) -> None:
+        """Note that a batch begins. However large it is, there is time to send it twice."""
+        self._began_at = self._flows.now
+        self._travel_s = self._next_travel_s = size_bytes / RESEND_BYTES_S
+        self._travel_max_s = self._travel_s * (BACKOFF_MAX if size_bytes >= LARGE_WORK_BYTES else 1)
+        self._works_until = max(self._works_until, self._began_at + 2 * self._travel_s)
+        self._takeover_until = -inf
+
+    def note_sent(self) -> None:
+        """Note that a copy of the batch has left."""
+        self._travel_s = self._next_travel_s
+        self._next_travel_s = min(2 * self._travel_s, self._travel_max_s)
+        self.resend_at = self._flows.now + RESEND_S + self._travel_s
+
+    def note_heard(self) -> None:
+        """Put the next copy off, since it would make the leader send its whole answer again."""
+        self.resend_at = max(self.resend_at, self._flows.now + RESEND_S)
+
+    def note_long_work(self, first_deadline: float) -> None:
+        """Extend deadlines beyond the leader's next sign of work, given the batch's earliest."""
+        give_up_s = self._flows.limits.give_up_s
+        # That sign answers the next copy, which both leaves and arrives later if it is large.
+        next_sign_s = RESEND_S + self._travel_s + self._next_travel_s
+        self._works_until = self._flows.clock() + (next_sign_s + give_up_s / 2)
+        if self._works_until > first_deadline + USUAL_CLIENT_S:
+            self._takeover_until = self._works_until + give_up_s

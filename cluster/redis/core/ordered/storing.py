@@ -1,0 +1,289 @@
+"""The register and the pages of one database, as keys of the store.
+
+A page that is larger than a value or than `PART_BYTES_MAX` lies in several keys. Its id is its name
+of 12 bytes, and the number of its parts. A key is that id and the number of the part. These numbers
+have 4 bytes. Readers join parts of any size.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from math import inf
+from typing import Any, Final
+
+from cluster.core.key_limits import ROUND_KEYS_MAX
+from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused, Write
+from cluster.core.reserved_keys import DATABASES, ROOM_PREFIX
+from cluster.core.storage import record as rec
+from cluster.core.values import CoreError, Level, Stamp
+from cluster.redis.core.commands.answers import Problem, decoded
+from cluster.redis.core.commands.calls import body_of_calls
+from cluster.redis.core.ordered.flows import Flow, Flows, ListKeys
+from cluster.redis.core.ordered.head import Head, head_of, leader_field
+from cluster.redis.core.ordered.names import page_prefix, register_key
+from cluster.redis.core.ordered.packing import UnpackError
+from cluster.redis.core.ordered.tree import PageId
+
+PART_BYTES_MAX: Final = 1 << 20
+"""Parts are written one after the other, so requests, frames and journals copy only this much."""
+REQUEST_BYTES_MAX: Final = 256 * 1024
+REQUEST_BYTES_MIN: Final = 16 * 1024
+"""A request has as many bytes as the largest value, within these bounds, to fit a frame."""
+READ_KEYS_MAX: Final = 64
+LISTING_S: Final = 600.0
+NAME_BYTES: Final = 12
+REPEAT_S: Final = 1.0
+REPEAT_PAUSE_S: Final = 0.05
+"""How long and how often a refused commit is repeated. A link that is dialled again, or a moment of
+overload, should not cost a leader its cached pages, and its clients their watches."""
+
+_NOT_NOW: Final = frozenset((FailureCode.UNAVAILABLE, FailureCode.OVERLOADED))
+_REPLACED: Final = "another node has taken over"
+_NUMBER_BYTES: Final = 4
+_BYTES: Final = bytes((rec.BYTES,))
+_AT_ONCE_MS: Final = 1
+"""Pages are removed by an expiry: its marker is purged in minutes, a tombstone in hours."""
+
+
+class StoreFailedError(CoreError):
+    """Raised if a request to the store has failed; a write may still take effect."""
+
+    def __init__(self, text: str, code: FailureCode = FailureCode.INTERNAL) -> None:
+        super().__init__(text)
+        self.code: Final = code
+
+
+class LostPageError(StoreFailedError):
+    """Raised if a page does not exist: a later leader has removed it, or it is lost."""
+
+
+class PageNames:
+    """Names the pages of one leader, counting up from a random number."""
+
+    def __init__(self, flows: Flows) -> None:
+        self._part_bytes: Final = _part_bytes(flows)
+        self._first = self._last = flows.rng.getrandbits(8 * NAME_BYTES - 1)
+
+    def new_id(self, size_bytes: int) -> PageId:
+        """The id of a new page."""
+        self._last += 1
+        parts = -(-size_bytes // self._part_bytes)
+        return self._last.to_bytes(NAME_BYTES) + parts.to_bytes(_NUMBER_BYTES)
+
+    def is_after(self, page_id: PageId, root: PageId) -> bool:
+        """Whether this leader has named a page after a root, whose tree thus lacks it."""
+        name, top = int.from_bytes(page_id[:NAME_BYTES]), int.from_bytes(root[:NAME_BYTES])
+        return self._first < name <= self._last and not name <= top <= self._last
+
+
+class DatabaseStore:
+    """Flows that read and write one database. All raise `StoreFailedError`."""
+
+    def __init__(self, flows: Flows, database: int) -> None:
+        self._flows: Final = flows
+        self.database: Final = database
+        self._register: Final = register_key(database)
+        self._prefix: Final = page_prefix(database)
+        self._value_max: Final = flows.limits.value_max
+
+    # ------------------------------------------------------------------ the register
+
+    def read_head(self) -> Flow[Head]:
+        """Read the last commit."""
+        return self.head_in((yield from self._read()).records[0])
+
+    def _read(self) -> Flow[Any]:
+        request_id, deadline = self._flows.new_request()
+        return _checked((yield Read(request_id, Level.LINEARIZABLE, deadline, [self._register])))
+
+    def head_in(self, record: bytes | None) -> Head:
+        """The commit that a record of the register holds."""
+        return _head_in(self._value_in(record) or b"")
+
+    def take_over(self) -> Flow[tuple[Stamp, Head]]:
+        """Name this node as the leader, whatever the register holds; returns what it holds then.
+
+        That it needs no condition lets it succeed beside a leader that commits all the time.
+        """
+        calls = [[b"setrange", b"0", leader_field(self._flows.node)], [b"get"]]
+        reply = yield from self._change(AtomicKind.COMMAND, body_of_calls(calls, self._value_max))
+        answers: Any = decoded(rec.value_of(reply.records[0]))
+        if problems := [each for each in answers if isinstance(each, Problem)]:
+            raise StoreFailedError(f"its head does not fit into a value: {problems[0]}")
+        return reply.stamps[0], _head_in(answers[1])
+
+    def commit(self, stamp: Stamp, head: Head) -> Flow[Stamp]:
+        """Replace the head if the register still has a stamp; returns its new one."""
+        body = _BYTES + head.written()
+        reply = yield from self._again(
+            lambda: self._change(AtomicKind.REPLACE, body, b"\0" + stamp)
+        )
+        if not reply.stamps[0]:
+            raise StoreFailedError(_REPLACED)
+        new: Stamp = reply.stamps[0]
+        return new
+
+    def confirm(self, stamp: Stamp) -> Flow[None]:
+        """Check that the register still has a stamp, without a write."""
+        (record,) = (yield from self._again(self._read)).records
+        if record is None or rec.value_stamp_of(record) != stamp:
+            raise StoreFailedError(_REPLACED)
+
+    def _again(self, ask: Callable[[], Flow[Any]]) -> Flow[Any]:
+        until = self._flows.now + REPEAT_S
+        while True:
+            try:
+                return (yield from ask())
+            except StoreFailedError as error:
+                if error.code not in _NOT_NOW or self._flows.now >= until:
+                    raise
+            yield from self._flows.sleep(REPEAT_PAUSE_S)
+
+    def _change(self, kind: AtomicKind, body: bytes, condition: bytes = b"") -> Flow[Any]:
+        request_id, deadline = self._flows.new_request()
+        level, keys = Level.LINEARIZABLE, [self._register]
+        return _checked(
+            (yield Atomic(request_id, level, deadline, keys, kind, [body], [condition]))
+        )
+
+    # ------------------------------------------------------------------ pages
+
+    def keys_of(self, page_id: PageId) -> list[bytes]:
+        """The keys in which a page lies."""
+        parts = range(int.from_bytes(page_id[-_NUMBER_BYTES:]))
+        return [self._prefix + page_id + part.to_bytes(_NUMBER_BYTES) for part in parts]
+
+    def least_bytes(self, page_id: PageId) -> int:
+        """The size of a page without its last part, as far as its id tells."""
+        return (int.from_bytes(page_id[-_NUMBER_BYTES:]) - 1) * _part_bytes(self._flows)
+
+    def page_of(self, key: bytes) -> PageId:
+        """The page that a key is a part of."""
+        return key[len(self._prefix) : -_NUMBER_BYTES]
+
+    def load(self, ids: Sequence[PageId], bytes_max: float = inf) -> Flow[dict[PageId, bytes]]:
+        """Read the first page, and others until there are so many bytes; returns those found."""
+        left, values = [key for each in ids for key in self.keys_of(each)], dict[bytes, bytes]()
+        while left and (bytes_max > 0 or self.page_of(left[0]) == ids[0]):
+            keys, left = left[:READ_KEYS_MAX], left[READ_KEYS_MAX:]
+            request_id, deadline = self._flows.new_request()
+            reply = yield Read(request_id, Level.QUORUM, deadline, keys)
+            if isinstance(reply, Refused) or not _are_left_out(reply.failures):
+                _checked(reply)
+            left = [keys[each.index] for each in reply.failures] + left
+            for key, record in zip(keys, reply.records, strict=True):
+                if value := self._value_in(record):
+                    values[key] = value
+                    bytes_max -= len(value)
+        whole = [each for each in ids if all(key in values for key in self.keys_of(each))]
+        self._flows.counts.pages_loaded += len(whole)
+        return {each: b"".join(map(values.__getitem__, self.keys_of(each))) for each in whole}
+
+    def save(self, pages: Mapping[PageId, bytes]) -> Flow[None]:
+        """Write new pages."""
+        size = _part_bytes(self._flows)
+        values = {
+            key: memoryview(data)[part * size : (part + 1) * size]
+            for page_id, data in pages.items()
+            for part, key in enumerate(self.keys_of(page_id))
+        }
+        yield from self._write(values, 0)
+        self._flows.counts.pages_written += len(pages)
+
+    def remove(self, keys: Sequence[bytes]) -> Flow[None]:
+        """Remove the keys of pages that nothing refers to."""
+        yield from self._write(dict.fromkeys(keys, b""), _AT_ONCE_MS)
+        self._flows.counts.pages_removed += len(keys)
+
+    def listed(self) -> Flow[Sequence[bytes]]:
+        """The keys of all pages."""
+        request_id, _ = self._flows.new_request()
+        reply = yield ListKeys(request_id, self._flows.now + LISTING_S, self._prefix)
+        if isinstance(reply, Refused):
+            _checked(reply)
+        keys: Sequence[bytes] = reply.keys
+        return keys
+
+    def has_room(self) -> Flow[bool]:
+        """Whether the owners of a random key have room for a page.
+
+        Pages themselves are always taken, since the tree needs new ones before it frees any.
+        """
+        key = ROOM_PREFIX + self._flows.rng.randbytes(NAME_BYTES)
+        try:
+            yield from self._write({key: b""}, _AT_ONCE_MS)
+        except StoreFailedError as error:
+            if error.code is not FailureCode.FULL:
+                raise
+            return False
+        return True
+
+    def _write(self, values: Mapping[bytes, bytes | memoryview], ttl_ms: int) -> Flow[None]:
+        bytes_max = min(max(self._value_max, REQUEST_BYTES_MIN), REQUEST_BYTES_MAX)
+        for keys in _in_requests(values, bytes_max):
+            request_id, deadline = self._flows.new_request()
+            bodies = [_BYTES + values[key] for key in keys]
+            _checked((yield Write(request_id, Level.QUORUM, deadline, keys, bodies, ttl_ms)))
+
+    def _value_in(self, record: bytes | None) -> bytes | None:
+        is_there = record is not None and rec.is_visible(record, self._flows.wall_ms)
+        return rec.value_of(record) if record is not None and is_there else None
+
+
+def _part_bytes(flows: Flows) -> int:
+    return min(flows.limits.value_max, PART_BYTES_MAX)
+
+
+def used_databases(flows: Flows) -> Flow[list[int]]:
+    """The databases that have a register; raises `StoreFailedError`."""
+    return [*(yield from _registers(flows))]
+
+
+def recent_heads(flows: Flows) -> Flow[dict[int, Head]]:
+    """The same with a recent head of each, as a rule by one read that disturbs no leader."""
+    heads = dict[int, Head]()
+    for database, record in (yield from _registers(flows)).items():
+        store = DatabaseStore(flows, database)
+        heads[database] = store.head_in(record) if record else (yield from store.read_head())
+    return heads
+
+
+def _registers(flows: Flows) -> Flow[dict[int, bytes | None]]:
+    """The record of each register; None if the reply had no room for it."""
+    request_id, deadline = flows.new_request()
+    reply = yield Read(request_id, Level.QUORUM, deadline, [*map(register_key, DATABASES)])
+    if isinstance(reply, Refused) or not _are_left_out(reply.failures):
+        _checked(reply)
+    left_out = [each.index for each in reply.failures]
+    return {DATABASES[at]: each for at, each in enumerate(reply.records) if each or at in left_out}
+
+
+def _in_requests(
+    values: Mapping[bytes, bytes | memoryview], bytes_max: int
+) -> Iterator[list[bytes]]:
+    keys, size_bytes = list[bytes](), 0
+    for key, value in values.items():
+        size_bytes += len(key) + len(value)
+        if keys and (size_bytes > bytes_max or len(keys) == ROUND_KEYS_MAX):
+            yield keys
+            keys, size_bytes = [], len(key) + len(value)
+        keys.append(key)
+    if keys:
+        yield keys
+
+
+def _are_left_out(failures: Sequence[Any]) -> bool:
+    """Whether keys have failed only because the reply had no room for their records."""
+    return all(each.code is FailureCode.OVERLOADED and each.index for each in failures)
+
+
+def _checked(reply: Any) -> Any:
+    failure = reply if isinstance(reply, Refused) else next(iter(reply.failures), None)
+    if failure is not None:
+        raise StoreFailedError(failure.message, failure.code)
+    return reply
+
+
+def _head_in(value: bytes) -> Head:
+    try:
+        return head_of(value)
+    except UnpackError as error:
+        raise StoreFailedError(str(error)) from None

@@ -1,0 +1,322 @@
+"""A B-tree whose pages never change: a change writes new pages, up to a new root.
+
+A page is its height in one byte, and a packed list of its keys and then its values. A leaf has
+height 0. The values of all other pages are the ids of their children, and the keys the lowest key
+below each child.
+
+The id of a page is never used for another one. So any copy of a page is right, wherever and
+whenever it was read.
+"""
+
+from bisect import bisect_left, bisect_right
+from collections import OrderedDict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import accumulate, pairwise
+from typing import Final, TypeAlias
+
+import attrs
+
+from cluster.core.values import CoreError
+from cluster.redis.core.ordered.packing import SIZE_BYTES, packed_pieces, unpacked
+
+PageId: TypeAlias = bytes
+Row: TypeAlias = tuple[bytes, bytes]
+
+EMPTY: Final[PageId] = b""
+"""The root of a tree without rows."""
+ROW_MEMORY_BYTES: Final = 80
+"""Memory that a row of a page takes beside its bytes."""
+COUNTS_MAX: Final = 200_000
+"""Most pages of which the number of rows is remembered."""
+
+
+class MissingPagesError(CoreError):
+    """Raised if a page has to be loaded first.
+
+    Attributes:
+        ids: that page, and then its missing neighbours, the nearest first.
+        others: further pages that will be needed, as far as the caller has found out.
+    """
+
+    def __init__(self, ids: Sequence[PageId], others: Sequence[PageId] = ()) -> None:
+        super().__init__("a page is not loaded")
+        self.ids: Final = ids
+        self.others = others
+
+
+@attrs.define
+class TreePage:
+    """One page; see the module."""
+
+    height: int
+    keys: list[bytes]
+    values: list[bytes]
+    memory_bytes: int
+
+    @property
+    def stored_bytes(self) -> int:
+        """Its size in the store."""
+        return self.memory_bytes - ROW_MEMORY_BYTES * len(self.keys)
+
+    def child_at(self, key: bytes) -> int:
+        """The position of the child that a key belongs to."""
+        return max(0, bisect_right(self.keys, key) - 1)
+
+
+class PageCache:
+    """The pages that are loaded, and the ways to read a tree of them.
+
+    All methods that take a root raise `MissingPagesError`.
+
+    Attributes:
+        memory_bytes: of all pages.
+    """
+
+    def __init__(self) -> None:
+        self._pages: Final = OrderedDict[PageId, TreePage]()
+        """The least recently used first."""
+        self.memory_bytes = 0
+        self._counts: Final[dict[PageId, int]] = {}
+        """The rows below pages that `skip` has passed, also if those are no longer loaded."""
+
+    def load(self, page_id: PageId, data: bytes) -> None:
+        """Add a page as it is stored; raises `UnpackError` if it is none."""
+        items = unpacked(data, 1)
+        count = len(items) // 2
+        self.add(page_id, data, items[:count], items[count:])
+
+    def add(self, page_id: PageId, data: bytes, keys: list[bytes], values: list[bytes]) -> None:
+        """Add a page whose keys and values are known."""
+        self.drop(page_id)
+        page = TreePage(data[0], keys, values, len(data) + ROW_MEMORY_BYTES * len(keys))
+        self._pages[page_id] = page
+        self.memory_bytes += page.memory_bytes
+
+    def drop(self, page_id: PageId) -> None:
+        """Forget a page, if it is loaded."""
+        self._counts.pop(page_id, None)
+        if page := self._pages.pop(page_id, None):
+            self.memory_bytes -= page.memory_bytes
+
+    def trim(self, bytes_max: int) -> None:
+        """Forget the least recently used pages, until the rest takes at most this memory."""
+        if len(self._counts) > COUNTS_MAX:
+            self._counts.clear()
+        while self.memory_bytes > bytes_max:
+            self.memory_bytes -= self._pages.popitem(last=False)[1].memory_bytes
+
+    def page(self, page_id: PageId, siblings: Sequence[PageId] = ()) -> TreePage:
+        """Return a page, given all children of its parent."""
+        page = self._pages.get(page_id)
+        if page is not None:
+            self._pages.move_to_end(page_id)
+            return page
+        if not siblings:
+            raise MissingPagesError([page_id])
+        at = siblings.index(page_id)
+        nearest = sorted(range(len(siblings)), key=lambda other: abs(other - at))
+        raise MissingPagesError(self._missing([siblings[other] for other in nearest]))
+
+    def _missing(self, ids: Sequence[PageId]) -> list[PageId]:
+        return [each for each in ids if each not in self._pages]
+
+    def _all(self, ids: Sequence[PageId]) -> list[TreePage]:
+        if missing := self._missing(ids):
+            raise MissingPagesError(missing)
+        return [self._pages[each] for each in ids]
+
+    def get(self, root: PageId, key: bytes) -> bytes | None:
+        """The value of a key; None if it is absent."""
+        if root == EMPTY:
+            return None
+        page = self.page(root)
+        while page.height:
+            page = self.page(page.values[page.child_at(key)], page.values)
+        at = page.child_at(key)
+        return page.values[at] if page.keys[at] == key else None
+
+    def scan(self, root: PageId, start: bytes, stop: bytes, *, reverse: bool) -> Iterator[Row]:
+        """The rows from one key up to another, which is left out."""
+        return iter(()) if root == EMPTY else self._scan(self.page(root), start, stop, reverse)
+
+    def _scan(self, page: TreePage, start: bytes, stop: bytes, reverse: bool) -> Iterator[Row]:
+        keys, values = page.keys, page.values
+        first = page.child_at(start) if page.height else bisect_left(keys, start)
+        places = range(first, bisect_left(keys, stop))
+        for at in reversed(places) if reverse else places:
+            if page.height:
+                yield from self._scan(self.page(values[at], values), start, stop, reverse)
+            else:
+                yield keys[at], values[at]
+
+    def skip(self, root: PageId, start: bytes, stop: bytes, most: float) -> tuple[int, bytes]:
+        """Pass up to so many rows of a range; returns how many, and its next key or empty bytes."""
+        if root == EMPTY:
+            return 0, b""
+        page = self.page(root)
+        end = bisect_left(page.keys, stop)
+        if not page.height:
+            keys = page.keys[bisect_left(page.keys, start) : end]
+            return (int(most), keys[int(most)]) if most < len(keys) else (len(keys), b"")
+        first, passed, children = page.child_at(start), 0, page.values
+        for at in range(first, end):
+            count, key = self._count(children[at], children) if first < at < end - 1 else 0, b""
+            if not count or passed + count > most:
+                count, key = self.skip(children[at], start, stop, most - passed)
+            passed += count
+            if key:
+                return passed, key
+        return passed, b""
+
+    def _count(self, page_id: PageId, siblings: Sequence[PageId]) -> int:
+        if page_id not in self._counts:
+            page = self.page(page_id, siblings)
+            below = (self._count(each, page.values) for each in page.values)
+            self._counts[page_id] = sum(below) if page.height else len(page.keys)
+        return self._counts[page_id]
+
+    def reachable(self, root: PageId) -> set[PageId]:
+        """All pages of a tree. Leaves need not be loaded, unless the root is one."""
+        level = [] if root == EMPTY else [root]
+        found = set(level)
+        while level and (pages := self._all(level))[0].height:
+            level = [child for page in pages for child in page.values]
+            found.update(level)
+            if pages[0].height == 1:
+                break
+        return found
+
+    def require(self, root: PageId, keys: Sequence[bytes]) -> None:
+        """Check that all pages are loaded that a change of these sorted keys replaces."""
+        level = [] if root == EMPTY else [(root, keys)]
+        while level:
+            pages = self._all([page_id for page_id, _ in level])
+            level = [
+                (page.values[at], some)
+                for page, (_, below) in zip(pages, level, strict=True)
+                if page.height
+                for at, some in _by_child(page, below)
+            ]
+
+
+class TreeRewrite:
+    """Makes the tree that results from some changes. Neighbours that both change are merged.
+
+    A row that is larger than a page has one of its own, which stays when keys are added beside it.
+
+    Args:
+        cache: has the pages of the old tree, and gets the new ones.
+        root: of the old tree.
+        changes: the new value of each key; None deletes it.
+        page_bytes: about the most bytes of a page near a key, unless a row has more.
+        new_id: returns an unused id for a page of so many bytes.
+
+    Attributes:
+        root: of the new tree.
+        written: its new pages, as they are stored.
+        replaced: the pages that only the old tree has.
+        growth_bytes: how much larger the new one is.
+
+    Raises:
+        MissingPagesError: nothing was done.
+    """
+
+    def __init__(
+        self,
+        cache: PageCache,
+        root: PageId,
+        changes: Mapping[bytes, bytes | None],
+        page_bytes: Callable[[bytes], int],
+        new_id: Callable[[int], PageId],
+    ) -> None:
+        self._cache: Final = cache
+        self._changes: Final = changes
+        self._page_bytes: Final = page_bytes
+        self._new_id: Final = new_id
+        self.written: Final[dict[PageId, bytes]] = {}
+        self.replaced: Final[list[PageId]] = []
+        self.growth_bytes = 0
+        self._unchanged: Final[dict[bytes, PageId]] = {}
+        """By key, the replaced pages whose only row has not changed."""
+        keys = sorted(changes)
+        cache.require(root, keys)
+        height = 0 if root == EMPTY else cache.page(root).height
+        rows = self._changed(root, keys)
+        while rows and (len(rows) > 1 or not height):
+            rows, height = self._paged(rows, height), height + 1
+        root = rows[0][1] if rows else EMPTY
+        while root in self.written and (top := cache.page(root)).height and len(top.keys) == 1:
+            self.growth_bytes -= len(self.written.pop(root))
+            cache.drop(root)
+            root = top.values[0]
+        self.root: Final = root
+
+    def _changed(self, page_id: PageId, keys: Sequence[bytes]) -> list[Row]:
+        """The rows of a page after the changes of these keys."""
+        if page_id == EMPTY:
+            return self._changed_leaf({}, keys)
+        page = self._cache.page(page_id)
+        self.replaced.append(page_id)
+        self.growth_bytes -= page.stored_bytes
+        before = [*zip(page.keys, page.values, strict=True)]
+        if not page.height:
+            if len(before) == 1 and page.keys[0] not in self._changes:
+                self._unchanged[page.keys[0]] = page_id
+            return self._changed_leaf(dict(before), keys)
+        rows, run, after = list[Row](), list[Row](), 0
+        for at, some in _by_child(page, keys):
+            if at > after:
+                rows += self._paged(run, page.height - 1) + before[after:at]
+                run = []
+            run += self._changed(page.values[at], some)
+            after = at + 1
+        return rows + self._paged(run, page.height - 1) + before[after:]
+
+    def _changed_leaf(self, rows: dict[bytes, bytes], keys: Sequence[bytes]) -> list[Row]:
+        for key in keys:
+            value = self._changes[key]
+            if value is None:
+                rows.pop(key, None)
+            else:
+                rows[key] = value
+        return sorted(rows.items())
+
+    def _paged(self, rows: Sequence[Row], height: int) -> list[Row]:
+        """Write rows into pages of about equal size; returns the rows of their parent."""
+        if not rows:
+            return []
+        ends = [*accumulate(len(key) + len(value) + 2 * SIZE_BYTES for key, value in rows)]
+        page_bytes = self._page_bytes(rows[bisect_left(ends, ends[-1] // 2)][0])
+        each_bytes = ends[-1] // -(-ends[-1] // page_bytes) + 1
+        least = 2 if height else 1  # so that each level has fewer pages than the one below
+        cuts = [0]
+        while cuts[-1] < len(rows):
+            begin = ends[cuts[-1] - 1] if cuts[-1] else 0
+            is_last = ends[-1] - begin <= page_bytes
+            end = len(rows) if is_last else bisect_right(ends, begin + each_bytes)
+            cuts.append(max(end, cuts[-1] + least))
+        return [self._write(rows[begin:end], height) for begin, end in pairwise(cuts)]
+
+    def _write(self, rows: Sequence[Row], height: int) -> Row:
+        if len(rows) == 1 and not height and (same := self._unchanged.get(rows[0][0])):
+            self.replaced.remove(same)
+            self.growth_bytes += self._cache.page(same).stored_bytes
+            return rows[0][0], same
+        keys, values = [key for key, _ in rows], [value for _, value in rows]
+        data = b"".join([bytes((height,)), *packed_pieces(keys + values)])
+        page_id = self._new_id(len(data))
+        self.written[page_id] = data
+        self.growth_bytes += len(data)
+        self._cache.add(page_id, data, keys, values)
+        return keys[0], page_id
+
+
+def _by_child(page: TreePage, keys: Sequence[bytes]) -> Iterator[tuple[int, Sequence[bytes]]]:
+    """Divide sorted keys among the children of a page."""
+    begin = 0
+    while begin < len(keys):
+        at = page.child_at(keys[begin])
+        is_last = at + 1 == len(page.keys)
+        end = len(keys) if is_last else bisect_left(keys, page.keys[at + 1], begin)
+        yield at, keys[begin:end]
+        begin = end

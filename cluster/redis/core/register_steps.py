@@ -1,0 +1,98 @@
+"""Executes calls of commands as a step of a register: this is what the store gets of Redis."""
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from cluster.core.commands import ExecuteCalls, KeyCommands
+from cluster.core.paxos import locks
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.values import Stamp
+from cluster.redis.core.commands.calls import (
+    OVERHEAD_BYTES_MAX,
+    Call,
+    CallError,
+    answer_body,
+    calls_of_body,
+    discarded,
+    execute,
+    has_version,
+    is_absent,
+    limit_in,
+    limited,
+    unchanged,
+)
+from cluster.redis.core.commands.cell import cell_of
+
+_UNWRITTEN: Final = bytes(STAMP_BYTES - 1) + b"\1"
+"""The stamp of answers if the calls have written nothing."""
+
+
+def _why_invalid(body: bytes) -> str:
+    try:
+        calls_of_body(body)
+    except CallError as error:
+        return str(error)
+    return ""
+
+
+def _prepare(body: bytes, condition: bytes, value_max: int) -> ExecuteCalls:
+    return partial(_execute, limited(body, value_max), condition)
+
+
+def _execute(
+    body: bytes, condition: bytes, held: bytes | None, stamp: Stamp, wall_ms: int
+) -> tuple[bytes | None, bytes | None]:
+    """Execute the calls of a step; returns the record after it, and one with the answers.
+
+    If the calls have written, the second has stamp and expiry of the first, so that a client knows
+    when the key may be absent.
+    """
+    seen = held if held is not None and rec.is_visible(held, wall_ms) else None
+    if condition and condition != unchanged(seen, wall_ms):
+        return held, None
+    calls, value_max, version = calls_of_body(body)
+    if version and not has_version(held, version, wall_ms):
+        return held, None
+    outcome = execute(calls, cell_of(held, wall_ms, value_max, stamp), is_sent=True)
+    if version is not None and (limit := limit_in(outcome.answers)):
+        return held, rec.make(_UNWRITTEN, answer_body([discarded(limit)]))
+    told = answer_body(outcome.answers)
+    if not outcome.is_changed:
+        return held, rec.make(_UNWRITTEN, told)
+    if outcome.body is None:
+        return rec.tombstone(stamp), rec.make(stamp, told, expiry_ms=1)
+    after = rec.make(stamp, outcome.body, outcome.expiry_ms)
+    is_lock = keeps_lock(seen, after, calls, version) if seen else takes_lock(calls, version)
+    after = locks.noted(after, is_lock=is_lock)
+    return after, rec.make(rec.stamp_of(after), told, outcome.expiry_ms)
+
+
+def keeps_lock(held: bytes, after: bytes, calls: Sequence[Call], version: bytes | None) -> bool:
+    """Whether calls renew a held lock, or give it a new token on the condition that it is there."""
+    if locks.is_renewal(held, after):
+        return True
+    return rec.is_lock(held) and _sets_on_condition(calls, b"XX", has_checked=bool(version))
+
+
+def takes_lock(calls: Sequence[Call], version: bytes | None) -> bool:
+    """Whether calls set a key only if it is absent; `version` is as in `calls.body_of_calls`."""
+    has_found_absent = version is not None and is_absent(version)
+    has_setnx = any(name == b"setnx" for name, *_ in calls)
+    return has_setnx or _sets_on_condition(calls, b"NX", has_checked=has_found_absent)
+
+
+def _sets_on_condition(calls: Sequence[Call], option: bytes, *, has_checked: bool) -> bool:
+    """Whether a call is a `SET` with this option, or any set after the key was checked."""
+    for name, *arguments in calls:
+        if name == b"set" and option in map(bytes.upper, arguments[1:]):
+            return True
+        if has_checked and name in (b"set", b"setex", b"psetex"):
+            return True
+    return False
+
+
+KEY_COMMANDS: Final = KeyCommands(
+    why_invalid=_why_invalid, prepare=_prepare, overhead_bytes=OVERHEAD_BYTES_MAX
+)

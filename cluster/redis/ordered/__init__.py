@@ -1,0 +1,1 @@
+"""The actor of the ordered databases; their rules are in `redis.core.ordered`."""

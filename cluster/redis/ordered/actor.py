@@ -1,0 +1,562 @@
+"""The actor of the ordered databases: a shell around `redis.core.ordered.databases`.
+
+Its requests reach the replicator as those of a client do, but without a connection. Messages for
+other nodes go by the links to them.
+"""
+
+import random
+from collections.abc import Awaitable, Callable, Sequence
+from functools import cached_property, partial
+from math import inf
+from typing import Any, Final, TypeAlias
+
+import attrs
+import trio
+
+from actors import Behaviour, Context, Ref, Reply
+from cluster.core.messages.operations import FailureCode, Refused, Settled
+from cluster.core.ring.ring import RingView
+from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
+from cluster.errors import ClusterError, Draining, InvalidValue, Timeout, Unavailable
+from cluster.redis.core.ordered.budget import BudgetAccess, LeaderBudget
+from cluster.redis.core.ordered.confirmations import WARY_S, PopConfirmations
+from cluster.redis.core.ordered.databases import OrderedDatabases
+from cluster.redis.core.ordered.flows import (
+    Flow,
+    Flows,
+    KeysListed,
+    ListKeys,
+    OrderedCounts,
+    OrderedLimits,
+    RollCall,
+    ScriptRunner,
+    answer_in,
+)
+from cluster.redis.core.ordered.head import VALUE_BYTES_MIN, head_of
+from cluster.redis.core.ordered.packing import UnpackError
+from cluster.redis.core.ordered.sending.pending import PendingTransaction
+from cluster.redis.core.ordered.sending.sender import DatabaseSender
+from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError, used_databases
+from cluster.redis.core.ordered.transactions import (
+    Ending,
+    Transaction,
+    TransactionKind,
+    TransactionOutcome,
+)
+from cluster.redis.ordered import metrics
+from cluster.redis.ordered.messages import (
+    AbandonPop,
+    CheckClients,
+    ClientsLeft,
+    ConfirmPop,
+    EndedTransaction,
+    FromPort,
+    GetQueues,
+    ListDatabases,
+    PopReceipt,
+    ReadHead,
+    ReadPages,
+    RecordFailed,
+    RunTransaction,
+    TransactionsEnded,
+)
+from cluster.redis.ordered.turns import in_turns
+from cluster.services.asking import ask
+from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
+from cluster.services.messages.link import Outgoing
+from cluster.services.messages.peers import OrderedHeard, PeerDown, PeersReset, PeerUp
+from cluster.services.messages.replicator import ClientBatch, ClientGone, GetReplicatorStatistics
+from cluster.services.messages.republish import Republish
+from cluster.services.messages.ring_keeper import RingChanged
+from cluster.services.node_context import NodeContext
+from cluster.wire.client_messages import FrameHeader
+
+KeyLister: TypeAlias = Callable[[bytes], Awaitable[Sequence[bytes]]]
+"""Lists the keys of the whole cluster that have a prefix. Raises `ClusterError`."""
+
+CHECK_AFTER_S: Final = 1.0
+"""How long after its start or the loss of a peer a node looks for databases without a leader."""
+SETTLED_EVERY: Final = 16
+"""Requests after which the replicator is told which replies have arrived."""
+BUGGIFIED: Final[dict[str, Any]] = {
+    "page_bytes": 200,
+    "checkpoint_bytes": 300,
+    "tail_bytes_max": 1500,
+    "slice_steps": 10,
+    "copy_bytes": 500,
+    "cache_bytes": 200_000,
+    "hand_over_commits": 5,
+}
+"""The limits when buggify chooses so."""
+
+_HEADER: Final = FrameHeader(0, 0, 0)
+_CONNECTION: Final = 1
+_ID_BYTES: Final = 8
+
+
+@attrs.frozen
+class _Due:
+    """A time that the core waits for has come."""
+
+
+@attrs.frozen
+class _Check:
+    """A leader may have ended. `has_records`: this node is known to store parts of databases."""
+
+    has_records: bool = False
+
+
+class OrderedActor(Behaviour[Any]):
+    """See the module.
+
+    Args:
+        node: this node.
+        limits: of the databases.
+        budget: the node's memory for clients.
+        run_script: runs a Lua script.
+        list_keys: for sweeps.
+        has_port: whether this node has a Redis port. If not, it may lack what scripts need.
+        has_lua: whether it can run scripts.
+    """
+
+    never_waits = True
+
+    def __init__(
+        self,
+        node: NodeContext,
+        limits: OrderedLimits,
+        budget: BudgetAccess,
+        run_script: ScriptRunner,
+        list_keys: KeyLister,
+        *,
+        has_port: bool,
+        has_lua: bool,
+    ) -> None:
+        self._view: RingView | None = None
+        self._has_port: Final = has_port
+        self._has_lua: Final = has_lua
+        self._node: Final = node
+        self._path: Final = f"/{node.node_id}/ordered"
+        self._limits: Final = limits
+        self._budget: Final = budget
+        self._run_script: Final = run_script
+        self._list_keys: Final = list_keys
+        self._links: Final[dict[str, Ref[Any]]] = {}
+        self._earlier: Final[dict[str, None]] = {}
+        """Reachable nodes that would take the data of the databases for ordinary keys."""
+        self._without_groups: Final = set[str]()
+        """Reachable nodes of 0.2.0. They may lead at any moment, so no consumer group is made."""
+        self._counts: Final = OrderedCounts()
+        self._session_id = 0
+        """0 until the databases are used for the first time."""
+        self._armed_for = inf
+        self._unsettled = 0
+        """Requests to the replicator since it was told which replies have arrived."""
+        self._has_closer = False
+        self._wary_until: Final[dict[str, float]] = {}
+        """By node that has come or left cleanly; "" stands for all that were lost otherwise."""
+        self._open = 0
+        """Transactions without an outcome."""
+        self._ended: Final[list[EndedTransaction]] = []
+        self._is_draining = False
+        self._drained: Reply[None] | None = None
+        self._handlers: Final[dict[type, Callable[[Context[Any], Any], Any]]] = {
+            RunTransaction: self._on_run,
+            FromPort: self._on_port,
+            ClientsLeft: self._on_clients_left,
+            PopReceipt: self._on_receipt,
+            Replies: self._on_replies,
+            OrderedHeard: self._on_heard,
+            AbandonPop: lambda _, pop: self._confirmations(pop.database).abandon(pop.ticket),
+            RecordFailed: lambda _, task: self._confirmations(task.database).record_failed(
+                task.tag
+            ),
+            ReadHead: self._on_read_head,
+            ReadPages: self._on_read_pages,
+            ListDatabases: lambda ctx, _: self._read(ctx.take_reply(), used_databases(self._flows)),
+            GetQueues: self._on_get_queues,
+            KeysListed: lambda _, reply: self._flows.on_reply(reply),
+            Refused: lambda _, reply: self._flows.on_reply(reply),
+            CloseSlowClient: lambda _ctx, _: None,  # replies were dropped: their requests time out
+            RingChanged: self._on_ring,
+            PeerUp: self._on_up,
+            PeerDown: lambda ctx, down: self._on_down(ctx, down.node_id, has_left=down.has_left),
+            PeersReset: lambda c, _: [*map(partial(self._on_down, c), self._links | self._earlier)],
+            Drain: self._on_drain,
+            _Due: self._on_due,
+            _Check: self._on_check,
+        }
+        metrics.show(node.registry, self._counts, lambda: self._used)
+
+    @cached_property
+    def _core(self) -> OrderedDatabases:
+        environment, limits = self._node.environment, self._limits
+        self._session_id = int.from_bytes(environment.entropy(_ID_BYTES)) | 1
+        if environment.buggify("ordered_small_pages", 1.0):
+            limits = attrs.evolve(limits, **BUGGIFIED)
+        rng = random.Random(environment.entropy(2 * _ID_BYTES))  # noqa: S311 - for unique names
+        flows = Flows(self._node.node_id, limits, rng, self._run_script, self._links, self._counts)
+        flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
+        flows.clock, flows.owners_of = environment.now, self._owners_of
+        flows.members = self._members
+        flows.budget = LeaderBudget(self._budget)
+        flows.wary_until, flows.has_lua = self._wary_until, self._has_lua
+        flows.record, flows.session = self._record, self._session_id
+        flows.emit_commit, flows.in_turns = self._emit_commit, in_turns
+        return OrderedDatabases(flows)
+
+    def _record(self, kind: str, name: str, chain: int, link: int, node: str, took: float) -> None:
+        sent, cause = (link, 0) if kind == "attempt" else (0, link)
+        self._node.trace.add(
+            kind,
+            self._path,
+            name,
+            chain=chain,
+            message_id=sent,
+            cause=cause,
+            outcome=node,
+            took=took,
+        )
+
+    def _emit_commit(self, parent: bytes, started: float) -> None:
+        if (spans := self._node.spans) is not None:
+            spans.emit(EndedSpan(
+                name="Commit", context=parent[:TRACE_ID_BYTES] + spans.new_id(),
+                parent=parent[TRACE_ID_BYTES:], started=started, ended=self._flows.clock(),
+            ))  # fmt: skip
+
+    @property
+    def _flows(self) -> Flows:
+        return self._core.flows
+
+    @property
+    def _used(self) -> dict[int, DatabaseSender]:
+        return self._core.used if self._session_id else {}
+
+    @property
+    def _may_lead(self) -> bool:
+        return self._has_port and not self._is_draining and not self._earlier
+
+    async def started(self, ctx: Context[Any]) -> None:
+        """Ask for the peers that can be reached, and for the ring."""
+        self._budget.note_use(0)  # the pages of an earlier incarnation are gone
+        for source in self._node.present("peers", "ring_keeper"):
+            source.tell_control(Republish(ctx.ref))
+        if self._has_port and ctx.incarnation > 1:
+            self._node.actor("resp").tell_control(TransactionsEnded(None))
+        self._check_soon(ctx)
+
+    def _check_soon(self, ctx: Context[Any]) -> None:
+        if self._has_port:
+            ctx.set_timer("check", CHECK_AFTER_S, _Check(ctx.incarnation > 1))
+
+    def _on_check(self, ctx: Context[Any], check: _Check) -> None:
+        async def look() -> None:
+            try:
+                held = await ask(self._node, "replicator", GetReplicatorStatistics(), inf)
+            except ClusterError:  # it is busy, so the other nodes have to tell
+                held = None
+            if held is None or held["records_reserved"]:
+                ctx.ref.tell_control(_Check(has_records=True))
+
+        if check.has_records or self._session_id:
+            self._core.check_leaders()
+        else:
+            ctx.start_task(look, name="check")
+
+    def _on_ring(self, _: Context[Any], message: RingChanged) -> None:
+        self._view = message.view
+
+    def _owners_of(self, key: bytes) -> Sequence[str]:
+        return () if self._view is None or self._view.is_changing else self._view.owners_of(key)
+
+    def _members(self) -> list[str]:
+        ring = (each.id for each in self._view.members) if self._view else ()
+        return sorted({*ring, *self._links} - self._without_groups - {self._node.node_id})
+
+    async def stopping(self, ctx: Context[Any]) -> None:
+        """Let the replicator forget this session."""
+        del ctx
+        if self._session_id:
+            self._node.actor("replicator").tell_control(ClientGone(self._session_id, _CONNECTION))
+
+    def receive(self, ctx: Context[Any], message: Any) -> None:
+        """Pass a message to the core; its output leaves in `settled`."""
+        if self._session_id:
+            flows = self._flows
+            flows.now, flows.wall_ms = ctx.now(), self._node.environment.wall_ms()
+        self._handlers[type(message)](ctx, message)
+
+    # ------------------------------------------------------------------ clients
+
+    def _on_port(self, _: Context[Any], sent: FromPort) -> None:
+        for each in sent.messages:
+            if isinstance(each, ConfirmPop):
+                self._confirmations(each.database).moves_on(each.ticket)
+            elif error := self._refusal_by_peers(each) or self._own_refusal():
+                self._ended.append(EndedTransaction(each.chain, error))
+            else:
+                self._submit(each, partial(self._end_for_port, each))
+
+    def _end_for_port(
+        self, run: RunTransaction, outcome: TransactionOutcome, blocked_s: float
+    ) -> None:
+        """Gather an outcome for the port. It gets a copy, since the sender keeps its last one."""
+        result = _error_of(run.database, outcome) or TransactionOutcome(
+            outcome.ending, tuple(outcome.answers), tuple(outcome.messages), outcome.expected
+        )
+        ended = EndedTransaction(run.chain, result, outcome.ending.word, blocked_s)
+        if outcome.ending is Ending.HELD:
+            ended.held_pop = (run.database, run.transaction.ticket)
+        self._ended.append(ended)
+
+    def _on_clients_left(self, _: Context[Any], left: ClientsLeft) -> None:
+        if left.session_id == self._session_id:  # the ids of requests begin anew at a restart
+            self._flows.on_reply(left.absentees)
+
+    def _on_receipt(self, _: Context[Any], pop: PopReceipt) -> None:
+        self._confirmations(pop.database).on_receipt(pop.ticket, is_delivered=pop.is_delivered)
+
+    def _on_run(self, ctx: Context[Any], run: RunTransaction) -> None:
+        reply = ctx.take_reply()
+        if error := self._refusal_by_peers(run):
+            reply.fail(error)
+        else:
+            self._run_for_asker(run, reply, reply.send)
+
+    def _run_for_asker(
+        self, run: RunTransaction, reply: Reply[Any], then: Callable[[TransactionOutcome], object]
+    ) -> None:
+        """Run a transaction. An error goes to the asker, and any other outcome to `then`."""
+
+        def end(outcome: TransactionOutcome, _blocked_s: float) -> None:
+            if error := _error_of(run.database, outcome):
+                reply.fail(error)
+            else:
+                then(outcome)
+
+        if refusal := self._own_refusal():
+            reply.fail(refusal)
+        else:
+            self._submit(run, end, reply)
+
+    def _refusal_by_peers(self, run: RunTransaction) -> ClusterError | None:
+        """Return the error for a transaction that a node of an earlier release rules out."""
+        names = (words[0].lower() for words in run.transaction.commands)
+        if self._earlier or (self._without_groups and b"xgroup" in names):
+            node = min(self._earlier or self._without_groups)
+            why = f"{node} runs an earlier release, upgrade all nodes first"
+            return Unavailable(f"ordered database {run.database}: {why}: nothing was done")
+        return None
+
+    def _own_refusal(self) -> ClusterError | None:
+        """Return why this node takes no transactions; None if it does."""
+        if self._is_draining:
+            return Draining(f"{self._node.node_id} shuts down: nothing was done")
+        if self._limits.value_max < VALUE_BYTES_MIN:
+            return InvalidValue(f"ordered databases need --value-max {VALUE_BYTES_MIN} or more")
+        return None
+
+    def _submit(
+        self,
+        run: RunTransaction,
+        then: Callable[[TransactionOutcome, float], None],
+        asker: Reply[Any] | None = None,
+    ) -> None:
+        """Pass a transaction to its sender. `then` gets its outcome and its time asleep."""
+
+        def is_wanted() -> bool:
+            if self._is_draining and run.transaction.ticket:
+                return False  # pops end at once
+            return asker is None or asker.open
+
+        def end(outcome: TransactionOutcome) -> None:
+            self._open -= 1
+            pending.end = _end_again  # a cycle would keep its values until a rare collection
+            then(outcome, pending.blocked_s)
+
+        self._open += 1
+        pending = PendingTransaction(
+            run.transaction,
+            end,
+            is_wanted,
+            blocks_until=self._flows.now + run.blocks_s,
+            chain=run.chain,
+            trace=run.trace,
+            patience_s=run.patience_s,
+            connected=[True] * run.client_count,
+        )
+        self._core.sender(run.database).submit(pending)
+
+    def _confirmations(self, database: int) -> PopConfirmations:
+        return self._core.sender(database).confirmations
+
+    def _on_drain(self, ctx: Context[Any], _: Drain) -> None:
+        """Refuse further transactions, end pops that wait, hand over, and then answer."""
+        self._is_draining, self._drained = True, ctx.take_reply()
+        for sender in self._used.values():
+            sender.drain()
+
+    def _on_read_head(self, ctx: Context[Any], read: ReadHead) -> None:
+        reply, flow = ctx.take_reply(), DatabaseStore(self._flows, read.database).read_head()
+        if not (read.keep_s or read.backup):
+            self._read(reply, flow)
+            return
+
+        def answer(outcome: TransactionOutcome) -> None:
+            if outcome.answers:
+                reply.send(head_of(outcome.answers[0]))
+            else:
+                self._read(reply, flow)
+
+        keep = Transaction((), TransactionKind.KEEP_PAGES, keep_ms=int(1000 * read.keep_s))
+        keep.watched = {read.backup.encode(): read.root} if read.backup else {}
+        self._run_for_asker(RunTransaction(read.database, keep), reply, answer)
+
+    def _on_read_pages(self, ctx: Context[Any], read: ReadPages) -> None:
+        self._read(ctx.take_reply(), DatabaseStore(self._flows, read.database).load(read.ids))
+
+    def _on_get_queues(self, ctx: Context[Any], get: GetQueues) -> None:
+        if get.has_records or self._used:
+            self._read(ctx.take_reply(), self._core.queues())
+        else:
+            ctx.reply([])
+
+    def _read(self, reply: Reply[Any], flow: Flow[Any]) -> None:
+        def answer() -> Flow[None]:
+            try:
+                reply.send((yield from flow))
+            except StoreFailedError as error:
+                reply.fail(Unavailable(f"an ordered database cannot be read: {error}"))
+
+        self._flows.start(answer())
+
+    # ------------------------------------------------------------------ other actors and nodes
+
+    def _on_replies(self, _: Context[Any], replies: Replies) -> None:
+        self._flows.disk_s = replies.disk_s
+        for reply in replies.replies:
+            if answer_in(reply) in ("timeout", "unavailable"):
+                self._flows.failed_at = self._flows.now
+            self._flows.on_reply(reply)
+
+    def _on_heard(self, _: Context[Any], heard: OrderedHeard) -> None:
+        self._flows.may_lead = self._may_lead
+        try:
+            self._core.on_part(heard.sender, heard.part)
+        except UnpackError as error:
+            self._node.log("warning", f"{heard.sender} has sent {error}", peer=heard.sender)
+
+    def _on_up(self, ctx: Context[Any], up: PeerUp) -> None:
+        if up.node_id not in self._links:  # it may have forgotten the records that it has failed
+            self._wary_until[up.node_id] = ctx.now()
+        (self._without_groups.discard if up.tag_max else self._without_groups.add)(up.node_id)
+        if up.has_ordered:
+            self._earlier.pop(up.node_id, None)
+            self._links[up.node_id] = up.link
+        else:
+            self._on_down(ctx, up.node_id)  # it may have led a database before it was downgraded
+            self._earlier[up.node_id] = None
+
+    def _on_down(self, ctx: Context[Any], node: str, *, has_left: bool = False) -> None:
+        self._links.pop(node, None)
+        self._earlier.pop(node, None)
+        self._without_groups.discard(node)
+        now = self._node.environment.now()
+        for each in [key for key, until in self._wary_until.items() if until < now]:
+            del self._wary_until[each]
+        self._wary_until[node if has_left else ""] = now + WARY_S
+        if self._session_id:
+            self._core.on_down(node)
+        self._check_soon(ctx)
+
+    def _on_due(self, _ctx: Context[Any], _: _Due) -> None:
+        self._armed_for = inf
+
+    def settled(self, ctx: Context[Any]) -> None:
+        """Do all that can be done, and send the output."""
+        while self._session_id:
+            self._flows.may_lead = self._may_lead
+            for node, parts in self._core.run().items():
+                if link := self._links.get(node):
+                    link.hand_over(Outgoing(_HEADER, parts, has_parts=len(parts) > 1))
+            if not self._flows.requests:
+                self._log_and_arm(ctx)
+                break
+            self._send_requests(ctx)
+        if self._ended:
+            ended = TransactionsEnded([*self._ended])
+            self._ended.clear()
+            self._tell_port(ended)
+        if self._drained and not self._open and not any(x.is_leaving for x in self._used.values()):
+            self._drained.send(None)
+            self._drained = None
+
+    def _tell_port(self, message: TransactionsEnded | CheckClients) -> None:
+        """Send a message even if the port's mailbox is full. They are few: each is waited for."""
+        port = self._node.actor("resp")
+        if not port.hand_over(message):
+            port.tell_control(message)
+
+    def _send_requests(self, ctx: Context[Any]) -> None:
+        flows, requests = self._flows, list[Any]()
+        taken, flows.requests = flows.requests, []
+        for each in taken:
+            if isinstance(each, ListKeys):
+                ctx.start_task(partial(self._list, ctx.ref, each), name="sweep")
+            elif isinstance(each, RollCall):
+                self._tell_port(CheckClients(self._session_id, each))
+            else:
+                requests.append(each)
+        if not requests:
+            return
+        self._unsettled += len(requests)
+        settled = [Settled(flows.first_open)] if self._unsettled >= SETTLED_EVERY else []
+        self._unsettled %= SETTLED_EVERY
+        size_bytes = sum([len(body) for each in requests for body in getattr(each, "bodies", ())])
+        batch = ClientBatch(
+            self._session_id, ctx.ref, _HEADER, requests + settled, size_bytes, _CONNECTION,
+            is_ordered=True,
+        )  # fmt: skip
+        if not self._node.actor("replicator").hand_over(batch):
+            for each in requests:
+                why = f"{self._node.node_id} is overloaded"
+                flows.on_reply(Refused(each.request_id, FailureCode.OVERLOADED, why))
+
+    async def _list(self, own: Ref[Any], request: ListKeys) -> None:
+        try:
+            own.tell_control(KeysListed(request.request_id, await self._list_keys(request.prefix)))
+        except ClusterError as error:
+            own.tell_control(Refused(request.request_id, FailureCode.UNAVAILABLE, str(error)))
+
+    async def _close_at_end(self) -> None:
+        """End the threads of long transactions with this actor, however that ends."""
+        try:
+            await trio.sleep_forever()
+        finally:
+            self._flows.close()
+
+    def _log_and_arm(self, ctx: Context[Any]) -> None:
+        flows = self._flows
+        if flows.counts.slices and not self._has_closer:
+            self._has_closer = True
+            ctx.start_task(self._close_at_end, name="closer")
+        while flows.lines:
+            self._node.log(*flows.lines.pop(0))
+        wake_at = flows.wake_at
+        if wake_at < self._armed_for:  # one that comes too early only sets the next
+            self._armed_for = wake_at
+            ctx.set_timer("due", max(0.0, wake_at - ctx.now()), _Due())
+
+
+def _end_again(_: TransactionOutcome) -> None:
+    raise AssertionError("a transaction ends once")
+
+
+def _error_of(database: int, outcome: TransactionOutcome) -> ClusterError | None:
+    if outcome.ending not in (Ending.UNKNOWN, Ending.UNAVAILABLE):
+        return None
+    text = f"ordered database {database}: {b''.join(outcome.answers).decode(errors='replace')}"
+    if outcome.ending is Ending.UNKNOWN:
+        return Timeout(f"{text}: it may or may not have taken effect")
+    return Unavailable(f"{text}: nothing was done")

@@ -1,0 +1,157 @@
+"""Messages to `ordered`, the actor of the ordered databases, and its own to the Redis port."""
+
+from collections.abc import Sequence
+from math import inf
+
+import attrs
+
+from actors import Request
+from cluster.errors import ClusterError
+from cluster.redis.core.ordered.flows import Absentees, RollCall
+from cluster.redis.core.ordered.head import Head
+from cluster.redis.core.ordered.leading.queues import DatabaseQueues
+from cluster.redis.core.ordered.transactions import Transaction, TransactionOutcome
+
+
+@attrs.define  # made for every command
+class RunTransaction(Request[TransactionOutcome]):
+    """Asks for a transaction to be executed. It always ends, except for a pop that waits for ever.
+
+    It fails with `Unavailable` or `Draining` if nothing was done, and with `Timeout` if that is not
+    known.
+
+    Attributes:
+        database: its number.
+        transaction: the commands.
+        blocks_s: how long a pop waits. If its client leaves, it ends as `Ending.BLOCKED`.
+        chain: its id in traces and in roll calls; 0: it has none.
+        trace: the context of its span; empty: it has none.
+        patience_s: see `PendingTransaction`.
+        client_count: how many clients of the Redis port share it; 0 outside of `FromPort`.
+    """
+
+    database: int
+    transaction: Transaction
+    blocks_s: float = inf
+    chain: int = 0
+    trace: bytes = b""
+    patience_s: float = 0.0
+    client_count: int = 0
+
+
+@attrs.frozen
+class ConfirmPop:
+    """The client of a pop that may be undone has its element."""
+
+    database: int
+    ticket: int
+
+
+@attrs.frozen
+class FromPort:
+    """What clients have sent in one turn of the Redis port, which gets `TransactionsEnded`."""
+
+    messages: Sequence[RunTransaction | ConfirmPop]
+
+
+@attrs.frozen
+class PopReceipt:
+    """The element of a pop that may be undone has reached the port.
+
+    It `is_delivered` if the client was still connected. Without a receipt, the element comes back.
+    """
+
+    database: int
+    ticket: int
+    is_delivered: bool
+
+
+@attrs.define  # made for every command
+class EndedTransaction:
+    """The end of a transaction of the Redis port.
+
+    Attributes:
+        chain: as in its `RunTransaction`.
+        outcome: the leader's outcome, or the error.
+        ending: how it has ended, in the words of traces.
+        blocked_s: how long a pop has waited for an element.
+        held_pop: the database and ticket of a pop that needs a `PopReceipt`; otherwise None.
+    """
+
+    chain: int
+    outcome: TransactionOutcome | ClusterError
+    ending: str = "refused"
+    blocked_s: float = 0.0
+    held_pop: tuple[int, int] | None = None
+
+
+@attrs.frozen
+class TransactionsEnded:
+    """Tells `resp` which transactions have ended; None: all open ones are lost in a restart."""
+
+    transactions: Sequence[EndedTransaction] | None
+
+
+@attrs.frozen
+class CheckClients:
+    """Asks `resp` to look at the connections of some transactions, and to send `ClientsLeft`."""
+
+    session_id: int
+    roll_call: RollCall
+
+
+@attrs.frozen
+class ClientsLeft:
+    """Answers `CheckClients`, even if none has left. Each start of `ordered` has a new session."""
+
+    session_id: int
+    absentees: Absentees
+
+
+@attrs.frozen
+class AbandonPop:
+    """The client of a pop that may be undone has closed its connection."""
+
+    database: int
+    ticket: int
+
+
+@attrs.frozen
+class RecordFailed:
+    """A client could not record the task with this tag, so its pop has to be undone."""
+
+    database: int
+    tag: int
+
+
+@attrs.frozen
+class ReadHead(Request[Head]):
+    """Asks for the last commit of a database, whose pages then stay for at least `keep_s`.
+
+    A `backup` names itself, and from its second request on its `root`. It ends without `keep_s`.
+    """
+
+    database: int
+    keep_s: float = 0.0
+    backup: str = ""
+    root: bytes = b""
+
+
+@attrs.frozen
+class ReadPages(Request[dict[bytes, bytes]]):
+    """Asks for pages of a database by their ids, for `PageCache.load`; lost ones are left out."""
+
+    database: int
+    ids: Sequence[bytes]
+
+
+@attrs.frozen
+class ListDatabases(Request[list[int]]):
+    """Asks for the numbers of the ordered databases that have ever been used."""
+
+
+@attrs.frozen
+class GetQueues(Request[list[DatabaseQueues]]):
+    """Asks for the queues that this node reports, given whether it stores parts of databases."""
+
+    has_records: bool

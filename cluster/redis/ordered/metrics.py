@@ -1,0 +1,68 @@
+"""The metrics of the ordered databases."""
+
+from collections.abc import Callable, Mapping
+from typing import Final
+
+from cluster.core.telemetry.metrics import CounterRow, Registry
+from cluster.redis.core.ordered.flows import OrderedCounts
+from cluster.redis.core.ordered.sending.sender import DatabaseSender
+
+_FAILED: Final = "ordered_failures", "Transactions of this node's clients that have failed, by how."
+_PAGES: Final = "ordered_pages", "Pages of ordered databases that this node has handled."
+_ROWS: Final[Mapping[str, CounterRow]] = {
+    "transactions": (
+        "ordered_transactions",
+        "Transactions, pipelines and single commands of this node's clients in ordered databases.",
+    ),
+    "unavailable": (*_FAILED, "outcome", "unavailable"),
+    "unknown": (*_FAILED, "outcome", "unknown"),
+    "overdue": (
+        "ordered_overdue",
+        "Writes of this node's clients that have waited beyond their deadline for a true answer.",
+    ),
+    "commits": ("ordered_commits", "Commits of this node as the leader of ordered databases."),
+    "takeovers": ("ordered_takeovers", "Times that this node has become such a leader."),
+    "relayed": ("ordered_relayed", "Messages that it has relayed between a leader and a node."),
+    "repeats": ("ordered_repeats", "Batches that it has answered again without executing them."),
+    "slices": ("ordered_slices", "Slices in which it has executed long commands and scripts."),
+    "checkpoints": ("ordered_checkpoints", "Times that it has written recent commits into pages."),
+    "pages_loaded": (*_PAGES, "action", "loaded"),
+    "pages_written": (*_PAGES, "action", "written"),
+    "pages_removed": (*_PAGES, "action", "removed"),
+    "refused_full": ("ordered_refused_full", "Commands that it has refused for lack of memory."),
+    "memory_waits": (
+        "ordered_memory_waits",
+        "Times that its large commands and pages have waited for those of other databases.",
+    ),
+    "redelivered": (
+        "ordered_redelivered",
+        "Popped elements that it has put back, since their clients may not have got them.",
+    ),
+    "record_checks": (
+        "ordered_record_checks",
+        "Times that it has asked a node whether workers have failed to record their tasks there.",
+    ),
+    "unprotected_pops": (
+        "ordered_unprotected_pops",
+        "Elements that its clients have popped, and that only --resp-redeliver all would put back.",
+    ),
+}
+
+
+def show(
+    registry: Registry, counts: OrderedCounts, used: Callable[[], Mapping[int, DatabaseSender]]
+) -> None:
+    """Let the metrics follow the counts, and the databases that this node has used."""
+
+    def gauge(name: str, help_: str, count: Callable[[DatabaseSender], int]) -> None:
+        family = registry.gauge(f"hypercache_dist_ordered_{name}", help_)
+        family.follow(lambda: sum(map(count, used().values())))
+
+    registry.follow(counts, _ROWS)
+    gauge("led", "Ordered databases that this node leads.", lambda each: each.leader is not None)
+    gauge("blocked", "Blocking pops of this node's clients that wait.", lambda each: each.blocked)
+    gauge(
+        "damaged",
+        "Ordered databases that this node leads, and of which pages are lost.",
+        lambda each: each.leader is not None and bool(each.leader.damage),
+    )

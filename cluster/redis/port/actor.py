@@ -1,0 +1,610 @@
+"""The actor that serves clients of Redis.
+
+As for HTTP, the code that builds the node opens the listening sockets once, and they outlive this
+actor. Each connection has a task that reads what has arrived, executes it and writes the answers.
+It executes further commands only once the answers are sent, so a client that does not read its
+answers delays only itself. The rest of a long pipeline is received meanwhile (`pipelines`).
+While it has nothing to do, it leaves the connection to the one task of `lone_commands`.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import attrs
+import trio
+
+from actors import Behaviour, Context
+from cluster.config.redis_ports import PortKind
+from cluster.core.identity.attempts import place_of
+from cluster.core.identity.shared_capacity import SharedCapacity
+from cluster.core.telemetry.metrics import Registry
+from cluster.gateway.access.access_control import Principal
+from cluster.gateway.access.arrivals import Arrivals, FirstBytes
+from cluster.gateway.access.client_slots import ClientSlots
+from cluster.gateway.own_client import OwnDriver
+from cluster.gateway.topics import AnswerTopic
+from cluster.net.tcp.stream import TcpStream
+from cluster.net.throttled_log import ThrottledLog
+from cluster.net.tls.certificates import Certificates
+from cluster.net.tls.session import TlsFailed
+from cluster.net.websocket.connection import KEPT_BYTES_MIN, REST_WITHIN_S
+from cluster.net.websocket.tls_accepting import accepted
+from cluster.redis.core.commands.answers import Problem, encoded
+from cluster.redis.core.commands.table import Trait, words_with
+from cluster.redis.ordered.messages import CheckClients, TransactionsEnded
+from cluster.redis.port.client import RespClient
+from cluster.redis.port.command_log import RUNNING
+from cluster.redis.port.connection.executor import RespConnection
+from cluster.redis.port.connection.subscriptions import LEFT
+from cluster.redis.port.handlers import Services
+from cluster.redis.port.lone_commands import LONG_COMMANDS, LoneCommands
+from cluster.redis.port.parsing import Parsed, RequestParser
+from cluster.redis.port.pipelines import (
+    PORT,
+    RECEIVE_BYTES,
+    OverrunError,
+    PipelineRoom,
+    PipelineStream,
+    PipelineTurns,
+)
+from cluster.redis.port.port import RespPort, RespStream
+from cluster.redis.port.transactions.execution import Transactions
+from cluster.services.messages.front_door import (
+    CloseSlowClient,
+    ConnectedClient,
+    Drain,
+    GetClients,
+    Replies,
+)
+from cluster.services.messages.peers import ChannelsHeard, MembersChanged
+from cluster.services.messages.replicator import GetSlowRequests
+
+OPENING_S: Final = 5.0
+"""How long a client has to agree on TLS."""
+UNKNOWN_S: Final = 10.0
+"""How long a client has to authenticate, if it has to."""
+USUAL_S: Final = 1.0
+"""After this time without authentication, it makes room for any newcomer at a full port."""
+GRACE_S: Final = 2.0
+"""How long commands may take to finish at a stop."""
+LINGER_S: Final = 1.0
+"""How long data is discarded after the last answer, so that the client can read it."""
+OVERRUN_S: Final = 3.0
+"""How long a client whose pipeline has no room may take to send the rest, and to read why."""
+ENDED_TOTAL: Final = "hypercache_dist_resp_connections_total"
+MAX_CLIENTS: Final = b"-ERR max number of clients reached\r\n"
+SPEAKS_TLS: Final = b"-ERR this port speaks TLS: connect by rediss://, or with --tls\r\n"
+WAITED_TOO_LONG: Final = b"-TRYAGAIN this node is overloaded: no command was executed\r\n"
+
+_GREETINGS: Final = words_with(Trait.GREETS)
+_TLS_BEGINS: Final = b"\x16\x03"
+
+
+@attrs.frozen(eq=False)
+class _Stranger:
+    """A connection until its client has authenticated. Addresses share the places for these."""
+
+    number: int
+    stream: RespStream
+    since: float
+
+
+class RedisActor(Behaviour[Any]):
+    """Serves clients of Redis.
+
+    It accepts local replies, `Drain`, `GetClients`, `GetSlowRequests`, and mail about channels.
+
+    Args:
+        services: what connections share.
+        transactions: executes those of all connections.
+        client: connects this node to the cluster as its commands need it.
+        ports: accept the connections; they stay open when this actor stops.
+        registry: for metrics of connections.
+        places: limits connections of all clients, and of each identity.
+        connections_max: most open connections.
+        certificates: TLS of the connections; None serves without TLS.
+    """
+
+    never_waits = True
+
+    def __init__(
+        self,
+        services: Services,
+        transactions: Transactions,
+        client: OwnDriver,
+        ports: Mapping[PortKind, RespPort],
+        *,
+        registry: Registry,
+        places: ClientSlots,
+        connections_max: int,
+        certificates: Certificates | None = None,
+    ) -> None:
+        self._client: Final = client
+        self._local: Final = services.store.local
+        self._lone: Final = LoneCommands(services, next(iter(ports.values())).poller())
+        self._ports: Final = ports
+        self._places: Final = places
+        self._connections_max: Final = connections_max
+        self._certificates: Final = certificates
+        self._open: Final[dict[int, RespStream | None]] = {}
+        """The connections, by number; None while one has a command to execute."""
+        self._clients: Final[dict[int, tuple[RespClient, RespStream]]] = {}
+        """By number: the clients, and their connections."""
+        self._outcomes: Final[dict[int, str]] = {}
+        """By number: why this node ends connections."""
+        self._strangers: Final = SharedCapacity[_Stranger](
+            connections_max, due=lambda each: each.since + USUAL_S, end=self._send_away
+        )
+        self._room: Final = PipelineRoom(services.request_max, services.access_control.kept)
+        self._services: Final = services
+        self._transactions: Final = transactions
+        services.reports.clients = lambda: len(self._open)
+        services.reports.listed = lambda: [client for client, _ in self._clients.values()]
+        services.reports.activity.ordered_reads = services.ordered.reads
+        services.reports.kill = self._kill
+        self._activity: Final = services.reports.activity
+        self._accepting: Final = trio.CancelScope()
+        self._stop: Final = trio.Event()
+        self._stopped: Final = trio.Event()
+        self._log: Final = ThrottledLog()
+        connections = registry.gauge(
+            "hypercache_dist_connections", "Accepted connections that are open.", ("kind",)
+        )
+        connections.follow(lambda: len(self._open), "resp")
+        self._ended: Final = registry.counter(
+            ENDED_TOTAL, "Connections of Redis clients that have ended, by how.", ("outcome",)
+        )
+
+    async def started(self, ctx: Context[Any]) -> None:
+        """Start to accept; if that fails, this actor crashes."""
+        ctx.start_task(self._client.run, name="client")
+        ctx.start_task(self._local.run, ctx.ref, name="requests")
+        ctx.start_task(self._local.own.run, self._services.store.read, name="own_copy")
+        ctx.start_task(self._lone.run, name="lone_commands")
+        ctx.start_task(self._lone.tick, name="ticks")
+        ctx.start_task(self._activity.run, name="activity")
+        ctx.start_task(self._services.publisher.run, ctx.ref, name="channels")
+        ctx.start_task(self._transactions.watches.run, name="watches")
+        ctx.start_task(self._services.access_control.kept.watch_stalled, name="stalled")
+        ctx.start_task(self._serve, name="server")
+
+    def receive(self, ctx: Context[Any], message: Any) -> None:
+        """Pass replies on to the connections that wait for them."""
+        if isinstance(message, Replies):
+            self._local.take(message.replies)
+        elif isinstance(message, ChannelsHeard):
+            self._services.publisher.take(message)
+        elif isinstance(message, MembersChanged):
+            self._client.follow(message.members)
+            self._services.publisher.take(message)
+        elif isinstance(message, (TransactionsEnded, CheckClients)):
+            self._services.ordered.take(message)
+        elif isinstance(message, Drain):
+            self._local.is_closed = True
+            ctx.reply(None)
+        elif isinstance(message, CloseSlowClient):
+            self._local.lose()
+        elif isinstance(message, GetClients):
+            ctx.reply(self._connected_clients(ctx.now()))
+        elif isinstance(message, GetSlowRequests):
+            ctx.reply(self._services.reports.log.slow.slowest(self._services.wall_ms()))
+        elif isinstance(message, AnswerTopic):
+            self._answer_topic(ctx, message)
+
+    def _answer_topic(self, ctx: Context[Any], message: AnswerTopic) -> None:
+        try:
+            ctx.reply(self._services.publisher.channels.answer(message.given))
+        except Exception as error:  # noqa: BLE001 - it is raised in the asker
+            ctx.fail(error)
+
+    def _connected_clients(self, now: float) -> list[ConnectedClient]:
+        return [
+            ConnectedClient(
+                client.remote,
+                "" if client.principal is None else client.principal.name,
+                now - client.connected_at,
+                int(self._open[number] is None or self._lone.is_busy(stream)),
+                "redis",
+            )
+            for number, (client, stream) in reversed(self._clients.items())
+        ]
+
+    async def stopping(self, ctx: Context[Any]) -> None:
+        """Let commands finish, for a limited time.
+
+        If the node stops, its ports refuse connections first, so that clients whose connections end
+        find another node.
+        """
+        del ctx
+        self._accepting.cancel("the node stops")
+        if self._local.is_closed:
+            for port in self._ports.values():
+                port.refuse()
+            self._services.ordered.port_closed.set()
+        self._stop.set()
+        await self._stopped.wait()
+
+    async def _serve(self) -> None:
+        try:
+            async with trio.open_nursery() as connections:
+                with self._accepting:
+                    await self._listen(connections)
+                for waiting in self._open.values():
+                    if waiting is not None:
+                        waiting.wake_receiver()
+                self._lone.stop()
+                connections.cancel_scope.deadline = trio.current_time() + GRACE_S
+        finally:
+            self._stopped.set()
+
+    async def _listen(self, connections: trio.Nursery) -> None:
+        """Accept connections, and start each in the nursery at its turn."""
+        arrivals = Arrivals(
+            self._services.access_control.turns,
+            lambda: self._connections_max - len(self._open),
+            self._ended.labels("given_up"),
+            self._classify,
+            WAITED_TOO_LONG,
+        )
+        failures = self._ended.labels("not_accepted")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(arrivals.run)
+            for kind, port in self._ports.items():
+                handle = partial(self._accept, kind)
+                nursery.start_soon(port.accept, connections, handle, arrivals, failures)
+
+    def _classify(self, data: bytes) -> FirstBytes:
+        """Return what the first bytes of a connection are."""
+        if data.startswith(_TLS_BEGINS):
+            return FirstBytes.GREETING
+        parser = RequestParser(self._services.value_max, self._services.request_max)
+        parser.is_known = True
+        parsed = parser.feed(data)
+        commands = sum(each[0].lower() not in _GREETINGS for each in parsed.commands)
+        if parsed.has_more or commands > 1:
+            return FirstBytes.PIPELINE
+        return FirstBytes.COMMAND if commands else FirstBytes.GREETING
+
+    async def _accept(self, kind: PortKind, tcp: RespStream) -> None:
+        """Serve one connection from its first byte to its last. Raises no `Exception`."""
+        self._activity.connections += 1
+        number = self._activity.connections
+        outcome = "done"
+        stranger = _Stranger(number, tcp, trio.current_time())
+        try:
+            if not self._admit(stranger):
+                outcome = "refused"
+                await _end(tcp, MAX_CLIENTS)
+                return
+            self._open[number] = None
+            stream = await self._opened(tcp)
+            if stream is None:
+                outcome = "refused"
+                return
+            await self._converse(kind, stranger, stream)
+        except* (trio.BrokenResourceError, trio.ClosedResourceError):
+            outcome = "lost"
+        except* TlsFailed as failed:
+            outcome = "refused"
+            why = str(failed.exceptions[0])
+            self._log.say(why, f"resp: connection of {tcp.remote} ended: {why}", peer=tcp.remote)
+        except* Exception as errors:  # noqa: BLE001 - whatever it is, it ends this connection only
+            outcome = "failed"
+            text = f"resp: connection of {tcp.remote} ended by {errors.exceptions!r:.200}"
+            self._log.say("failed", text, errors, peer=tcp.remote)
+        finally:
+            self._ended.labels(self._outcomes.pop(number, outcome)).add()
+            self._open.pop(number, None)
+            self._clients.pop(number, None)
+            self._places.leave(number)
+            self._strangers.leave(stranger)
+            tcp.close()
+
+    def _admit(self, stranger: _Stranger) -> bool:
+        """Give a new connection a place that no client has taken, or that of another stranger."""
+        self._strangers.size = self._connections_max - len(self._places)
+        return self._strangers.enter(place_of(stranger.stream.remote), stranger, stranger.since)
+
+    def _send_away(self, stranger: _Stranger) -> None:
+        self._outcomes[stranger.number] = "refused"
+        stranger.stream.close()
+
+    async def _opened(self, tcp: RespStream) -> RespStream | None:
+        """Agree on TLS if this node has it; None if the client does not do what the node does."""
+        own = self._certificates
+        if own is None:
+            return tcp
+        assert isinstance(tcp, TcpStream), "simulated nodes have no certificates"
+        with trio.move_on_after(OPENING_S):
+            first = await tcp.receive_some(RECEIVE_BYTES)
+            tcp.put_back(first)
+            if own.plain is None and first and not first.startswith(_TLS_BEGINS):
+                await _end(tcp, SPEAKS_TLS)
+                return None
+            return await accepted(tcp, own.current.http, own.plain)
+        return None
+
+    async def _converse(self, kind: PortKind, stranger: _Stranger, stream: RespStream) -> None:
+        number = stranger.number
+
+        def take_place(principal: Principal) -> str | None:
+            self._places.leave(number)
+            refusal = self._places.take(number, principal)
+            if refusal is None:
+                self._strangers.leave(stranger)
+            elif client.principal is not None:
+                self._places.take(number, client.principal)  # it keeps the place that it had
+            return refusal
+
+        client = RespClient(
+            self._services.access_control,
+            number,
+            stream.remote,
+            stream.certificate_names,
+            take_place,
+            kind,
+        )
+        await client.enter(reads_own=self._services.reads_own)
+        self._clients[number] = client, stream
+        async with trio.open_nursery() as nursery:
+
+            def on_overrun() -> None:
+                nursery.start_soon(_close_after, OVERRUN_S, stream)
+                self._note_end(client, "overrun", self._why_overrun())
+
+            pipeline = PipelineStream(
+                stream,
+                self._room,
+                nursery,
+                lambda: client.principal is not None,
+                on_overrun,
+                client.party,
+            )
+            connection = RespConnection(
+                self._services,
+                self._transactions,
+                client,
+                pipeline,
+                lambda: nursery.start_soon(self._pass_on, client, connection, stream),
+            )
+            connection.call.session = self._ports[kind].session_of(stream.remote)
+            RUNNING.set(connection.call)
+            try:
+                problem = await self._answer(connection, pipeline)
+            except OverrunError as overrun:
+                problem = f"ERR {self._why_overrun()}"
+                _drop_tracebacks(overrun)
+            except (trio.BrokenResourceError, trio.ClosedResourceError) as lost:
+                _drop_tracebacks(lost)
+                raise
+            finally:
+                self._lone.forget(stream)
+                connection.call.fail("lost")  # if one is running
+                self._services.reports.log.end(connection.call)
+                connection.close()
+                pipeline.close()
+            await pipeline.stop()
+            await _end(stream, encoded(Problem(problem)) if problem else b"")
+            nursery.cancel_scope.cancel("the connection ends")
+
+    def _why_overrun(self) -> str:
+        return (
+            f"more than {max(self._room.size_bytes, 0)} bytes of commands wait for clients that "
+            "read no answers: the rest of this pipeline is not executed; send shorter ones, or "
+            "raise --resp-request-max and --client-memory-max"
+        )
+
+    def _note_end(self, client: RespClient, outcome: str, why: str) -> None:
+        """Count and log that this node ends a connection."""
+        self._outcomes[client.number] = outcome
+        text = f"resp: connection of {client.remote} ended: {why}"
+        self._log.say(outcome, text, peer=client.remote)
+
+    def _kill(self, client: RespClient) -> None:
+        """Close a connection. Commands that have begun go on."""
+        _, stream = self._clients.pop(client.number)
+        self._note_end(client, "killed", "another client has sent CLIENT KILL")
+        self._lone.forget(stream)
+        self._lone.dismiss(stream)
+        stream.close()
+
+    async def _pass_on(
+        self, client: RespClient, connection: RespConnection, stream: RespStream
+    ) -> None:
+        """Send messages of channels; a client that cannot get all of them is cut off."""
+        why = await connection.subscriptions.pass_on()
+        if why != LEFT:
+            self._note_end(client, "cut_off", why)
+            stream.close()
+
+    async def _answer(self, connection: RespConnection, pipeline: PipelineStream) -> str:
+        """Answer commands until the connection has to end; returns the error to send, if any."""
+        client, parser, problem, is_first = connection.call.client, connection.parser, "", True
+        turns = PipelineTurns(self._services.access_control.turns)
+        while not problem and not client.is_leaving and not self._stop.is_set():
+            if (
+                is_first
+                or parser.unfinished_bytes
+                or not (connection.is_plain and pipeline.is_idle)
+            ):
+                data = await self._receive(client, pipeline)
+                may_be_tls = is_first and self._certificates is None  # later bytes may be a value
+                if not data or (may_be_tls and data.startswith(_TLS_BEGINS)):
+                    break
+                if len(data) == RECEIVE_BYTES:  # else the next read waits, and lets others run
+                    await trio.lowlevel.checkpoint()
+                is_first = False
+                parsed = connection.feed(data, is_short=turns.is_crowded)
+            else:
+                left = await self._leave_to_lone(connection, pipeline)
+                if left is None:
+                    break
+                data = b""
+                parsed = left
+            is_late = self._lone.has_stood_still(self._services.reports.log.now())
+            if is_late and parsed.commands and not pipeline.is_open():
+                self._note_end(client, "given_up", "it has left while this node stood still")
+                break
+            if parsed.commands:
+                await self._begin(client, turns, len(parsed.commands))
+            problem = await self._execute(connection, pipeline, turns, parsed, len(data))
+            if parser.unfinished_bytes >= KEPT_BYTES_MIN and not problem:
+                problem = await self._finish(connection, pipeline, turns)
+        return problem
+
+    async def _begin(self, client: RespClient, turns: PipelineTurns, commands: int) -> None:
+        """Wait for the first turn of a pipeline."""
+        found_at = self._services.reports.log.now()
+        await turns.begin(self._places.account_of(client.number))
+        if client.principal is not None:
+            node_turns = self._services.access_control.turns
+            node_turns.note_begun(PORT, client.principal, commands, found_at)
+
+    async def _leave_to_lone(
+        self, connection: RespConnection, pipeline: PipelineStream
+    ) -> Parsed | None:
+        """Wait until `lone_commands` gives the connection back, and finish what it has begun.
+
+        Returns the commands that are left; None if the connection ends.
+        """
+        self._open[number := connection.call.client.number] = pipeline.stream
+        try:
+            rest = await self._lone.serve(connection, pipeline)
+        finally:
+            self._open[number] = None
+        if rest.write is not None:
+            await connection.finish(rest.parsed.commands, rest.write)
+            rest.parsed = Parsed([])
+        if rest.unsent or pipeline.has_unsent:
+            await connection.writer.send(rest.unsent)
+        if rest.read is not None or connection.ordered.begun is not None:
+            connection.reader.begun, rest.read = rest.read, None
+            await connection.answer(rest.parsed.commands)
+            return Parsed([])
+        return None if rest.is_end else rest.parsed
+
+    async def _execute(
+        self,
+        connection: RespConnection,
+        pipeline: PipelineStream,
+        turns: PipelineTurns,
+        parsed: Parsed,
+        size_bytes: int,
+    ) -> str:
+        """Execute what has arrived; returns why the connection has to end, or nothing.
+
+        The parts of a pipeline that arrive meanwhile share its batches.
+        """
+        client = connection.call.client
+        parser = connection.parser
+        turns.count(parsed, size_bytes)
+        while True:
+            if parsed.commands:
+                await connection.take(parsed.commands)
+            if parsed.problem or client.is_leaving:
+                break
+            data = b""
+            if not parsed.has_more:
+                unfinished_bytes = parser.unfinished_bytes
+                may_go_on = unfinished_bytes or len(parsed.commands) >= LONG_COMMANDS
+                if may_go_on and unfinished_bytes < KEPT_BYTES_MIN and not self._stop.is_set():
+                    data = pipeline.receive_now()
+                if not data:
+                    break
+            if turns.is_used_up and turns.is_crowded:
+                await connection.execute_taken()
+            await turns.go_on(self._places.account_of(client.number))
+            parsed = connection.feed(data, is_short=turns.is_crowded)
+            turns.count(parsed, len(data))
+        await connection.answer()
+        return parsed.problem
+
+    async def _receive(self, client: RespClient, pipeline: PipelineStream) -> bytes:
+        """Wait for commands.
+
+        Returns no bytes if the client has closed the connection or has not authenticated in time,
+        or if this actor stops.
+        """
+        self._open[client.number] = pipeline.stream
+        try:
+            if client.principal is not None:
+                return await pipeline.receive_some()
+            with trio.move_on_at(client.entered_at + UNKNOWN_S):
+                return await pipeline.receive_some()
+        except trio.ClosedResourceError:
+            if not self._stop.is_set():
+                raise
+        finally:
+            self._open[client.number] = None
+        return b""
+
+    async def _finish(
+        self, connection: RespConnection, pipeline: PipelineStream, turns: PipelineTurns
+    ) -> str:
+        """Receive the rest of a large command, while the node has room for it.
+
+        Returns why the connection has to end, or nothing.
+
+        Raises:
+            trio.BrokenResourceError: it has lost its room while commands were executed.
+        """
+        kept = self._services.access_control.kept
+        party = connection.call.client.party()
+        parser = connection.parser
+        problem = ""
+        is_executing = is_closed = False
+
+        def on_loss(keeping: trio.CancelScope) -> None:
+            nonlocal is_closed
+            if is_executing:  # a write must not be cancelled half way; it ends at the next send
+                is_closed = True
+                pipeline.stream.close()
+            else:
+                keeping.cancel()
+
+        while not problem and (size_bytes := parser.unfinished_bytes) >= KEPT_BYTES_MIN:
+            async with kept.keeping(party, size_bytes, on_loss) as keeping:
+                while not problem and 0 < parser.unfinished_bytes <= size_bytes:
+                    data = b""
+                    with trio.move_on_after(REST_WITHIN_S):
+                        data = await pipeline.receive_some()
+                    if not data:
+                        return "ERR Protocol error: the rest of a command did not come"
+                    is_executing = True
+                    parsed = connection.feed(data)
+                    problem = await self._execute(connection, pipeline, turns, parsed, len(data))
+                    is_executing = False
+                    if is_closed:
+                        raise trio.BrokenResourceError("others needed the room of a large command")
+                    await turns.go_on(self._places.account_of(connection.call.client.number))
+            if keeping.cancelled_caught:
+                return "TRYAGAIN a large command took long, and others needed the room"
+        return problem
+
+
+def _drop_tracebacks(error: BaseException) -> None:
+    """Free the answers that the tracebacks of an error and of its causes refer to.
+
+    The node's budget counts them as free by now. But the error of a connection ends up in a cycle,
+    and a collection may come only after other clients have taken that room again.
+    """
+    link: BaseException | None = error
+    while link is not None:
+        link.__traceback__ = None
+        link = link.__context__
+
+
+async def _close_after(seconds: float, stream: RespStream) -> None:
+    """Close a connection later. Commands that have begun go on."""
+    await trio.sleep(seconds)
+    stream.close()
+
+
+async def _end(stream: RespStream, last_words: bytes = b"") -> None:
+    """Close a connection so that the client can read the last answer."""
+    with trio.move_on_after(LINGER_S), suppress(trio.BrokenResourceError):
+        await stream.send_all(last_words)
+        await stream.linger()
+    stream.close()

@@ -1,0 +1,300 @@
+"""Records the commands of clients: in traces and spans, for the slow lists, and for INFO.
+
+The commands that arrive together are one *call*, from their arrival to their answers. Its chain is
+made of its connection and the number of its last command. Of arguments, only keys are recorded.
+"""
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from contextvars import ContextVar
+from itertools import count, groupby
+from operator import itemgetter
+from typing import Final
+
+import attrs
+
+from cluster.client.machine.trace_context import ASKED_IN
+from cluster.core.identity.identity import Identity, Scope
+from cluster.core.messages.operations import chain_of
+from cluster.core.reserved_keys import DATABASES
+from cluster.core.telemetry.calls import OK, SLOW_S, STEPS_MAX, Call, Step
+from cluster.core.telemetry.hot_keys import HotKeys
+from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
+from cluster.core.telemetry.spans import EndedSpan, SpanKind
+from cluster.core.values import KEY_BYTES_MAX
+from cluster.redis.core.commands.answers import OK as DONE
+from cluster.redis.core.commands.answers import Answer
+from cluster.redis.core.commands.cell import CommandError, integer
+from cluster.redis.core.commands.syntax import wrong_subcommand
+from cluster.redis.core.commands.table import COMMANDS, plan_of
+from cluster.redis.core.ordered.pieces import name_of
+from cluster.redis.core.ordered.transactions import Words, command_of
+from cluster.redis.port.client import RespClient
+from cluster.services.call_records import record_call
+from cluster.services.messages.front_door import KeysUsed
+from cluster.services.node_context import NodeContext
+
+SLOWLOG_MAX: Final = 128
+SLOW_PER_S: Final = 20
+"""Beyond so many slow calls in a second, only the slowest of their minute are listed."""
+NAMES_MAX: Final = 3
+"""Commands in the name of a pipeline or transaction."""
+
+_OUTCOMES: Final = {
+    b"-CLUSTERDOWN": "unavailable",
+    b"-TRYAGAIN": "overloaded",
+    b"-OOM": "full",
+    **{
+        b"-" + code.encode(): code.lower()
+        for code in ("EXECABORT", "NOAUTH", "NOPERM", "NOSCRIPT", "WRONGPASS", "WRONGTYPE")
+    },
+}
+"""By the first word of an error. Others are not recorded, since a script may put a value there."""
+_FIRST: Final = itemgetter(0)
+
+
+@attrs.define(eq=False)
+class _CommandTotals:
+    name: str
+    calls: int = 0
+    seconds: float = 0.0
+
+
+@attrs.define(eq=False)
+class RunningCall:
+    """The call of one connection, which is used again for the next one.
+
+    Attributes:
+        session: tells the connection from all others of the cluster.
+        received: how many commands it has sent so far.
+        commands: the first ones of the call, or those that its EXEC executes.
+        counts: of all its commands by name; empty between calls.
+        steps: see `Call`.
+        context: of its span; empty if it has none.
+        blocked_s: how long it has waited for an element, which is not slowness.
+    """
+
+    client: RespClient
+    session: int = 0
+    received: int = 0
+    started: float | None = None
+    commands: Sequence[Words] = ()
+    counts: dict[_CommandTotals, int] = attrs.Factory(dict)
+    steps: list[list[Step]] = attrs.Factory(list)
+    context: bytes = b""
+    blocked_s: float = 0.0
+    outcome: str = ""
+    chain: int = 0
+
+    def fail(self, outcome: str) -> int:
+        """Note a failure, unless there was one before; returns the chain, which is final now."""
+        self.outcome = self.outcome or outcome
+        self.chain = self.chain or chain_of(self.session, self.received)
+        return self.chain
+
+    def note_errors(self, answers: Sequence[bytes]) -> None:
+        """Note the first error among written answers; clients expect those of trying out CLIENT."""
+        for each in answers:
+            if each[:1] == b"-":
+                outcome = _OUTCOMES.get(each.partition(b" ")[0])
+                if outcome or all(command.name != "CLIENT" for command in self.counts):
+                    self.fail(outcome or "error")
+
+    def keys(self) -> Iterator[tuple[bytes, bool]]:
+        """The full names of the keys in `commands`, each with whether it is written."""
+        database = self.client.database
+        names = {*(x.name.encode() for x in self.counts), *(x[0].upper() for x in self.commands)}
+        if names & {b"SELECT", b"RESET"}:
+            return  # a key under the wrong database would be shown to the wrong identities
+        for words in self.commands if self.client.principal else ():
+            if (command := command_of(words)) and command.takes(len(words)):
+                for key in plan_of(command, words).keys:
+                    name = name_of(database, key) if database else key
+                    yield name[: 2 * KEY_BYTES_MAX], command.is_write
+
+
+RUNNING: Final = ContextVar[RunningCall | None]("hypercache_redis_call", default=None)
+"""The call of the connection for which the present task works."""
+
+
+def add_steps(*steps: list[Step]) -> None:
+    """Make requests or waits a part of the running call, if there is one."""
+    if (call := RUNNING.get()) is not None:
+        call.steps += filter(None, steps)
+        del call.steps[STEPS_MAX:-STEPS_MAX]
+
+
+class CommandLog:
+    """The calls at one port; `slow` has the slowest of the last ten minutes."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self.node: Final = node
+        self.now: Final = node.environment.now
+        self._trace: Final = node.trace
+        self._path: Final = f"/{node.node_id}/resp"
+        self._totals: Final = {x.word: _CommandTotals(x.name.upper()) for x in COMMANDS.values()}
+        self._spelled: Final = self._totals | {x.name.encode(): x for x in self._totals.values()}
+        self._unknown: Final = _CommandTotals("UNKNOWN")
+        self.slow: Final = SlowRequests(node.trace.kept)
+        self._slowlog: Final = deque[tuple[int, SlowRequest]](maxlen=SLOWLOG_MAX)
+        self._slow_ids: Final = count()
+        self._second = self._listed = 0
+        self._distances: Final = HotKeys()
+        self._until_noted = 1
+        """Calls in ordered databases until the next one whose keys count as hot keys."""
+
+    def begin(self, call: RunningCall) -> float:
+        """Note that commands have arrived; returns the time."""
+        call.started = self.now()
+        if (spans := self.node.spans) is not None:
+            call.context = spans.root() if spans.is_chosen() else b""
+        return call.started
+
+    def add(self, call: RunningCall, commands: Sequence[Words]) -> None:
+        """Add commands to a call, in the task of its connection."""
+        if call.started is None:
+            self.begin(call)
+        if call.context:
+            ASKED_IN.set(call.context)
+        call.commands, counts = call.commands or commands, call.counts
+        call.received += len(commands)
+        for word, same in groupby(commands, _FIRST):
+            totals = self._spelled.get(word) or self._spelled.get(word.lower(), self._unknown)
+            counts[totals] = counts.get(totals, 0) + len([*same])
+
+    def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> None:
+        """Do `add` and `end` for commands of one name, more cheaply if they were quick."""
+        now, times, trace = self.now(), len(commands), self._trace
+        took_s = now - call.started  # type: ignore[operator]  # it has begun
+        if call.outcome or (took_s >= SLOW_S and self._is_listed(now, took_s)):
+            self.add(call, commands)
+            call.steps += filter(None, [steps])
+            self.end(call)
+            return
+        totals = self._spelled[commands[0][0]]
+        totals.calls += times
+        totals.seconds += took_s
+        call.received += times
+        call.started = None
+        trace.append((
+            trace.next_seq(), now, "call", self._path, 0, steps[-1][4] if steps else 0, 0,
+            chain_of(call.session, call.received),
+            totals.name if times == 1 else f"PIPELINE {totals.name}", 0, 0.0, took_s, OK, times,
+        ))  # fmt: skip
+
+    def end(self, call: RunningCall) -> None:
+        """Record a call whose answers are sent, or never will be."""
+        started, call.started, counts, steps = call.started, None, call.counts, call.steps
+        if started is None or not counts:
+            return
+        now, total, trace = self.now(), sum(counts.values()), self._trace
+        busy_s = now - started - call.blocked_s
+        for totals, times in counts.items():
+            totals.calls += times
+            totals.seconds += busy_s * times / total
+        name = totals.name if total == 1 else _name_of([each.name for each in counts])
+        chain = call.chain or chain_of(call.session, call.received)
+        is_slow = busy_s >= SLOW_S and self._is_listed(now, busy_s)
+        is_plain = not steps or (len(steps) == 1 and _is_one_request(steps[0], self.node.node_id))
+        if is_slow or call.outcome or call.context or not is_plain:
+            ended = Call(name, started, now, steps=steps, chain=chain, outcome=call.outcome or OK)
+            self._record(call, ended, is_slow=is_slow)
+        else:
+            trace.append((
+                trace.next_seq(), now, "call", self._path, 0, steps[0][0][4] if steps else 0, 0,
+                chain, name, 0, 0.0, now - started, OK, 0,
+            ))  # fmt: skip
+        if call.client.database in DATABASES:
+            self._sample(call)
+        call.commands, call.counts, call.steps = (), {}, []
+        call.blocked_s, call.outcome, call.chain = 0.0, "", 0
+
+    def _is_listed(self, now: float, took_s: float) -> bool:
+        if self._second != int(now):
+            self._second, self._listed = int(now), 0
+        return self._listed < SLOW_PER_S or took_s > self.slow.floor_s
+
+    def _record(self, call: RunningCall, ended: Call, *, is_slow: bool) -> None:
+        client, spans = call.client, self.node.spans
+        keys = [*dict(call.keys())] if is_slow or call.outcome else []
+        ended.key, ended.key_count = b"".join(keys[:1]), len(keys)
+        record_call(self._trace, self._path, ended, self.now())
+        if is_slow:
+            self._listed += 1
+            row = SlowRequest(
+                took_s=ended.took_s - call.blocked_s, at_ms=self.node.environment.wall_ms(),
+                op=ended.name, level="", outcome=ended.outcome, chain=ended.chain,
+                keys=keys[:KEPT_KEYS_MAX], key_count=len(keys), database=client.database,
+                client=f"{client.remote} {client.name[:100].decode()}".rstrip(),
+            )  # fmt: skip
+            self.slow.add(row)
+            self._slowlog.appendleft((next(self._slow_ids), row))
+        if call.context and spans is not None:
+            ASKED_IN.set(b"")
+            attributes = {
+                "db.system.name": "hypercache", "db.operation.name": ended.name,
+                "db.namespace": str(client.database), "hypercache.chain": f"{ended.chain:x}",
+            }  # fmt: skip
+            spans.emit(EndedSpan(
+                name=ended.name, context=call.context, kind=SpanKind.SERVER, started=ended.started,
+                ended=ended.ended, attributes=attributes, error=call.outcome,
+            ))  # fmt: skip
+
+    def _sample(self, call: RunningCall) -> None:
+        self._until_noted -= 1
+        if not self._until_noted:
+            self._until_noted, used = self._distances.next_wait(), [*call.keys()]
+            for is_write in (False, True):
+                if keys := [key for key, writes in used if writes is is_write]:
+                    self.node.actor("front_door").tell(KeysUsed(keys, is_write=is_write))
+
+    async def commandstats(self) -> dict[str, object]:
+        """This section of INFO. The commands of a pipeline share its time equally."""
+        return {
+            f"cmdstat_{each.name.lower()}": f"calls={each.calls},usec={each.seconds * 1e6:.0f},"
+            f"usec_per_call={each.seconds * 1e6 / each.calls:.2f}"
+            for each in self._totals.values()
+            if each.calls
+        }
+
+    def reset(self) -> None:
+        """Let `commandstats` begin again."""
+        for each in self._totals.values():
+            each.calls, each.seconds = 0, 0.0
+
+    def slowlog(self, asker: Identity, arguments: Sequence[bytes]) -> Answer:
+        """SLOWLOG GET [count] | LEN | RESET; the asker sees the calls whose keys it may read."""
+        what, rest = arguments[0].lower(), arguments[1:]
+        rows = [(number, row) for number, row in self._slowlog if row.is_within(asker.key_prefixes)]
+        if what == b"reset" and not rest:
+            for each in rows:
+                self._slowlog.remove(each)
+            return DONE
+        if what == b"len" and not rest:
+            return len(rows)
+        if what != b"get" or rest[1:]:
+            return wrong_subcommand("slowlog", arguments[0], ("get", "len", "reset"))
+        if (most := integer(rest[0]) if rest else 10) < -1:
+            raise CommandError("ERR count should be greater than or equal to -1")
+        return [
+            [
+                number,
+                row.at_ms // 1000,
+                round(row.took_s * 1e6),
+                [*row.op.encode().split(), *row.keys],
+                *client[::2],
+            ]
+            for number, row in (rows if most < 0 else rows[:most])
+            for client in [
+                (row.client if Scope.ADMIN in asker.scopes else "").encode().partition(b" ")
+            ]
+        ]
+
+
+def _is_one_request(steps: Sequence[Step], node: str) -> bool:
+    return steps[0][3] == steps[-1][3] == node and steps[0][4] == steps[-1][4]
+
+
+def _name_of(names: Sequence[str]) -> str:
+    inner = [each for each in names if each not in ("MULTI", "EXEC")]
+    return " ".join(["EXEC" if "EXEC" in names else "PIPELINE", *inner[:NAMES_MAX]])

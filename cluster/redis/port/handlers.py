@@ -1,0 +1,481 @@
+"""The commands that concern no single key: the connection, all keys, the node."""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Final, TypeAlias
+
+import attrs
+import trio
+
+from cluster.config.redis_ports import PortKind
+from cluster.core.identity.identity import Scope
+from cluster.core.key_limits import LISTED_KEYS_MAX
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.record import EXPIRY_BYTES
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.errors import ClusterError, Effect
+from cluster.gateway.access.access_control import AccessControl
+from cluster.redis.core.commands.answers import OK, RESP2, RESP3, Answer, Problem, Written
+from cluster.redis.core.commands.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
+from cluster.redis.core.commands.scans import cursor_in, scan_options
+from cluster.redis.core.commands.syntax import check_flush, measured_key, wrong_subcommand
+from cluster.redis.core.commands.table import CommandFunctions
+from cluster.redis.port.client import DEFAULT_USER, RespClient
+from cluster.redis.port.keyspace import Keyspace, matching, prefix_of, slices
+from cluster.redis.port.lua.runner import run_script
+from cluster.redis.port.ordered import FLUSH_OTHERS, OrderedAccess
+from cluster.redis.port.publisher import Publisher
+from cluster.redis.port.records.store import RecordStore
+from cluster.redis.port.reports.info import VERSION, InfoCommand
+from cluster.redis.port.reports.server import Reports
+from cluster.redis.port.scripts import Scripts
+
+TEXT_CHARS_MAX: Final = 128
+"""How much of a client's words is repeated in an answer."""
+
+
+@attrs.frozen(kw_only=True)
+class Services:
+    """What all connections of a node share.
+
+    Attributes:
+        store: the cluster.
+        keyspace: the keys of all databases.
+        access_control: authenticates clients, and checks what they may do.
+        reports: answers questions about the node.
+        scripts: runs scripts.
+        publisher: passes messages on to clients that listen.
+        ordered: the ordered databases.
+        value_max: most bytes of a value.
+        request_max: see `--resp-request-max`.
+        wall_ms: returns the wall clock.
+        reads_own: whether connections begin as if they had sent READONLY.
+    """
+
+    store: RecordStore
+    keyspace: Keyspace
+    access_control: AccessControl
+    reports: Reports
+    scripts: Scripts
+    publisher: Publisher
+    ordered: OrderedAccess
+    value_max: int
+    request_max: int
+    wall_ms: Callable[[], int]
+    reads_own: bool = False
+
+
+Handler: TypeAlias = Callable[[Services, RespClient, Sequence[bytes]], Awaitable[Answer]]
+"""Executes a command, given its arguments. Raises `CommandError` or `ClusterError`."""
+HANDLERS: Final = CommandFunctions[Handler]()
+"""The commands that the client's own node answers."""
+
+
+def wrong_number(name: str) -> Problem:
+    """The answer to a command with too few or too many arguments."""
+    return Problem(f"ERR wrong number of arguments for '{name}' command")
+
+
+# ---------------------------------------------------------------------- the connection
+
+
+@HANDLERS.executes("ping")
+async def _ping(_: Services, __: RespClient, arguments: Sequence[bytes]) -> Answer:
+    if len(arguments) > 1:
+        return wrong_number("ping")
+    return arguments[0] if arguments else "PONG"
+
+
+@HANDLERS.executes("echo")
+async def _echo(_: Services, __: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return arguments[0]
+
+
+@HANDLERS.executes("quit")
+async def _quit(_: Services, client: RespClient, __: Sequence[bytes]) -> Answer:
+    client.is_leaving = True
+    return OK
+
+
+@HANDLERS.executes("reset")
+async def _reset(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    await client.enter(reads_own=services.reads_own)
+    return "RESET"
+
+
+@HANDLERS.executes("readonly")
+async def _readonly(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    services.store.local.own.expect()
+    client.reads_own = True
+    return OK
+
+
+@HANDLERS.executes("readwrite")
+async def _readwrite(_: Services, client: RespClient, __: Sequence[bytes]) -> Answer:
+    client.reads_own = False
+    return OK
+
+
+@HANDLERS.executes("select")
+async def _select(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    number = integer(arguments[0])
+    if not 0 <= number < len(client.port.databases):
+        raise CommandError("ERR DB index is out of range")
+    client.database = client.port.databases[number]
+    return OK
+
+
+@HANDLERS.executes("auth")
+async def _auth(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    if len(arguments) > 2:  # noqa: PLR2004 - a user and a password
+        raise CommandError(SYNTAX)
+    if len(arguments) == 1 and services.access_control.authority.is_open:
+        raise CommandError(
+            "ERR AUTH <password> called without any password configured for the default user. Are "
+            "you sure your configuration is correct?"
+        )
+    user = DEFAULT_USER if len(arguments) == 1 else arguments[0]
+    await client.authenticate(user, arguments[-1])
+    return OK
+
+
+@HANDLERS.executes("hello")
+async def _hello(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    protocol = client.protocol
+    if arguments:
+        try:
+            protocol = integer(arguments[0])
+        except CommandError:
+            text = "ERR Protocol version is not an integer or out of range"
+            raise CommandError(text) from None
+        if protocol not in (RESP2, RESP3):
+            raise CommandError("NOPROTO unsupported protocol version")
+    options, name = list(arguments[1:]), client.name
+    while options:
+        word = options.pop(0)
+        if word.upper() == b"AUTH" and len(options) > 1:
+            await client.authenticate(options.pop(0), options.pop(0))
+        elif word.upper() == b"SETNAME" and options:
+            name = _checked_name(options.pop(0))
+        else:
+            raise CommandError(f"ERR Syntax error in HELLO option '{_shown(word)}'")
+    if client.principal is None:
+        raise CommandError(
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the "
+            "HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and "
+            "select the RESP protocol version at the same time"
+        )
+    client.protocol, client.name = protocol, name
+    return {
+        b"server": b"redis",
+        b"version": VERSION,
+        b"proto": protocol,
+        b"id": client.number,
+        b"mode": b"standalone",
+        b"role": b"master",
+        b"modules": [],
+    }
+
+
+@HANDLERS.executes("client")
+async def _client(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    word, *rest = arguments
+    what = word.lower().decode("latin-1")
+    if what == "list":
+        return await _client_list(services, client, rest)
+    if what == "kill":
+        return _client_kill(services, client, rest)
+    count, function = _CLIENT.get(what, (0, None))
+    if function is None or len(rest) != count:
+        return wrong_subcommand("client", word, _CLIENT)
+    return function(client, rest)
+
+
+def _seen_by(services: Services, client: RespClient) -> list[RespClient]:
+    """The clients of this node; without the scope `admin`, those of the same identity."""
+    clients = [*services.reports.listed()]
+    if client.principal is not None and client.principal.may((Scope.ADMIN,)):
+        return clients
+    return [each for each in clients if each.user == client.user] if client.user else [client]
+
+
+def _filtered(clients: list[RespClient], option: bytes, value: bytes) -> list[RespClient]:
+    """The clients that match one filter of CLIENT KILL or CLIENT LIST."""
+    if option == b"type":
+        if value.lower() not in (b"normal", b"pubsub", b"master", b"replica", b"slave"):
+            raise CommandError(f"ERR Unknown client type '{_shown(value)}'")
+        kinds = {False: b"normal", True: b"pubsub"}
+        return [each for each in clients if kinds[any(each.subscriptions())] == value.lower()]
+    if option == b"id":
+        if not value.isdigit() or not (number := integer(value)):
+            raise CommandError("ERR client-id should be greater than 0")
+        return [each for each in clients if each.number == number]
+    if option == b"addr":
+        return [each for each in clients if each.remote.encode() == value]
+    if option == b"user":
+        return [each for each in clients if (each.user.encode() or DEFAULT_USER) == value]
+    raise CommandError(SYNTAX)
+
+
+def _client_kill(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    if not arguments:
+        return wrong_number("client|kill")
+    is_address = len(arguments) == 1
+    words = [b"addr", *arguments, b"skipme", b"no"] if is_address else arguments
+    filters = dict(zip(map(bytes.lower, words[::2]), words[1::2], strict=False))
+    skips = filters.pop(b"skipme", b"yes").lower()
+    if len(words) % 2 or skips not in (b"yes", b"no"):
+        raise CommandError(SYNTAX)
+    clients = [each for each in _seen_by(services, client) if each is not client or skips == b"no"]
+    for option, value in filters.items():
+        clients = _filtered(clients, option, value)
+    for each in clients:
+        each.is_leaving = True
+        if each is not client:
+            services.reports.kill(each)
+    return len(clients) if not is_address else OK if clients else Problem("ERR No such client")
+
+
+async def _client_list(
+    services: Services, client: RespClient, arguments: Sequence[bytes]
+) -> Answer:
+    clients = _seen_by(services, client)
+    option, *values = [word.lower() for word in arguments] or [b""]
+    if option == b"type" and len(values) == 1:
+        clients = _filtered(clients, option, arguments[1])
+    elif option == b"id" and values:
+        try:
+            numbers = dict.fromkeys(map(integer, values))
+        except CommandError:
+            raise CommandError("ERR Invalid client ID") from None
+        by_number = {each.number: each for each in clients}
+        clients = [by_number[number] for number in numbers if number in by_number]
+    elif arguments:
+        raise CommandError(SYNTAX)
+    lines = list[bytes]()
+    for some in slices(clients):
+        lines += [each.described() + b"\n" for each in some]
+        await trio.lowlevel.checkpoint()
+    return b"".join(lines)
+
+
+def _set_name(client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    client.name = _checked_name(arguments[0])
+    return OK
+
+
+def _set_info(client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    kind, value = arguments[0].lower(), arguments[1]
+    if kind not in (b"lib-name", b"lib-ver"):
+        raise CommandError(f"ERR Unrecognized option '{_shown(arguments[0])}'")
+    client.library[kind] = _checked_name(value, kind.decode())
+    return OK
+
+
+_CLIENT: Final[Mapping[str, tuple[int, Callable[[RespClient, Sequence[bytes]], Answer]]]] = {
+    "id": (0, lambda client, _: client.number),
+    "info": (0, lambda client, _: client.described() + b"\n"),
+    "getname": (0, lambda client, _: client.name or None),
+    "setname": (1, _set_name),
+    "setinfo": (2, _set_info),
+    "no-evict": (1, lambda _, __: OK),
+    "no-touch": (1, lambda _, __: OK),
+}
+"""Subcommands of CLIENT: how many arguments they take, and what they do."""
+
+
+def _checked_name(name: bytes, what: str = "Client names") -> bytes:
+    if any(not ord("!") <= char <= ord("~") for char in name):
+        raise CommandError(f"ERR {what} cannot contain spaces, newlines or special characters.")
+    return name
+
+
+def _shown(word: bytes) -> str:
+    return word[:TEXT_CHARS_MAX].decode(errors="replace")
+
+
+# ---------------------------------------------------------------------- all keys
+
+
+@HANDLERS.executes("scan")
+async def _scan(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    cursor, options = cursor_in(arguments[0]), scan_options(arguments[1:])
+    wanted = cursor, min(options.count, LISTED_KEYS_MAX), options.pattern
+    page = await services.keyspace.page(client.database, client.identity, *wanted)
+    keys = await matching(page.keys, options.pattern)
+    if options.type_name is not None:
+        keys = await services.keyspace.of_type(client.database, keys, options.type_name)
+    return [b"%d" % page.after, list[Answer](keys)]
+
+
+@HANDLERS.executes("keys")
+async def _keys(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    found = Written()
+    async for keys in services.keyspace.pages(client.database, client.identity, 0, arguments[0]):
+        found.add(await matching(keys, arguments[0]))
+    return found
+
+
+@HANDLERS.executes("randomkey")
+async def _randomkey(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    return await services.keyspace.any_key(client.database, client.identity)
+
+
+@HANDLERS.executes("dbsize")
+async def _dbsize(services: Services, client: RespClient, _: Sequence[bytes]) -> Answer:
+    return await services.keyspace.count(client.database, client.identity)
+
+
+@HANDLERS.executes("flushdb")
+async def _flushdb(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await _flush("flushdb", services, client, arguments)
+
+
+@HANDLERS.executes("flushall")
+async def _flushall(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await _flush("flushall", services, client, arguments)
+
+
+@HANDLERS.executes(FLUSH_OTHERS)
+async def _flush_others(
+    services: Services, client: RespClient, arguments: Sequence[bytes]
+) -> Answer:
+    return await _flush(FLUSH_OTHERS, services, client, arguments)
+
+
+async def _flush(
+    name: str, services: Services, client: RespClient, arguments: Sequence[bytes]
+) -> Answer:
+    check_flush(arguments)
+    identity, own = client.identity, client.database
+    try:
+        if client.port is PortKind.ALL:
+            await services.keyspace.flush(own if name == "flushdb" else None, identity)
+        if name != "flushdb":
+            await services.ordered.flush_all(client.identity, own if name == FLUSH_OTHERS else None)
+    except ClusterError as error:
+        return _deleted_in_part("keys", error)
+    return OK
+
+
+def _deleted_in_part(things: str, error: ClusterError) -> Problem:
+    """The answer to a command that has failed while it deleted one page after the other."""
+    what = f"the command was executed in part, so that some {things} may be deleted"
+    return Problem(f"ERR {what}; for others: {error}", Effect.PARTIAL)
+
+
+# ---------------------------------------------------------------------- scripts
+
+
+@HANDLERS.executes("script")
+async def _script(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """Scripts are stored as keys, so only clients that may write change those of the cluster."""
+    word, *rest = arguments
+    what = word.lower().decode("latin-1")
+    if what == "load" and len(rest) == 1:
+        given = rest[0], (), (), list, services.value_max
+        if problem := run_script(*given, only_compiles=True, limits=services.scripts.limits):
+            return problem
+        name = services.scripts.load(rest[0])
+        if client.principal is not None and client.principal.may((Scope.WRITE,)):
+            await services.scripts.share(rest[0])
+        return name.encode()
+    if what == "exists" and rest:
+        return [int(await services.scripts.find(name) is not None) for name in rest]
+    if what == "flush":
+        return await _flush_scripts(services, client, rest)
+    if what == "kill" and not rest:
+        return Problem("NOTBUSY No scripts in execution right now.")
+    return wrong_subcommand("script", word, ("load", "exists", "kill"))
+
+
+async def _flush_scripts(services: Services, client: RespClient, words: Sequence[bytes]) -> Answer:
+    if [each.upper() for each in words] not in ([], [b"SYNC"], [b"ASYNC"]):
+        raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+    if client.principal is not None and client.principal.may((Scope.WRITE,), (b"",)):
+        try:
+            await services.keyspace.flush_scripts()
+        except ClusterError as error:
+            return _deleted_in_part("scripts", error)
+    services.scripts.forget()
+    return OK
+
+
+# ---------------------------------------------------------------------- channels
+
+
+@HANDLERS.executes("publish")
+async def _publish(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await services.publisher.publish(*arguments)
+
+
+@HANDLERS.executes("pubsub")
+async def _pubsub(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    what, *names = arguments
+    survey = services.publisher.survey
+    if what.upper() == b"CHANNELS" and len(names) <= 1:
+        seen, found = client.identity.key_prefixes or b"", await survey((names or [b"*"])[0])
+        return [each for each in found.listeners if each.startswith(seen)]
+    if what.upper() == b"NUMSUB":
+        listeners = (await survey(None, names)).listeners
+        return [part for name in names for part in (name, listeners[name])]
+    if what.upper() == b"NUMPAT" and not names:
+        return len((await survey()).patterns)
+    return Problem(f"ERR unknown subcommand '{_shown(what)}'. Try PUBSUB HELP.")
+
+
+# ---------------------------------------------------------------------- the node
+
+
+@HANDLERS.executes("command")
+async def _command(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return services.reports.command(arguments)
+
+
+@HANDLERS.executes("config")
+async def _config(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return services.reports.config(arguments, client)
+
+
+@HANDLERS.executes("info")
+async def _info(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    channels = services.publisher.channels
+    command = InfoCommand(services.reports, services.store, services.keyspace, channels, client)
+    return await command.answer(arguments)
+
+
+@HANDLERS.executes("slowlog")
+async def _slowlog(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return services.reports.log.slowlog(client.identity, arguments)
+
+
+@HANDLERS.executes("sentinel")
+async def _sentinel(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await services.reports.sentinel(arguments, client.remote, client.port)
+
+
+@HANDLERS.executes("role")
+async def _role(_: Services, __: RespClient, ___: Sequence[bytes]) -> Answer:
+    return [b"master", 0, []]
+
+
+@HANDLERS.executes("memory")
+async def _memory(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    key = prefix_of(client.database) + measured_key(arguments)
+    (record,) = await services.store.read([key])
+    if isinstance(record, ClusterError):
+        raise record
+    return usage_of(key, cell_of(record, services.wall_ms(), services.value_max))
+
+
+def usage_of(key: bytes, cell: KeyCell) -> int | None:
+    """What a key counts against `--memory-max` at each of its owners; None if it is absent."""
+    if cell.body is None:
+        return None
+    record_bytes = STAMP_BYTES + len(cell.body) + (EXPIRY_BYTES if cell.expiry_ms else 0)
+    return len(key) + record_bytes + RECORD_OVERHEAD_BYTES
+
+
+@HANDLERS.executes("time")
+async def _time(services: Services, _: RespClient, __: Sequence[bytes]) -> Answer:
+    wall_ms = services.wall_ms()
+    return [b"%d" % (wall_ms // 1000), b"%d" % (wall_ms % 1000 * 1000)]

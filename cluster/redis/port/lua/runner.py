@@ -1,0 +1,311 @@
+"""Runs one Lua script.
+
+Each run has a Lua state of its own, so scripts cannot disturb each other. A script sees the
+functions of Lua that only compute, the libraries of Redis, and `redis.call`. Its memory is limited,
+and so is its work: instructions, calls and converted values all count as steps.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache
+from hashlib import sha1
+from importlib import resources
+from math import floor
+from typing import Any, Final, TypeAlias
+
+import attrs
+
+from cluster.redis.core.commands.answers import RESP2, RESP3, Answer, Problem, number_text
+from cluster.redis.core.commands.cell import CommandError
+from cluster.redis.core.commands.shebang import flags_of
+from cluster.redis.port.lua import bit, cjson, cmsgpack, patterns, structs
+from cluster.redis.port.lua.bridge import (
+    RESULTS_MAX,
+    ArgumentError,
+    Bridge,
+    Library,
+    LibraryError,
+    ScriptLimitError,
+    ScriptLimits,
+    truncated,
+)
+from cluster.redis.port.lua.replies import fields_of, from_lua, to_lua
+
+ON_ONE_KEY: Final = ScriptLimits()
+TICK_INSTRUCTIONS: Final = 1_000
+TICK_STEPS: Final = 20
+"""Instructions of Lua between two looks at the limits, and their work."""
+START_STEPS: Final = 100
+SOURCE_STEP_BYTES: Final = 256
+"""The work of making a state, and how much of a script is compiled in a step."""
+MEMORY_VALUES: Final = 8
+"""A run has memory for at least this many of the largest values."""
+
+Call: TypeAlias = Callable[[list[bytes]], Answer]
+"""Executes a command of a script."""
+
+_SANDBOX: Final = resources.files(__package__).joinpath("sandbox.lua").read_bytes()
+_LIBRARIES: Final[Mapping[bytes, Library]] = {
+    b"bit": bit.FUNCTIONS,
+    b"cjson": cjson.FUNCTIONS,
+    b"cmsgpack": cmsgpack.FUNCTIONS,
+    b"patterns": patterns.FUNCTIONS,
+    b"struct": structs.FUNCTIONS,
+}
+_WRONG_ARGUMENTS: Final = Problem("ERR wrong number or type of arguments")
+_RANDOM_MAX: Final = 2**31 - 1
+
+
+def run_script(
+    source: bytes,
+    keys: Sequence[bytes],
+    arguments: Sequence[bytes],
+    call: Call,
+    value_max: int,
+    *,
+    seed: int = 0,
+    only_compiles: bool = False,
+    limits: ScriptLimits = ON_ONE_KEY,
+    spend: Callable[[int], float] | None = None,
+) -> Answer:
+    """Run a script; returns its result or error. A limit that it does not handle `is_limit`.
+
+    Args:
+        source: the script.
+        keys: it gets them as `KEYS`.
+        arguments: it gets them as `ARGV`.
+        call: executes its commands.
+        value_max: most bytes of a value.
+        seed: of `math.random`.
+        only_compiles: whether it is checked, and not run.
+        limits: of this run.
+        spend: see `Bridge`. What it raises ends the run, as for `call`.
+    """
+    try:
+        from lupa import lua51  # noqa: PLC0415 - an extra
+
+        code = source if flags_of(source) is None else b"--" + source
+    except CommandError as error:
+        return error.problem
+    except ImportError:
+        limits.on_no_lua()
+        return Problem("ERR scripts need the extra `lua` at this node: pip install lupa")
+    if limits.memory_bytes < MEMORY_VALUES * value_max:
+        limits = attrs.evolve(limits, memory_bytes=MEMORY_VALUES * value_max)
+    lua = lua51.LuaRuntime(
+        encoding=None,
+        attribute_filter=_nothing,
+        register_eval=False,
+        register_builtins=False,
+        unpack_returned_tuples=True,
+        max_memory=0,  # the sandbox sets it
+    )
+    bridge = Bridge(lua, lua51.lua_type, limits, spend)
+    host, name = _Host(bridge, call, seed), sha_of(source)
+    if len(source) + sum(map(len, arguments)) > limits.memory_bytes:
+        return host.too_large
+
+    try:
+        bridge.spend(START_STEPS + len(source) // SOURCE_STEP_BYTES)
+        functions = host.call, host.call_with, host.tick, bridge.limit_memory, host.limits_met.add
+        most = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
+        errors = limits.too_slow.encode(), limits.too_large.encode()
+        run, bridge.null = lua.execute(_sandbox(), *functions, *most, *errors)
+        lists = bridge.sequence(keys), bridge.sequence(arguments)
+        answer = host.answer_of(name, *run(code, *lists, only_compiles))
+    except lua51.LuaMemoryError:
+        return host.too_large
+    except (lua51.LuaError, LibraryError) as error:
+        first, *_ = str(error).splitlines() or ("",)  # without the stack
+        answer = Problem(f"ERR {first} script: {name}", is_limit=type(error) is ScriptLimitError)
+    finally:
+        bridge.close()
+        if host.fault is not None:
+            raise host.fault
+    if isinstance(answer, Problem) and any(each.decode() in answer for each in host.limits_met):
+        return Problem(answer, is_limit=True)
+    return answer
+
+
+def sha_of(source: bytes) -> str:
+    """The name of a script for EVALSHA."""
+    return sha1(source, usedforsecurity=False).hexdigest()
+
+
+@cache
+def _sandbox() -> bytes:
+    """The sandbox, compiled once: that takes longer than most scripts."""
+    from lupa import lua51  # noqa: PLC0415 - an extra
+
+    compiler = "return string.dump(assert(loadstring(..., '=sandbox')))"
+    return bytes(lua51.LuaRuntime(encoding=None).execute(compiler.encode(), _SANDBOX))
+
+
+class _Host:
+    """The functions in Python that one run calls.
+
+    Attributes:
+        protocol: the version of RESP in which the script gets answers.
+        fault: an exception that is not meant for the script, and ends it.
+    """
+
+    def __init__(self, bridge: Bridge, call: Call, seed: int) -> None:
+        self._bridge: Final = bridge
+        self._execute: Final = call
+        self._random = seed
+        self.protocol = RESP2
+        self.fault: BaseException | None = None
+        self.limits_met: Final = set[bytes]()
+        """The errors that this run got for limits. In Lua they are strings, without fields."""
+
+    @property
+    def too_large(self) -> Problem:
+        """The error for too much memory."""
+        return Problem(f"OOM {self._bridge.limits.too_large}", is_limit=True)
+
+    def answer_of(self, name: str, outcome: bytes, result: Any, line: int) -> Answer:
+        """The answer for what the sandbox has returned."""
+        if outcome == b"compile":
+            return Problem(f"ERR Error compiling script (new function): {_words(result)}")
+        self._bridge.begin()
+        if outcome == b"done":
+            return from_lua(self._bridge, result, self.protocol)
+        if result == b"not enough memory":  # Lua reports it in no other way
+            return self.too_large
+        return Problem(f"{_failure(self._bridge, result)} script: {name}, on @user_script:{line}.")
+
+    def tick(self) -> bool:
+        """Count instructions; returns whether the script may go on."""
+        try:
+            if self.fault is None:
+                self._bridge.spend(TICK_STEPS)
+        except ScriptLimitError:
+            return False
+        except BaseException as error:  # noqa: BLE001 - `run_script` raises it
+            self.fault = error
+        return self.fault is None
+
+    def call_with(self, library: bytes, name: bytes, table: Any, count: int) -> tuple[Any, ...]:
+        """As `call`, for more arguments than the stack of Lua has room for."""
+        return self.call(library, name, *[table[at + 1] for at in range(count)])
+
+    def call(self, library: bytes, name: bytes, *arguments: Any) -> tuple[Any, ...]:
+        """Call a function; returns True and its results, or False and its error."""
+        bridge = self._bridge
+        if self.fault is not None:
+            return False, b"internal error"
+        try:
+            bridge.begin()
+            if library in _LIBRARIES:
+                results = _LIBRARIES[library][name.decode()](bridge, arguments)
+            else:
+                results = _OWN[name](self, arguments)
+        except ArgumentError as error:
+            return False, f"bad argument #{error.at + 1} to '{name.decode()}' ({error})".encode()
+        except LibraryError as error:
+            if isinstance(error, ScriptLimitError):
+                self.limits_met.add(str(error).encode())
+            return False, str(error).encode()
+        except BaseException as error:  # noqa: BLE001 - `run_script` raises it
+            self.fault = error
+            return False, b"internal error"
+        return (True, *results) if len(results) <= RESULTS_MAX else (False, b"too many results")
+
+    def _told(self, answer: Answer) -> list[Any]:
+        if isinstance(answer, Problem) and answer.is_limit:
+            self.limits_met.add(answer.encode())
+        return [to_lua(self._bridge, answer, self.protocol)]
+
+    def names(self, arguments: Sequence[Any]) -> list[bytes]:
+        """The names of the functions of a library."""
+        return [name.encode() for name in _LIBRARIES[arguments[0]]]
+
+    def command(self, words: Sequence[Any]) -> list[Any]:
+        """Execute a command of the script: `redis.call` and `redis.pcall`."""
+        if not words:
+            problem = "Please specify at least one argument for this redis lib call"
+        elif any(type(word) not in (bytes, int, float) for word in words):
+            problem = "Lua redis lib command arguments must be strings or integers"
+        else:
+            texts = [word if type(word) is bytes else number_text(float(word)) for word in words]
+            return self._told(self._execute(texts))
+        return self._told(Problem(f"ERR {problem}"))
+
+    def setresp(self, arguments: Sequence[Any]) -> list[Any]:
+        """Choose the version of RESP for the answers of commands: `redis.setresp`."""
+        if len(arguments) != 1:
+            return self._told(Problem("ERR redis.setresp() requires one argument."))
+        protocol = truncated(self._bridge.number(arguments, 0))
+        if protocol not in (RESP2, RESP3):
+            return self._told(Problem("ERR RESP version must be 2 or 3."))
+        self.protocol = protocol
+        return []
+
+    def sha1hex(self, arguments: Sequence[Any]) -> list[Any]:
+        """The SHA-1 of a text in hexadecimal: `redis.sha1hex`."""
+        if len(arguments) != 1:
+            return self._told(Problem("ERR wrong number of arguments"))
+        is_text = type(arguments[0]) in (bytes, int, float)
+        return [sha_of(self._bridge.text(arguments, 0) if is_text else b"").encode()]
+
+    def error_reply(self, arguments: Sequence[Any]) -> list[Any]:
+        """`redis.error_reply`: a single word is no code."""
+        if [*map(type, arguments)] != [bytes]:
+            return self._told(_WRONG_ARGUMENTS)
+        text = _words(arguments[0]).removeprefix("-").strip("\r\n")
+        return self._told(Problem(text if " " in text else f"ERR {text}"))
+
+    def status_reply(self, arguments: Sequence[Any]) -> list[Any]:
+        """Make a status reply from a text: `redis.status_reply`."""
+        is_text = [*map(type, arguments)] == [bytes]
+        return self._told(_words(arguments[0]) if is_text else _WRONG_ARGUMENTS)
+
+    def random(self, arguments: Sequence[Any]) -> list[float]:
+        """`math.random`, by `lrand48` of POSIX: a seed gives the same numbers as in Redis."""
+        self._random = (self._random * 0x5DEECE66D + 0xB) % 2**48
+        share = (self._random >> 17) % _RANDOM_MAX / _RANDOM_MAX
+        if not arguments:
+            return [share]
+        if len(arguments) > 2:  # noqa: PLR2004 - the lowest and the highest
+            raise LibraryError("wrong number of arguments")
+        bounds = [truncated(self._bridge.number(arguments, at)) for at in range(len(arguments))]
+        low, high = [1, *bounds][-2:]
+        if low > high:
+            raise ArgumentError(len(arguments) - 1, "interval is empty")
+        return [float(floor(share * (high - low + 1)) + low)]
+
+    def randomseed(self, arguments: Sequence[Any]) -> list[Any]:
+        """`math.randomseed`, by `srand48`."""
+        self._random = truncated(self._bridge.number(arguments, 0)) % 2**32 << 16 | 0x330E
+        return []
+
+
+_OWN: Final[Mapping[bytes, Callable[[_Host, Sequence[Any]], Sequence[Any]]]] = {
+    b"call": _Host.command,
+    b"error_reply": _Host.error_reply,
+    b"names": _Host.names,
+    b"random": _Host.random,
+    b"randomseed": _Host.randomseed,
+    b"setresp": _Host.setresp,
+    b"sha1hex": _Host.sha1hex,
+    b"status_reply": _Host.status_reply,
+}
+
+
+def _nothing(*_: Any) -> Any:
+    """Refuse a script the attributes of Python objects."""
+    raise AttributeError("scripts see nothing of Python")
+
+
+def _failure(bridge: Bridge, raised: Any) -> str:
+    """The error that a script has raised: any value, or a table such as those of `redis.call`."""
+    kind = bridge.type_of(raised)
+    if kind == "table":
+        problem = fields_of(bridge, raised).get(b"err")
+        return _words(problem) if isinstance(problem, bytes) else "ERR unknown error"
+    if kind in ("string", "number"):
+        return f"ERR {_words(bridge.text([raised], 0))}"
+    return f"ERR {str(raised).lower() if kind == 'boolean' else kind}"
+
+
+def _words(text: bytes) -> str:
+    return text.decode(errors="surrogateescape")

@@ -1,0 +1,717 @@
+"""The commands of a connection that has selected an ordered database.
+
+They are checked here, and executed by the leader of the database (`redis.core.ordered`), which also
+writes their answers. Messages are published here, after the commit.
+
+Every transaction is an `OrderedCall`. `lone_commands` begins and answers the usual ones. If such a
+call has an unusual outcome, the connection executes its commands with that outcome (`begun`).
+
+An outage leaves the outcome of some writes unknown. An error would either end a worker, or make its
+client repeat the write unseen. So the usual writes of workers wait for their true answer.
+"""
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from math import inf
+from typing import Any, Final, TypeAlias
+
+import attrs
+import trio
+
+from cluster.client.machine.trace_context import ASKED_IN
+from cluster.core.identity.identity import Identity
+from cluster.core.reserved_keys import DATABASES
+from cluster.core.telemetry.calls import Step
+from cluster.core.values import KEY_BYTES_MAX
+from cluster.errors import ClusterError, Draining, Effect, Overloaded, Timeout, Unavailable
+from cluster.redis.core.commands.answers import (
+    NO_LIST,
+    OK,
+    RESP3,
+    Answer,
+    Problem,
+    Written,
+    decoded,
+    encoded,
+)
+from cluster.redis.core.commands.calls import discarded
+from cluster.redis.core.commands.cell import CommandError
+from cluster.redis.core.commands.table import SCRIPT, RedisCommand, Trait, kind_of, words_with
+from cluster.redis.core.ordered.commands.blocking import wait_of
+from cluster.redis.core.ordered.commands.database import runs
+from cluster.redis.core.ordered.commands.streams import read_in
+from cluster.redis.core.ordered.flows import Absentees
+from cluster.redis.core.ordered.leading.redelivery import PUSHES
+from cluster.redis.core.ordered.leading.tasks import recorded_by
+from cluster.redis.core.ordered.transactions import (
+    TICKETS_OF_A_CONNECTION,
+    Ending,
+    Transaction,
+    TransactionKind,
+    TransactionOutcome,
+    Words,
+    command_of,
+)
+from cluster.redis.ordered.messages import (
+    AbandonPop,
+    CheckClients,
+    ClientsLeft,
+    ConfirmPop,
+    EndedTransaction,
+    FromPort,
+    ListDatabases,
+    PopReceipt,
+    RecordFailed,
+    RunTransaction,
+    TransactionsEnded,
+)
+from cluster.redis.port.batches import LARGE_BYTES
+from cluster.redis.port.command_log import RunningCall, add_steps
+from cluster.redis.port.keyspace import prefix_of
+from cluster.redis.port.publisher import Pairs, Publisher
+from cluster.redis.port.records.repeats import (
+    AFTER_REFUSAL,
+    RepeatGuard,
+    may_outlast_timeout,
+)
+from cluster.redis.port.records.store import problem_of
+from cluster.redis.port.reports.refusals import RefusalLog
+from cluster.redis.port.scripts import Scripts
+from cluster.services.asking import ask
+from cluster.services.node_context import NodeContext
+
+PIPELINE_COMMANDS_MAX: Final = 500
+PIPELINE_BYTES_MAX: Final = 128 * 1024
+"""Commands that have arrived together go to the leader once they are so many, or so large."""
+KOMBU_MARK: Final = b"\x06\x16"
+"""Stands between the name of a queue and its priority in the keys that kombu waits for, by
+default. A leader of 0.2.0 does not recognize tasks, so it has to be told."""
+OUTCOME_WAIT_S: Final = 600.0
+"""The longest wait for the true answer to a write. Then its client gets an error."""
+FAILOVER_S: Final = 30.0
+"""The same for a client that may have come by sentinels. Then its connection is closed."""
+
+OTHER_DATABASE: Final = "ERR a transaction of an ordered database has all its keys in that one"
+FLUSH_OTHERS: Final = "flush others"
+"""The name of the handler for the rest of FLUSHALL, once the client's own database is flushed."""
+_MESSAGES_LOST: Final = "ERR it was executed, but messages may be lost"
+_RESTARTED: Final = "the actor `ordered` has restarted: it may or may not have taken effect"
+_STOPS: Final = Problem("ERR this node shuts down: the command has taken nothing; connect again")
+_WHOLE_READS: Final = words_with(Trait.SHOWS_MISS)
+_MISSES: Final = (b"$-1", b"_", b":0", b"*0", b"%0", b"~0")
+"""Commands whose answers tell whether their keys exist, and how those for absent keys begin."""
+_MULTI: Final = [b"MULTI"], [b"multi"]
+_EXEC: Final = [b"EXEC"], [b"exec"]
+_SUCCEEDED: Final = Ending.DONE, Ending.HELD
+_CONNECTION_BYTES: Final = 5
+_FORGOTTEN: Final = 0.0, ()
+"""Stands for a transaction that is open no longer, as after a restart of either actor."""
+
+Handle: TypeAlias = Callable[[str, Sequence[bytes]], Awaitable[Answer]]
+"""Executes a command that concerns no key, given its name and arguments."""
+
+
+def _do_nothing() -> None:
+    """Stand for a callback that is not set, or was called."""
+
+
+@attrs.define(eq=False)
+class OrderedCall:
+    """A transaction of one client.
+
+    Attributes:
+        request: as the client would send it alone. The actor `ordered` gets a copy.
+        is_connected: returns whether the client has not closed its connection.
+        is_allowed: returns whether the client still has the right to a command that blocks.
+        on_done: called when the outcome is known. Set it before `OrderedAccess.send`.
+        outcome: without an answer if a shared command has to be sent again.
+        steps: see `Call`.
+        blocked_s: at its end, how long a pop has waited for an element.
+    """
+
+    request: RunTransaction
+    is_connected: Callable[[], bool]
+    is_allowed: Callable[[], bool] = lambda: True
+    on_done: Callable[[], object] = _do_nothing
+    outcome: TransactionOutcome | ClusterError | None = None
+    steps: list[Step] = attrs.Factory(list)
+    blocked_s: float = 0.0
+
+
+@attrs.frozen
+class OrderedAccess:
+    """The way of all connections to the ordered databases.
+
+    Attributes:
+        node: this node.
+        scripts: knows the scripts by their names.
+        publisher: passes messages on.
+        redeliver: the pops whose elements may be put back: `kombu`, `all` or `none`.
+        port_closed: set when this node stops, and refuses connections.
+        reads: how many keys its clients have found (True) and missed (False).
+        confirmed: the pops that the next `send` confirms.
+    """
+
+    node: NodeContext
+    scripts: Scripts
+    publisher: Publisher
+    redeliver: str
+    port_closed: trio.Event = attrs.field(factory=trio.Event, init=False)
+    reads: Counter[bool] = attrs.field(factory=Counter, init=False)
+    confirmed: list[ConfirmPop] = attrs.field(factory=list, init=False)
+    _shared: dict[object, list[OrderedCall]] = attrs.field(factory=dict, init=False)
+    _open: dict[int, tuple[float, list[OrderedCall]]] = attrs.field(factory=dict, init=False)
+    """By chain, when each transaction without an outcome was sent, and the calls that share it."""
+
+    def begin(self, call: OrderedCall, slot: object = None) -> OrderedCall:
+        """Gather a transaction. Single commands with equal slots share one, which costs less."""
+        self._shared.setdefault(slot or call, []).append(call)
+        return call
+
+    async def run(self, call: OrderedCall) -> None:
+        """Send a transaction, and wait until it has its outcome."""
+        is_done = trio.Event()
+        self.begin(call).on_done = is_done.set
+        self.send()
+        await is_done.wait()
+
+    def send(self) -> None:
+        """Pass all that is gathered to the actor `ordered`."""
+        if not (self.confirmed or self._shared):
+            return
+        messages, chains, node = list[Any](self.confirmed), [], self.node
+        for calls in self._shared.values():
+            chain = node.new_id()
+            self._open[chain] = node.environment.now(), calls
+            messages.append(_message_for(calls, chain))
+            chains.append(chain)
+        self.confirmed.clear()
+        self._shared.clear()
+        if not node.actor("ordered").hand_over(FromPort(messages)):
+            full = Overloaded("the mailbox of the actor `ordered` is full: nothing was done")
+            self._take_outcomes([EndedTransaction(chain, full) for chain in chains])
+
+    def take(self, message: TransactionsEnded | CheckClients) -> None:
+        """Handle a message of the actor `ordered`."""
+        if isinstance(message, CheckClients):
+            self._check_clients(message)
+        elif message.transactions is None:
+            lost = [EndedTransaction(chain, Timeout(_RESTARTED)) for chain in self._open]
+            self._take_outcomes(lost)
+        else:
+            self._take_outcomes(message.transactions)
+
+    def _check_clients(self, check: CheckClients) -> None:
+        """Look at the connections of some transactions, and tell `ordered` which have lost any."""
+        absent: list[tuple[int, frozenset[int]]] = []
+        for chain in check.roll_call.chains:
+            _, calls = self._open.get(chain, _FORGOTTEN)
+            connected = frozenset(at for at, call in enumerate(calls) if call.is_connected())
+            are_allowed = all(call.is_allowed() for call in calls)
+            if not calls or len(connected) < len(calls) or not are_allowed:
+                absent.append((chain, connected))
+        absentees = Absentees(check.roll_call.request_id, tuple(absent))
+        self.node.actor("ordered").tell_control(ClientsLeft(check.session_id, absentees))
+
+    def _take_outcomes(self, transactions: Sequence[EndedTransaction]) -> None:
+        """Pass outcomes to their calls, and send a receipt for each pop that may be undone."""
+        for ended in transactions:
+            sent_at, calls = self._open.pop(ended.chain, _FORGOTTEN)
+            if ended.held_pop:
+                is_delivered = any(call.is_connected() for call in calls)
+                # The control lane keeps this ahead of a confirmation by the client's last commands.
+                self.node.actor("ordered").tell_control(PopReceipt(*ended.held_pop, is_delivered))
+            self._end_calls(calls, ended, sent_at)
+
+    def _end_calls(
+        self, calls: Sequence[OrderedCall], ended: EndedTransaction, sent_at: float
+    ) -> None:
+        """Give each call its share of an outcome.
+
+        A shared transaction is refused if one of its clients has left. The others then get an
+        outcome without an answer, so that they send their commands again.
+        """
+        node = self.node.node_id
+        outcome = ended.outcome
+        steps = [
+            (sent_at + ended.blocked_s, "attempt", "Transaction", node, ended.chain, 0.0),
+            (self.node.environment.now(), "answer", ended.ending, node, ended.chain, 0.0),
+        ]
+        is_done = False
+        answers: Sequence[bytes] = ()
+        if isinstance(outcome, TransactionOutcome) and outcome.ending is Ending.DONE:
+            is_done = True
+            answers = outcome.answers
+        self._count_reads(_commands_of(calls), answers)
+        is_refused = isinstance(outcome, Unavailable)
+        has_lost_one = is_refused and not all(call.is_connected() for call in calls)
+        for at, call in enumerate(calls):
+            call.outcome = outcome
+            call.steps = steps
+            call.blocked_s = ended.blocked_s
+            if len(calls) > 1 and (is_done or (has_lost_one and call.is_connected())):
+                call.outcome = TransactionOutcome(Ending.DONE, answers[at : at + 1])
+            call.on_done()
+            call.on_done = _do_nothing  # a cycle would keep its answers until a rare collection
+
+    def _count_reads(self, commands: Sequence[Words], answers: Sequence[bytes]) -> None:
+        for words, answer in zip(commands, answers, strict=False):
+            name = b"" if answer.startswith(b"-") else words[0].lower()
+            if name in _WHOLE_READS:
+                self.reads[not answer.startswith(_MISSES)] += 1
+            elif name == b"mget" and isinstance(values := decoded(answer), list):
+                self.reads.update(each is not None for each in values)
+
+    async def used(self) -> list[int]:
+        """The databases that have ever been used; raises `ClusterError`."""
+        return await ask(self.node, "ordered", ListDatabases(), inf)
+
+    async def flush_all(self, identity: Identity, but: int | None = None) -> None:
+        """Empty all ordered databases, or all but one, as far as an identity may."""
+        flush = Transaction([[b"flushdb"]], key_prefixes=identity.key_prefixes)
+        for database in await self.used():
+            if database != but and identity.within(prefix_of(database)):
+                request = RunTransaction(database, flush)
+                (answer,) = (await ask(self.node, "ordered", request, inf)).answers
+                if answer != encoded(OK):
+                    raise Timeout(str(decoded(answer)))
+
+
+class OrderedCommands:
+    """The commands of one client in ordered databases.
+
+    Args:
+        access: of the node.
+        running: has the client, with its database, protocol and identity.
+        is_connected: returns whether the client has not closed its connection.
+        refusal: returns why the client may not execute a command; None if it may.
+        repeats: knows what its present pipeline has done.
+        has_sentinels: returns whether the client may have come by sentinels.
+        refusals: looks at the answers of leaders.
+
+    Attributes:
+        waiting: the commands that have arrived together, until `run_waiting`.
+        begun: a finished call of `begin_lone`, which stands for the next transaction.
+        watched: the token of each key that it watches.
+    """
+
+    def __init__(
+        self,
+        access: OrderedAccess,
+        running: RunningCall,
+        is_connected: Callable[[], bool],
+        refusal: Callable[[RedisCommand, Words], Problem | None],
+        repeats: RepeatGuard,
+        has_sentinels: Callable[[], bool],
+        refusals: RefusalLog,
+    ) -> None:
+        self._refusals: Final = refusals
+        self._access: Final = access
+        self._running: Final = running
+        self._client: Final = running.client
+        self._refusal: Final = refusal
+        self._is_connected: Final = is_connected
+        self._repeats: Final = repeats
+        self._has_sentinels: Final = has_sentinels
+        self.waiting: list[Words] = []
+        self.begun: OrderedCall | None = None
+        self._was_allowed = True
+        """Whether the client has had the right to its present pop at every roll call."""
+        self._takes_tasks = False
+        """Whether a blocking pop of the client has taken an element that could be put back."""
+        self._waiting_bytes = 0
+        self.watched: dict[bytes, bytes] = {}
+        self._watched_in = self._ticket = 0
+        self._popped: ConfirmPop | None = None
+        self._may_record_here = False
+        """After RPOP, kombu records the task on the same connection. So only a pop moves on."""
+
+    @property
+    def is_selected(self) -> bool:
+        """Whether the client's database is an ordered one."""
+        return self._client.database in DATABASES
+
+    def takes(self, command: RedisCommand) -> bool:
+        """Whether the leader executes a command of the client."""
+        return self.is_selected and (runs(command) or kind_of(command.word) is SCRIPT)
+
+    def moves_on(self, *, pops: bool = False) -> None:
+        """Note that the client has sent more commands, so that it has read earlier answers."""
+        if self._popped is not None and (pops or not self._may_record_here):
+            self._access.confirmed.append(self._popped)
+            self._popped = None
+
+    def close(self) -> None:
+        """Note that the connection has ended."""
+        if (popped := self._popped) is not None:
+            self._access.node.actor("ordered").tell(AbandonPop(popped.database, popped.ticket))
+            self._popped = None
+
+    def note_failed_record(self, tag: int) -> None:
+        """Let the task with this tag come back, since its worker drops it; 0: there is none."""
+        if tag and self.is_selected:
+            failed = RecordFailed(self._client.database, tag)
+            self._access.node.actor("ordered").tell_control(failed)
+
+    def _new_call(
+        self, commands: Sequence[Words], kind: TransactionKind, **more: Any
+    ) -> OrderedCall:
+        client, access = self._client, self._access
+        prefixes = client.identity.key_prefixes
+        more.setdefault("protocol", client.protocol)
+        transaction = Transaction(commands, kind, key_prefixes=prefixes, **more)
+        is_lone = kind is TransactionKind.PIPELINE and len(commands) == 1
+        is_rpop = is_lone and commands[0][0].lower() == b"rpop" and not commands[0][2:]
+        if is_rpop or kind is TransactionKind.POP:  # it may have to be confirmed
+            transaction.ticket = self._next_ticket()
+            transaction.redelivers_tasks = access.redeliver != "none"
+            self.moves_on(pops=True)
+        request = RunTransaction(client.database, transaction)
+        if self._is_patient(transaction):
+            request.patience_s = FAILOVER_S if self._has_sentinels() else OUTCOME_WAIT_S
+        return OrderedCall(request, self._is_connected)
+
+    def _is_patient(self, transaction: Transaction) -> bool:
+        """Whether a write waits for its true answer beyond its deadline."""
+        if self._repeats.has_written or not may_outlast_timeout(transaction):
+            return False
+        return not any(map(self._is_pop_of_kombu, transaction.commands))
+
+    def _is_pop_of_kombu(self, words: Words) -> bool:
+        """Whether a command is the pop of a worker, which has no timeout and so must not wait."""
+        is_brpop = words[0].lower() == b"brpop"
+        return is_brpop and (self._takes_tasks or any(KOMBU_MARK in word for word in words))
+
+    def _next_ticket(self) -> int:
+        if self._ticket % TICKETS_OF_A_CONNECTION in (0, TICKETS_OF_A_CONNECTION - 1):
+            connection = int.from_bytes(self._access.node.environment.entropy(_CONNECTION_BYTES))
+            self._ticket = connection * TICKETS_OF_A_CONNECTION
+        self._ticket += 1
+        return self._ticket
+
+    async def _run(
+        self, make: Callable[..., OrderedCall], *arguments: Any, **more: Any
+    ) -> TransactionOutcome:
+        """Make a call, unless it is `begun`, and wait for its outcome.
+
+        Raises:
+            CommandError: it has failed.
+            trio.ClosedResourceError: the client has left, or should move to another node.
+        """
+        access, call, self.begun = self._access, self.begun, None
+        if self._repeats.is_refused:
+            raise CommandError(AFTER_REFUSAL)
+        if call is None:
+            try:
+                call = make(*arguments, **more)
+            except ClusterError as error:  # its identity has ended
+                raise CommandError(problem_of(error)) from None
+            await access.run(call)
+        add_steps(*self._note(call))
+        outcome, transaction = call.outcome, call.request.transaction
+        if isinstance(outcome, TransactionOutcome):
+            if outcome.ending in _SUCCEEDED and outcome.answers and transaction.may_write:
+                self._repeats.note_write()
+            return outcome
+        assert outcome is not None, "the call is done"
+        self.note_failed_record(recorded_by(transaction))  # it may not have reached the database
+        if isinstance(outcome, Draining) and not self._repeats.has_written:
+            await access.port_closed.wait()
+            raise trio.ClosedResourceError from outcome
+        raise CommandError(self._failure_of(call.request, outcome))
+
+    def _failure_of(self, request: RunTransaction, error: ClusterError) -> Problem:
+        """Return the answer to a transaction that has failed; raises as `_run`."""
+        problem = problem_of(error)
+        if error.effect is Effect.NONE or not request.transaction.may_write:
+            is_outage = isinstance(error, Unavailable | Overloaded | Timeout)
+            return self._repeats.refuse(problem) if is_outage else problem
+        waited_s = self._access.node.environment.now() - (self._running.started or 0.0)
+        must_move = self._has_sentinels() and waited_s >= FAILOVER_S
+        if request.patience_s and (must_move or not self._is_connected()):
+            raise trio.ClosedResourceError from error
+        self._repeats.note_write()
+        return problem
+
+    def _note(self, call: OrderedCall) -> list[list[Step]]:
+        """Take note of a finished call; returns its steps."""
+        request, pop = call.request, call.request.transaction
+        if isinstance(call.outcome, TransactionOutcome) and call.outcome.ending is Ending.HELD:
+            self._popped = ConfirmPop(request.database, pop.ticket)
+            self._may_record_here = pop.kind is TransactionKind.PIPELINE
+            self._takes_tasks |= pop.kind is TransactionKind.POP
+        if isinstance(call.outcome, TransactionOutcome):
+            self._note_refusals(request.transaction, call.outcome)
+        self._running.blocked_s += call.blocked_s
+        waited = call.steps[0][0], "wait", "blocked", "", 0, call.blocked_s
+        return [[waited], call.steps] if call.blocked_s else [call.steps]
+
+    def _note_refusals(self, transaction: Transaction, outcome: TransactionOutcome) -> None:
+        is_discarded = (
+            outcome.ending not in _SUCCEEDED and transaction.kind is TransactionKind.WHOLE
+        )
+        commands = [[b"exec"]] if is_discarded else transaction.commands
+        self._refusals.note_written(self._client, commands, outcome.answers)
+
+    async def prepared(self, command: RedisCommand, words: Words) -> Words:
+        """A command as the leader gets it: a script with its source. Raises `CommandError`."""
+        if kind_of(command.word) is not SCRIPT:
+            return words
+        source = await self._access.scripts.source_of(command, words[1])
+        return [b"eval" if command.is_write else b"eval_ro", source, *words[2:]]
+
+    async def _answers_of(
+        self, commands: Sequence[Words], outcome: TransactionOutcome
+    ) -> list[bytes]:
+        """The answers of executed commands, once their messages are published."""
+        answers, messages = [*outcome.answers], outcome.messages
+        if not messages:
+            return answers
+        pairs = [*zip(messages[::2], messages[1::2], strict=True)]
+        counts: list[Any] = await self._access.publisher.publish_all(pairs)
+        error = next((each for each in counts if isinstance(each, ClusterError)), None)
+        for at, (words, answer) in enumerate(zip(commands, outcome.answers, strict=False)):
+            name = words[0].lower()
+            if error and name in (b"eval", b"publish"):
+                answers[at] = encoded(Problem(f"{_MESSAGES_LOST}: {error}"))
+            elif name == b"publish" and isinstance(place := decoded(answer), int):
+                answers[at] = encoded(counts[place])
+        return answers
+
+    # ------------------------------------------------------------------ lone commands
+
+    def begin_lone(self, commands: Sequence[Words]) -> OrderedCall | None:
+        """Begin one command on keys, or some between MULTI and EXEC; None: these are others."""
+        is_whole = commands[0] in _MULTI and commands[-1] in _EXEC
+        inner, command = commands[1:-1] if is_whole else commands, None
+        for words in inner if is_whole or len(inner) == 1 else ():
+            command = command_of(words)
+            if not (command and command.first and runs(command) and command.takes(len(words))):
+                return None
+        if command is None:
+            return None
+        self.moves_on()
+        if is_whole:
+            return self._access.begin(self._new_call(inner, TransactionKind.WHOLE))
+        if "blocking" in command.flags:
+            try:
+                return self._access.begin(self._new_pop(command, inner[0], 0.0))
+            except CommandError:  # the connection answers with it
+                return None
+        call = self._new_call(inner, TransactionKind.PIPELINE)
+        request = call.request
+        own = request.transaction
+        failure = command.is_write, request.patience_s  # commands that share a slot fail alike
+        slot = request.database, own.protocol, own.key_prefixes, own.ticket, failure
+        return self._access.begin(call, slot)
+
+    def end_lone(self, call: OrderedCall, *, is_followed: bool) -> list[bytes]:
+        """The answers to such a call; none if it is left to the connection as `begun`."""
+        outcome = call.outcome
+        is_done = isinstance(outcome, TransactionOutcome) and outcome.ending in _SUCCEEDED
+        answers = [*outcome.answers] if is_done else []  # type: ignore[union-attr]
+        if is_followed or not 0 < sum(map(len, answers)) < LARGE_BYTES:
+            self.begun = call
+            return []
+        self._running.steps += self._note(call)
+        if call.request.transaction.kind is not TransactionKind.WHOLE:
+            return answers
+        return [b"+OK\r\n" + b"+QUEUED\r\n" * len(answers) + b"*%d\r\n" % len(answers), *answers]
+
+    # ------------------------------------------------------------------ pipelines
+
+    def add(self, words: Words) -> bool:
+        """Let a command wait for others; returns whether they should be executed now."""
+        self.waiting.append(words)
+        self._waiting_bytes += sum(map(len, words))
+        is_large = self._waiting_bytes >= PIPELINE_BYTES_MAX
+        return is_large or len(self.waiting) >= PIPELINE_COMMANDS_MAX
+
+    async def publish(self, messages: Pairs) -> list[Answer]:
+        """Answer a run of PUBLISH, in any database. Like a write, it must not be repeated."""
+        if self._repeats.is_refused:
+            return [AFTER_REFUSAL] * len(messages)
+        counts = await self._access.publisher.publish_all(messages)
+        answers: list[Answer] = [
+            problem_of(x) if isinstance(x, ClusterError) else x for x in counts
+        ]
+        self._repeats.note_write(answers[0])  # no message follows one that has failed
+        return answers
+
+    async def run_waiting(self) -> list[bytes]:
+        """Execute the first commands that wait; returns their answers, which may be none yet."""
+        commands = self.waiting
+        try:
+            outcome = await self._run(self._new_call, commands, TransactionKind.PIPELINE)
+            answers = await self._answers_of(commands, outcome)
+            if outcome.ending is not Ending.DONE:
+                answers *= len(commands)
+        except CommandError as error:
+            answers = [encoded(error.problem)] * len(commands)
+        self.waiting, self._waiting_bytes = commands[len(answers) :], 0
+        return answers
+
+    # ------------------------------------------------------------------ pops that block
+
+    def _new_pop(self, command: RedisCommand, words: Words, waited_s: float) -> OrderedCall:
+        def is_allowed() -> bool:
+            if self._refusal(command, words):
+                self._was_allowed = False
+            return self._was_allowed
+
+        (keys, seconds), redeliver = wait_of(command, words), self._access.redeliver
+        is_kombu = redeliver == "kombu" and any(KOMBU_MARK in key for key in keys)
+        redelivers = command.word in PUSHES and (is_kombu or redeliver == "all")
+        kind = TransactionKind.POP if keys else TransactionKind.WHOLE
+        call = self._new_call([words], kind, redelivers=redelivers)
+        call.request.blocks_s = max(0.0, (seconds or inf) - waited_s)
+        call.is_allowed = is_allowed
+        self._was_allowed = True
+        return call
+
+    async def pop(self, command: RedisCommand, words: Words) -> bytes:
+        """Execute a blocking command; returns its answer, or nothing if the connection ends.
+
+        That of kombu ends if the outcome is unknown: its worker connects again, and a task that
+        the pop has taken is put back. After a write, a client gets an error instead, since it would
+        repeat that write on its next connection.
+        """
+        may_hang_up = not self._repeats.has_written
+        before_s = self._running.blocked_s
+        try:
+            words = await self._from_last_entries(words) if command.name == "xread" else words
+            while True:
+                waited_s = self._running.blocked_s - before_s
+                outcome = await self._run(self._new_pop, command, words, waited_s)
+                if outcome.ending is not Ending.BLOCKED or self._was_allowed:
+                    break
+                await self._client.reauthenticate()  # the answer of a verifier may have expired
+                if self._refusal(command, words):
+                    break
+        except CommandError as error:
+            is_unknown = error.problem.effect is Effect.UNKNOWN
+            if is_unknown and may_hang_up and self._is_pop_of_kombu(words):
+                self._client.is_leaving = True
+                return b""
+            return encoded(error.problem)
+        if outcome.ending is Ending.BLOCKED and not may_hang_up and self._is_connected():
+            return encoded(self._refusal(command, words) or _STOPS)
+        self._client.is_leaving |= outcome.ending is Ending.BLOCKED
+        return b"".join(outcome.answers)
+
+    async def _from_last_entries(self, words: Words) -> Words:
+        """XREAD with the id of the last entry in place of `$`, since it is executed many times."""
+        read = read_in(words[1:])
+        if b"$" not in read.ids or read.block_ms is None:
+            return words
+        lasts = [[b"xrevrange", key, b"+", b"-", b"count", b"1"] for key in read.keys]
+        outcome = await self._run(self._new_call, lasts, TransactionKind.WHOLE, protocol=RESP3)
+        found: list[Any] = [*map(decoded, outcome.answers)]
+        if problems := [each for each in found if isinstance(each, Problem)]:
+            raise CommandError(problems[0])
+        ids = [
+            given if given != b"$" else entries[0][0] if entries else b"0-0"
+            for given, entries in zip(read.ids, found, strict=True)
+        ]
+        return [*words[: -len(ids)], *ids]
+
+    # ------------------------------------------------------------------ transactions
+
+    @property
+    def watched_in(self) -> int | None:
+        """The database in which the client watches keys; None: it watches none."""
+        return self._watched_in if self.watched else None
+
+    async def watch(self, words: Words) -> Problem | None:
+        """WATCH; returns the error if it fails."""
+        keys = [key for key in dict.fromkeys(words[1:]) if key not in self.watched]
+        if self.watched_in not in (None, self._client.database):
+            return Problem(OTHER_DATABASE)
+        if max(map(len, words)) > KEY_BYTES_MAX:
+            return Problem(f"ERR a key has at most {KEY_BYTES_MAX} bytes here")
+        try:
+            outcome = await self._run(self._new_call, [[b"watch", *keys]], TransactionKind.WATCH)
+        except CommandError as error:
+            return error.problem
+        if outcome.ending is not Ending.DONE:
+            return Problem(decoded(outcome.answers[0]))
+        self.watched.update(zip(keys, outcome.answers, strict=True))
+        self._watched_in = self._client.database
+        return None
+
+    async def execute(self, queue: Sequence[tuple[RedisCommand, Words]], handle: Handle) -> Answer:
+        """EXEC. Commands that concern no key are executed after the commit."""
+        watched, self.watched = self.watched, {}
+        has_scripts = any(kind_of(command.word) is SCRIPT for command, _ in queue)
+        commands, early = await self._divided(queue, handle, has_scripts=has_scripts)
+        try:
+            kind = TransactionKind.WHOLE
+            outcome = await self._run(self._new_call, commands, kind, watched=watched)
+        except CommandError as error:
+            return error.problem
+        if outcome.ending is Ending.CHANGED:
+            return NO_LIST
+        if outcome.ending is not Ending.DONE:
+            return discarded(str(decoded(outcome.answers[0])))
+        executed, answers = iter(await self._answers_of(commands, outcome)), Written()
+        for at, (command, words) in enumerate(queue):
+            if at in early:
+                answer = encoded(early[at], self._client.protocol)
+            elif self.takes(command) or (command.name == "publish" and has_scripts):
+                answer = next(executed)
+            elif command.name == "flushall":
+                answer = next(executed)
+                if answer == encoded(OK):
+                    answer = encoded(await handle(FLUSH_OTHERS, ()))
+            else:
+                answer = encoded(await handle(command.name, words[1:]), self._client.protocol)
+            answers.add_written(answer)
+            if not (at + 1) % PIPELINE_COMMANDS_MAX:
+                await trio.lowlevel.checkpoint()
+        return answers
+
+    async def _divided(
+        self, queue: Sequence[tuple[RedisCommand, Words]], handle: Handle, *, has_scripts: bool
+    ) -> tuple[list[Words], dict[int, Answer]]:
+        """The commands for the leader, and by position the answers that are known before."""
+        commands, early = list[Words](), dict[int, Answer]()
+        for at, (command, words) in enumerate(queue):
+            if self.takes(command):
+                try:
+                    commands.append(await self.prepared(command, words))
+                except CommandError as error:
+                    early[at] = error.problem
+            elif command.name == "flushall":
+                commands.append([b"flushdb", *words[1:]])
+            elif command.name == "publish" and has_scripts:  # it keeps its place among theirs
+                commands.append(words)
+            elif command.name == "script":  # those behind it may need the script
+                early[at] = await handle(command.name, words[1:])
+            elif command.name == "unwatch":
+                early[at] = OK
+            if not (at + 1) % PIPELINE_COMMANDS_MAX:
+                await trio.lowlevel.checkpoint()
+        return commands, early
+
+
+def _commands_of(calls: Sequence[OrderedCall]) -> list[Words]:
+    return [words for call in calls for words in call.request.transaction.commands]
+
+
+def _message_for(calls: Sequence[OrderedCall], chain: int) -> RunTransaction:
+    """Return the transaction of one call, or one pipeline of the single commands of several.
+
+    It shares no list or dict with the calls, since another actor gets it.
+    """
+    first = calls[0].request
+    commands = [list(words) for words in _commands_of(calls)]
+    watched = dict(first.transaction.watched)
+    return RunTransaction(
+        first.database,
+        attrs.evolve(first.transaction, commands=commands, watched=watched),
+        blocks_s=first.blocks_s,
+        chain=chain,
+        trace=ASKED_IN.get(),
+        patience_s=first.patience_s,
+        client_count=len(calls),
+    )

@@ -1,0 +1,245 @@
+"""The cluster as commands use it: records of keys, and calls that a key's coordinator executes.
+
+This node coordinates plain reads and writes, and calls on the keys whose first owner it is
+(`local_requests`). Everything else, and requests that it cannot execute now, go through an ordinary
+client of the cluster (`own_client`), which finds the owners of each key. So the same rules apply as
+for all other clients.
+"""
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from itertools import count
+from typing import Any, Final
+
+import trio
+
+from cluster.client import Consistency
+from cluster.client.drivers.base import Driver
+from cluster.client.machine.operation import (
+    AtomicOperation,
+    BatchOperation,
+    DeleteOperation,
+    ReadOperation,
+    WriteOperation,
+)
+from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
+from cluster.core.messages.operations import Atomic, AtomicKind, Delete, Read, Write
+from cluster.errors import (
+    ClusterError,
+    Draining,
+    Forbidden,
+    Overloaded,
+    StoreFull,
+    Timeout,
+    Unauthorized,
+    Unavailable,
+    ValueTooLarge,
+)
+from cluster.gateway.own_client import ClientStore
+from cluster.redis.core.commands.answers import Problem
+from cluster.redis.core.commands.calls import Call, answers_in, body_of_calls
+from cluster.redis.core.ordered.flows import WAIT_MIN_S
+from cluster.redis.port.command_log import RUNNING, add_steps
+from cluster.redis.port.records.local_requests import (
+    ELSEWHERE,
+    LEFT_OUT,
+    LocalCall,
+    LocalRequests,
+)
+from cluster.redis.port.records.shared_steps import SharedSteps, StepOutcome
+from cluster.services.messages.peers import Members
+
+_ANY_SIZE: Final = 1 << 62
+"""The largest value, if the coordinator knows no lower limit."""
+
+CODES: Final[Mapping[type[ClusterError], str]] = {
+    Draining: "CLUSTERDOWN",
+    Forbidden: "NOPERM",
+    Overloaded: "TRYAGAIN",
+    StoreFull: "OOM",
+    Unauthorized: "NOAUTH",
+    Unavailable: "CLUSTERDOWN",
+}
+"""The first word of an error, by which Redis clients distinguish errors; `ERR` for all others."""
+
+
+def problem_of(error: ClusterError) -> Problem:
+    """The answer to a command that the cluster could not execute."""
+    if isinstance(error, ValueTooLarge):
+        return Problem(f"ERR string exceeds maximum allowed size (proto-max-bulk-len): {error}")
+    text = f"{CODES.get(type(error), 'ERR')} {error}"
+    if isinstance(error, Timeout | Unavailable | Overloaded) and (call := RUNNING.get()):
+        text += f" (chain {call.fail(type(error).__name__.lower()):x})"
+    return Problem(text, error.effect)
+
+
+class RecordStore(ClientStore):
+    """A store whose node coordinates what it can. Pass each call that was begun to `finish`.
+
+    Args:
+        driver: see `ClientStore`, also for `timeout_s` and `members`.
+        read_level: consistency of reads.
+        write_level: consistency of writes that do not depend on what a key holds.
+        local: coordinates requests at this node.
+    """
+
+    def __init__(
+        self,
+        driver: Callable[[], Awaitable[Driver]],
+        timeout_s: float,
+        read_level: Consistency,
+        write_level: Consistency,
+        local: LocalRequests,
+        members: Callable[[], Awaitable[Members]],
+    ) -> None:
+        super().__init__(driver, timeout_s, members)
+        self._read_level: Final = read_level
+        self._write_level: Final = write_level
+        self.local: Final = local
+        self._has_steps: Final = read_level is not Consistency.ONE
+        """A read at ONE sees only the writes that the session of the client knows."""
+        self.steps: Final = SharedSteps(self._execute_step)
+        self.seeds: Final = count()
+        """For the cells of keys that are read here; see `KeyCell.seed`."""
+
+    async def read(self, keys: Sequence[bytes]) -> Sequence[Any]:
+        """The record of each key, or None; keys are distinct."""
+        records = list[Any]()
+        for at in range(0, len(keys), REDIS_REQUEST_KEYS_MAX):
+            records += await self.finish(self.begin_read(keys[at : at + REDIS_REQUEST_KEYS_MAX]))
+        return records
+
+    def begin_read(
+        self, keys: Sequence[bytes], *, is_alone: bool = False, own_since: float | None = None
+    ) -> LocalCall:
+        """Begin to read keys; the outcomes are records, or None.
+
+        Args:
+            keys: those of one request.
+            is_alone: whether their records are large, so that small ones should not wait for them.
+            own_since: when the client has connected, if the own copy may answer it.
+        """
+        if own_since is not None and (call := self.local.read_own(keys, own_since)) is not None:
+            return call
+        call = LocalCall(Read, self._read_level, keys)
+        return self.local.begin_alone(call) if is_alone else self.local.begin(call)
+
+    def begin_write(self, values: Mapping[bytes, bytes], ttl_ms: int) -> LocalCall:
+        """Begin to store the values of one request; the outcomes are stamps."""
+        call = LocalCall(Write, self._write_level, [*values], [*values.values()], ttl_ms)
+        return self.local.begin(call)
+
+    def begin_delete(self, keys: Sequence[bytes]) -> LocalCall:
+        """Begin to delete the keys of one request; the outcomes are stamps."""
+        return self.local.begin_alone(LocalCall(Delete, self._write_level, keys))
+
+    async def finish(self, call: LocalCall, *, leaves_out: bool = False) -> Sequence[Any]:
+        """Wait for the outcomes of a call; the client does what this node could not.
+
+        Records that are `LEFT_OUT` are read again one after the other, unless `leaves_out` is set.
+        """
+        outcomes = call.outcomes or await call.wait()
+        add_steps(call.steps)
+        if call.has_all:
+            return outcomes
+        outcomes = list(outcomes)
+        for at, key in enumerate(call.keys):
+            if outcomes[at] is LEFT_OUT and not leaves_out:
+                again = self.local.begin_alone(LocalCall(Read, call.level, (key,)), call.deadline)
+                (outcomes[at],) = await again.wait()
+                add_steps(again.steps)
+        if left := [at for at, outcome in enumerate(outcomes) if outcome is ELSEWHERE]:
+            found = await self._elsewhere(call, left)
+            if call.kind in (Write, Delete):
+                self.local.own.wrote([call.keys[at] for at in left], found)
+            for at, outcome in zip(left, found, strict=True):
+                outcomes[at] = outcome
+        return outcomes
+
+    async def _elsewhere(self, call: LocalCall, places: Sequence[int]) -> Sequence[Any]:
+        made, since = list[BatchOperation](), trio.current_time()
+
+        def make(deadline: float) -> BatchOperation:
+            made.append(_operation(call, places, deadline))
+            return made[0]
+
+        outcomes = await self._by_client(make, len(places))
+        steps = made[0].steps if made else ()
+        sent_at = steps[0][0][0] if steps and steps[0] else trio.current_time()
+        if sent_at >= since + WAIT_MIN_S:
+            add_steps([(sent_at, "wait", "a connection", "", 0, sent_at - since)])
+        add_steps(*steps)
+        return outcomes
+
+    async def ask(self, topic: str, node: str | None = None, **arguments: Any) -> Any:
+        """Ask a node a control topic, as a part of the running call."""
+        since = trio.current_time()
+        try:
+            return await super().ask(topic, node, **arguments)
+        finally:
+            now = trio.current_time()
+            add_steps([(now, "wait", f"the answer of {node or 'a node'}", "", 0, now - since)])
+
+    async def execute(
+        self, bodies: Mapping[bytes, bytes], conditions: Sequence[bytes] = ()
+    ) -> list[StepOutcome | None]:
+        """Execute the calls for each key in one step of the key's order.
+
+        All nodes send them to the first owner of the key, so that they do not compete.
+
+        Args:
+            bodies: the calls, see `calls.body_of_calls`, by key.
+            conditions: for each key what it must hold, see `operations.Atomic`; none: anything.
+
+        Returns:
+            The answers or the error for each key; None if it does not meet its condition.
+        """
+        keys, local = [*bodies], self.local
+        call = LocalCall(Atomic, Consistency.LINEARIZABLE, keys, [*bodies.values()], 0, conditions)
+        is_own = len(keys) <= REDIS_REQUEST_KEYS_MAX and all(map(self._coordinates, keys))
+        outcomes = await self.finish(local.begin_alone(call) if is_own else call.elsewhere())
+        return self._answers_of(keys, outcomes)
+
+    def _coordinates(self, key: bytes) -> bool:
+        return self._has_steps and self.local.own.reader.is_first_owner(key)
+
+    def _answers_of(self, keys: Sequence[bytes], outcomes: Sequence[Any]) -> list[Any]:
+        self.local.own.wrote(keys, [each[0] if type(each) is tuple else each for each in outcomes])
+        return [
+            each if isinstance(each, ClusterError) else each[1] and answers_in(each[1])
+            for each in outcomes
+        ]
+
+    def begin_step(self, key: bytes, call: Call) -> LocalCall | None:
+        """Begin a call as a step of its own, if this node coordinates the key and has none for it.
+
+        Pass the result to `end_step` once it has outcomes.
+        """
+        if not (self._coordinates(key) and self.steps.try_begin(key)):
+            return None
+        body = body_of_calls([call], _ANY_SIZE)
+        return self.local.begin_alone(LocalCall(Atomic, Consistency.LINEARIZABLE, [key], [body]))
+
+    def end_step(self, begun: LocalCall) -> StepOutcome | None:
+        """Let the next step of the key begin; returns the outcome, or None if nothing was done."""
+        assert begun.outcomes is not None, "the call is done"
+        self.steps.let_next_begin(begun.keys[0])
+        is_done = begun.outcomes[0] is not ELSEWHERE
+        return self._answers_of(begun.keys, begun.outcomes)[0] if is_done else None
+
+    async def _execute_step(self, key: bytes, calls: Sequence[Call]) -> StepOutcome:
+        (outcome,) = await self.execute({key: body_of_calls(calls, _ANY_SIZE)})
+        assert outcome is not None, "it has no condition"
+        return outcome
+
+
+def _operation(call: LocalCall, places: Sequence[int], deadline: float) -> BatchOperation:
+    """The client's operation for the keys at some places of a call."""
+    keys, bodies, conditions = [
+        [column[at] for at in places] if column else []
+        for column in (call.keys, call.bodies, call.conditions)
+    ]
+    if call.kind is Write:
+        return WriteOperation(call.level, deadline, keys, bodies, call.ttl_ms)
+    if call.kind is Atomic:
+        return AtomicOperation(call.level, deadline, keys, AtomicKind.COMMAND, bodies, conditions)
+    return (ReadOperation if call.kind is Read else DeleteOperation)(call.level, deadline, keys)

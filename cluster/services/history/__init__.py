@@ -1,1 +1,0 @@
-"""The actor that keeps samples of a node's metrics."""

@@ -1,1 +1,0 @@
-"""The actor of the ordered databases; their rules are in `core.ordered`."""

@@ -1,0 +1,338 @@
+"""The control topic `faults`: every action and refusal; without `--chaos` the topic does not
+exist.
+"""
+
+import json
+import time
+
+import attrs
+import pytest
+import trio
+
+from actors import ChildSpec
+from actors.testing import virtual
+from cluster.core.telemetry.events import EventLog
+from cluster.errors import InvalidValue, Timeout
+from cluster.gateway.arguments import Arguments
+from cluster.management.control.api import ControlApi
+from cluster.management.control.fault_topic import FIELDS_BY_KIND, FaultsTopic, NodeFaults
+from cluster.management.control.lag_injector import GAP_S, LAG_INJECTOR, LEARN_S, LagInjector
+from cluster.net.simulation.fault_rules import CLEAR, KINDS, RULES_MAX, FaultTable
+from tests.gateway.kit.fake_node import fake_node, member
+from tests.services.context import open_gatekeeper
+
+ENDS = {"sources": "n1", "targets": "n2"}
+CUT = {"action": "add", "id": "a", "kind": "cut", **ENDS}
+
+
+@attrs.define
+class Clock:
+    skew_ms: int = 0
+
+
+class Broken:
+    """A fake node n1 into which faults can be injected."""
+
+    def __init__(self):
+        self.faults = NodeFaults(FaultTable(), {}, Clock())
+        self.learned = 0
+
+    def children(self, _):
+        async def learn():
+            self.learned += 1
+            await self.control.learn(1.0)
+
+        return (ChildSpec(LAG_INJECTOR, lambda: LagInjector(learn)),)
+
+    def take(self, node):
+        self.node, self.system = node, node.system
+        self.control = ControlApi(
+            node.context,
+            node.config,
+            node.system,
+            EventLog(),
+            end=node.world.drained.set,
+            access_control=open_gatekeeper(node.context),
+            faults=self.faults,
+        )
+
+    async def do(self, action, **arguments):
+        return await self.control.answer("faults", {"action": action, **arguments}, 1.0)
+
+    async def add(self, kind="cut", **arguments):
+        return await self.do("add", **({"id": "a", "kind": kind} | ENDS | arguments))
+
+
+def broken(test):
+    """Make a test that gets a fake node into which faults can be injected."""
+
+    @virtual()
+    async def run():
+        world = Broken()
+        async with fake_node(world.children) as node:
+            world.take(node)
+            await test(world)
+
+    run.__name__ = test.__name__
+    return run
+
+
+@broken
+async def test_every_kind_can_be_had_and_is_listed_as_it_was_ordered(world):
+    fields = {
+        "drop": {"rate": 0.25, "message": "ReplicaWrite"},
+        "delay": {"low_ms": 10.0, "high_ms": 20.0, "distribution": "pareto"},
+        "duplicate": {"rate": 1.0},
+        "reorder": {"rate": 0.5, "window_ms": 250.0},
+        "corrupt": {"rate": 0.0},
+        "cut": {},
+        "clog": {},
+        "slow_link": {"bytes_per_second": 1000},
+    }
+    assert set(fields) == set(KINDS) == set(FIELDS_BY_KIND)
+    for kind, given in fields.items():
+        assert await world.add(kind, id=kind, **given) == {"id": kind}
+    listed = (await world.do("list"))["faults"]
+    assert listed == [{"id": kind, "kind": kind, **ENDS, **fields[kind]} for kind in fields]
+    delay = world.faults.table.rules()[1]
+    assert (delay.low_s, delay.high_s) == (0.01, 0.02)
+    assert world.faults.table.path("n1", "n2").is_cut
+
+
+@broken
+async def test_numbers_may_be_texts(world):
+    await world.add("reorder", rate="0.5", window_ms="250")
+    await world.add("slow_link", id="b", bytes_per_second="100")
+    first, second = world.faults.table.rules()
+    assert (first.rate, first.window_s, second.bytes_per_second) == (0.5, 0.25, 100)
+
+
+@broken
+async def test_faults_end_by_their_id_or_all(world):
+    await world.add(id="a")
+    await world.add(id="b", targets="n3")
+    assert await world.do("stop", id="a") == {"ended": 1}
+    assert await world.do("stop", id="a") == {"ended": 0}
+    assert world.faults.table.path("n1", "n2") is CLEAR
+    await world.add(id="a")
+    assert await world.do("clear") == {"ended": 2}
+    assert (await world.do("list"))["faults"] == []
+    await world.add(id="a")
+
+
+@broken
+async def test_members_are_known_by_id_and_anybody_by_address(world):
+    await world.add(sources=" n1, n3 ", targets="n2,[::1]:7946")
+    assert world.faults.names == {f"n{n}.example:7946": f"n{n}" for n in (1, 2, 3)}
+    with pytest.raises(InvalidValue, match="faults: targets: unknown node 'n9'; known: n1, n2, n3"):
+        await world.add(id="b", targets="n2,n9")
+    assert len(world.faults.table.rules()) == 1
+
+
+@broken
+async def test_known_nodes_can_be_named_while_nobody_can_be_asked(world):
+    await world.add()
+    await world.do("freeze", actor="peers")
+    await world.add(id="b", sources="n2", targets="n3,a:1")
+    with pytest.raises(Timeout):
+        await world.add(id="c", targets="n9")
+    await world.do("thaw", actor="peers")
+    assert len(world.faults.table.rules()) == 2
+
+
+@broken
+async def test_a_node_without_a_ring_cannot_tell_who_is_a_member(world):
+    world.node.world.ring = attrs.evolve(world.node.world.ring, view=None)
+    await world.add(targets="n9")
+    assert world.faults.table.path("n1", "n9").is_cut
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"kind": "gnaw"}, "kind is one of drop, delay"),
+        ({"kind": ""}, "kind is one of"),
+        ({"id": ""}, "id is text of 1 to 64 chars"),
+        ({"id": "x" * 65}, "id is text of 1 to 64 chars"),
+        ({"id": 7}, "id is text"),
+        ({"sources": None}, "needs sources"),
+        ({"targets": None}, "needs targets"),
+        ({"id": None}, "needs id"),
+        ({"targets": 5}, "targets is text"),
+        ({"rate": 0.5}, "unknown argument 'rate'; known: action, id, kind, sources, targets"),
+        ({"kind": "drop", "rate": 1.5}, "rate is a number of 0 to 1"),
+        ({"kind": "drop", "rate": -0.1}, "rate is a number of 0 to 1"),
+        ({"kind": "drop", "rate": "many"}, "rate is a number"),
+        ({"kind": "drop", "rate": "nan"}, "rate is a number"),
+        ({"kind": "drop", "rate": True}, "rate is a number"),
+        ({"kind": "drop", "message": "Nonsense"}, "no message type 'Nonsense'"),
+        ({"kind": "corrupt", "message": "Hello"}, "unknown argument 'message'"),
+        ({"kind": "delay"}, "needs high_ms"),
+        ({"kind": "delay", "low_ms": 5, "high_ms": 1}, "low to high"),
+        ({"kind": "delay", "high_ms": -1}, "high_ms is a number of 0 to"),
+        ({"kind": "delay", "high_ms": 1, "distribution": "normal"}, "a distribution is one of"),
+        ({"kind": "reorder"}, "needs window_ms"),
+        ({"kind": "slow_link"}, "needs bytes_per_second"),
+        ({"kind": "slow_link", "bytes_per_second": 0}, "bytes_per_second is a number of 1 to"),
+        ({"sources": "n1," * 300}, "256 names at most"),
+        ({"sources": "n1,"}, "sources are names with commas"),
+        ({"targets": ""}, "targets are names with commas"),
+    ],
+)
+def test_bad_faults_are_refused_and_change_nothing(changes, reason):
+    @broken
+    async def check(world):
+        given = {name: value for name, value in (CUT | changes).items() if value is not None}
+        with pytest.raises(InvalidValue, match=f"^faults: .*{reason}"):
+            await world.control.answer("faults", given, 1.0)
+        assert world.faults.table.rules() == []
+        assert (await world.do("list"))["faults"] == []
+
+    check()
+
+
+@pytest.mark.parametrize(
+    ("given", "reason"),
+    [
+        ({}, "unknown action ''; known: add, stop, clear, list, skew"),
+        ({"action": "burn"}, "unknown action 'burn'"),
+        ({"action": 3}, "action is text"),
+        ({"action": "stop"}, "needs id"),
+        ({"action": "clear", "id": "a"}, "unknown argument 'id'"),
+        ({"action": "skew"}, "needs ms"),
+        ({"action": "skew", "ms": "late"}, "ms is a number"),
+        ({"action": "skew", "ms": 1 << 60}, "ms is a number"),
+        ({"action": "lag"}, "needs ms"),
+        ({"action": "lag", "ms": -1}, "ms is a number of 0 to 10000"),
+        ({"action": "lag", "ms": 10_001}, "ms is a number of 0 to 10000"),
+        ({"action": "freeze"}, "needs actor"),
+        ({"action": "freeze", "actor": "nobody"}, "there is no actor /n1/nobody"),
+        ({"action": "thaw", "actor": "/n1/nobody"}, "there is no actor /n1/nobody"),
+        ({"action": "squeeze", "actor": ""}, "there is no actor"),
+        ({"action": "release", "actor": "a" * 9000}, "actor is text"),
+    ],
+)
+def test_bad_actions_are_refused(given, reason):
+    @broken
+    async def check(world):
+        with pytest.raises(InvalidValue, match=f"^faults: .*{reason}"):
+            await world.control.answer("faults", given, 1.0)
+        state = await world.do("list")
+        assert (state["skew_ms"], state["lag_ms"], state["frozen"]) == (0, 0, [])
+
+    check()
+
+
+@broken
+async def test_ids_and_rules_are_limited(world):
+    await world.add()
+    with pytest.raises(InvalidValue, match="the id 'a' is that of a fault in force"):
+        await world.add()
+    while len(world.faults.table.rules()) < RULES_MAX:
+        world.faults.table.cut("x", "y")
+    with pytest.raises(InvalidValue, match="1000 faults are active"):
+        await world.add(id="b")
+    assert (await world.do("stop", id="b")) == {"ended": 0}
+
+
+@broken
+async def test_the_clock_is_skewed(world):
+    assert await world.do("skew", ms=-1500) == {"skew_ms": -1500}
+    assert world.faults.clock.skew_ms == -1500
+    await world.do("skew", ms="20")
+    assert (await world.do("list"))["skew_ms"] == 20
+
+
+@broken
+async def test_actors_are_frozen_and_thawed(world):
+    assert await world.do("freeze", actor="replicator") == {"frozen": "/n1/replicator"}
+    await world.do("freeze", actor="/n1/replicator")
+    assert (await world.do("list"))["frozen"] == ["/n1/replicator"]
+    states = {each.path: each.state for each in world.system.introspect().children}
+    assert states["/n1/replicator"] == "suspended"
+    await world.do("thaw", actor="replicator")
+    await world.control.answer("status", {}, 1.0)
+    assert (await world.do("list"))["frozen"] == []
+
+
+@broken
+async def test_mailboxes_are_squeezed_and_released(world):
+    await world.do("squeeze", actor="replicator")
+    assert (await world.do("list"))["squeezed"] == ["/n1/replicator"]
+    assert not world.system.ref("replicator").tell("refused")
+    await world.do("release", actor="replicator")
+    await world.control.answer("status", {}, 1.0)
+    assert (await world.do("list"))["squeezed"] == []
+
+
+@broken
+async def test_names_are_learned_again_and_again(world):
+    await trio.sleep(4.5 * LEARN_S)
+    assert world.learned == 4
+    assert world.faults.names["n2.example:7946"] == "n2"
+    world.node.world.members = (member("n2"),)
+    world.system.suspend("ring_keeper")
+    await trio.sleep(3)
+    assert world.faults.names == {"n2.example:7946": "n2"}
+    world.system.resume("ring_keeper")
+    await trio.sleep(3)
+    assert world.learned > 8
+
+
+@broken
+async def test_the_loop_lags_until_told_otherwise(world):
+    slept = []
+
+    def sleep(lag_s):
+        slept.append((trio.current_time(), lag_s))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(time, "sleep", sleep)
+        assert await world.do("lag", ms=300) == {"lag_ms": 300}
+        await trio.sleep(9.5 * GAP_S)
+        assert [lag_s for _, lag_s in slept] == [0.3] * 9
+        await world.do("lag", ms=100)
+        await trio.sleep(1.5 * GAP_S)
+        assert slept[-1][1] == 0.1
+        await world.do("lag", ms=0)
+        count = len(slept)
+        await trio.sleep(1)
+        assert len(slept) == count
+
+
+@virtual()
+async def test_a_node_that_is_not_to_be_broken():
+    async with fake_node() as node:
+        with pytest.raises(InvalidValue, match=r"^faults: .*; start the node with --chaos$"):
+            await node.control.answer("faults", {"action": "list"}, 1.0)
+        with pytest.raises(InvalidValue) as caught:
+            await node.control.answer("nonsense", {}, 1.0)
+        assert "faults" not in str(caught.value)
+
+
+@broken
+async def test_answers_are_plain_data(world):
+    await world.add("drop", message="Hello")
+    assert json.loads(json.dumps(await world.do("list"))) == await world.do("list")
+
+
+@broken
+async def test_of_two_faults_of_one_id_that_are_added_at_once_one_is_refused(world):
+    refusals = []
+
+    async def learn(_timeout_s):
+        await trio.sleep(0.1)
+        return False  # no ring yet: it takes a while to find a node that knows the caller
+
+    async def add(control):
+        try:
+            await control.answer(Arguments("faults", CUT | {"targets": "n9"}), 1.0)
+        except InvalidValue as error:
+            refusals.append(str(error))
+
+    control = FaultsTopic("n1", world.faults, world.system, learn)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(add, control)
+        nursery.start_soon(add, control)
+    assert len(world.faults.table.rules()) == len(refusals) == 1
+    assert "is that of a fault in force" in refusals[0]

@@ -1,0 +1,17 @@
+"""The commit rules hold in every state of their model, and none of them can be left out."""
+
+import pytest
+
+from tests.redis.core.ordered.commit_model import MISTAKES, explore
+
+
+@pytest.mark.slow
+def test_nothing_that_arrives_late_changes_what_was_committed():
+    states, way = explore()
+    assert way is None
+    assert states > 10_000
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_each_rule_is_needed(mistake):
+    assert explore(mistake)[1] is not None

@@ -1,0 +1,253 @@
+"""The real senders and leaders, on a store and a network that do the worst that they may.
+
+Requests take effect at any time, also long after they have failed, writes of pages several times.
+Messages are lost, repeated and reordered, and nodes stand still or restart. Each transaction
+appends to a log and sets a key to its length, so the final log gives the one true order.
+"""
+
+import random
+from itertools import count
+from math import inf
+
+import pytest
+
+from cluster.core.messages import operations as op
+from cluster.core.paxos.atomic import Act, AtomicStep, execute_steps
+from cluster.core.storage import record as rec
+from cluster.redis.core.commands.answers import decoded
+from cluster.redis.core.ordered.databases import OrderedDatabases
+from cluster.redis.core.ordered.flows import (
+    Flows,
+    KeysListed,
+    ListKeys,
+    OrderedCounts,
+    OrderedLimits,
+)
+from cluster.redis.core.ordered.head import head_of
+from cluster.redis.core.ordered.leading import leader, space
+from cluster.redis.core.ordered.names import page_prefix, register_key
+from cluster.redis.core.ordered.sending.pending import PendingTransaction
+from cluster.redis.core.ordered.storing import DatabaseStore
+from cluster.redis.core.ordered.transactions import Ending, Transaction
+from cluster.redis.core.ordered.tree import MissingPagesError, PageCache
+from cluster.redis.ordered.turns import in_turns
+
+NODES = ("n1", "n2", "n3")
+LIMITS = OrderedLimits(
+    value_max=2000, timeout_s=1.0, page_bytes=150, checkpoint_bytes=200, tail_bytes_max=600,
+    cache_bytes=30_000, sweep_s=3.0, hand_over_commits=3, slice_steps=3,
+)  # fmt: skip
+WALL_MS = 1_700_000_000_000
+
+
+class World:
+    def __init__(self, seed):
+        self.rng, self.now, self.is_hostile = random.Random(seed), 0.0, True
+        self.records, self.stamps, self.events, self.order = {}, count(1), [], count()
+        self.counts, self.nodes, self.still_until = OrderedCounts(), {}, dict.fromkeys(NODES, 0.0)
+        self.history = []
+        for name in NODES:
+            self.restart(name)
+
+    def restart(self, name):
+        if name in self.nodes:
+            self.nodes[name].flows.close()
+        rng = random.Random(self.rng.random())
+        self.nodes[name] = OrderedDatabases(Flows(name, LIMITS, rng, None, NODES, self.counts))
+        self.nodes[name].flows.owners_of = lambda _: self.rng.sample(NODES, 2)
+        self.nodes[name].flows.in_turns = in_turns
+
+    def later(self, function, *arguments):
+        is_late = self.is_hostile and self.rng.random() < 0.02
+        delay_s = self.rng.uniform(0, 12) if is_late else self.rng.uniform(0, 0.01)
+        self.events.append((self.now + delay_s, next(self.order), function, arguments))
+
+    def copies(self):
+        return self.rng.choices([1, 0, 2], [30, 1, 1])[0] if self.is_hostile else 1
+
+    def at(self, node, function=lambda: None):
+        """Let a node do something, unless it has restarted or stands still."""
+        name, flows = node.flows.node, node.flows
+        if self.nodes[name] is not node:
+            return
+        if self.still_until[name] > self.now:
+            self.events.append(
+                (self.still_until[name], next(self.order), self.at, (node, function))
+            )
+            return
+        flows.now, flows.wall_ms = self.now, WALL_MS + int(1000 * self.now)
+        function()
+        for receiver, parts in node.run().items():
+            for part in parts * self.copies():
+                self.later(self.deliver, name, receiver, part)
+        while flows.requests:
+            request = flows.requests.pop()
+            for _ in range(self.copies() if isinstance(request, op.Write) else 1):
+                self.later(self.serve, node, request)
+
+    def deliver(self, sender, receiver, part):
+        node = self.nodes[receiver]
+        self.at(node, lambda: node.on_part(sender, part))
+
+    def serve(self, node, request):
+        stamp, number = next(self.stamps).to_bytes(8) + bytes(8), request.request_id
+        if isinstance(request, ListKeys):
+            reply = KeysListed(number, self.keys(request.prefix))
+        elif isinstance(request, op.Read):
+            reply = op.ReadReply(number, [*map(self.records.get, request.keys)], [], 1, 1)
+        elif isinstance(request, op.Write):
+            for key, body in zip(request.keys, request.bodies, strict=True):
+                self.records[key] = rec.make(stamp, body, request.ttl_ms)
+            reply = op.WriteReply(number, stamp, [], [], 1, 1)
+        else:
+            (key,) = request.keys
+            act = Act[request.kind.name]
+            step = AtomicStep(None, 0, act, request.bodies[0], request.conditions[0])
+            record, ((_, result),) = execute_steps([step], self.records.get(key), stamp, WALL_MS)
+            self.records[key] = record or self.records[key]
+            reply = op.AtomicReply(number, [result.stamp], [result.record], [], 1, 1)
+        if self.is_hostile and isinstance(request, op.Atomic) and self.rng.random() < 0.03:
+            reply = op.Refused(number, op.FailureCode.UNAVAILABLE, "safety rests on no refusal")
+        if self.copies():
+            self.later(self.at, node, lambda: node.flows.on_reply(reply))
+
+    def keys(self, prefix):
+        rows = self.records.items()
+        return [key for key, each in rows if key.startswith(prefix) and not rec.expiry_of(each)]
+
+    def run_for(self, seconds):
+        until = self.now + seconds
+        while True:
+            wakes = [
+                (max(node.flows.wake_at, self.still_until[name]), -1, self.at, (node,))
+                for name, node in self.nodes.items()
+            ]
+            event = min(self.events + wakes, key=lambda each: each[:2])
+            if event[0] > until:
+                self.now = until
+                return
+            if event[1] >= 0:
+                self.events.remove(event)
+            self.now = max(self.now, event[0])
+            event[2](*event[3])
+
+    def submit(self, name, *commands):
+        entry, node = {"commands": commands, "began": self.now, "node": name}, self.nodes[name]
+        self.history.append(entry)
+
+        def end(outcome):
+            entry.update(ending=outcome.ending, ended=self.now)
+            if outcome.ending is Ending.DONE:
+                entry["answers"] = [*map(decoded, outcome.answers)]
+
+        pending = PendingTransaction(Transaction(commands), end)
+        self.at(node, lambda: node.sender(16).submit(pending))
+        return entry
+
+
+def played(seed):
+    world = World(seed)
+    rng = world.rng
+    for number in range(120):
+        name, token = rng.choice(NODES), b"%d" % number
+        key, change = b"k%d" % rng.randrange(12), rng.choice([0, 0, 20, 20, 300])
+        last = [b"set", key, token.ljust(change)] if change else [b"del", key]
+        if rng.random() < 0.7:
+            world.submit(name, [b"rpush", b"log", token], [b"get", key], last)
+        else:
+            world.submit(name, [b"llen", b"log"], [b"get", key])
+        if rng.random() < 0.04:
+            world.restart(rng.choice(NODES))
+        elif rng.random() < 0.04:
+            world.still_until[rng.choice(NODES)] = world.now + rng.uniform(0, 15)
+        world.run_for(rng.choice([0, 0.005, 0.05, 1.5]))
+    world.is_hostile = False
+    world.run_for(40)
+    for name in NODES:
+        world.restart(name)
+    final = world.submit("n1", [b"lrange", b"log", b"0", b"-1"])
+    world.run_for(20)
+    assert final["ending"] is Ending.DONE
+    return world, final["answers"][0]
+
+
+def check(world, log):
+    *history, _ = world.history
+    writes = {each["commands"][0][2]: each for each in history if len(each["commands"]) == 3}
+    assert len(set(log)) == len(log), "a transaction was executed twice"
+    states = [{}]
+    for token in log:
+        assert writes[token].get("ending", Ending.UNKNOWN) in (Ending.DONE, Ending.UNKNOWN)
+        _, key, *value = writes[token]["commands"][2]
+        states.append({**states[-1], key: value[0] if value else None})
+    done = [each for each in history if each.get("ending") is Ending.DONE]
+    assert all(each.get("ending") is not Ending.REFUSED for each in history), "a page is lost"
+    for each in done:
+        (length, value), is_write = each["answers"], len(each["commands"]) == 3
+        assert not is_write or log[length - 1 : length] == each["commands"][0][2:]
+        assert value == states[length - is_write].get(each["commands"][1][1])
+        earlier = [other["answers"][0] for other in done if other["ended"] < each["began"]]
+        assert length - is_write >= max(earlier, default=0)
+        later = [writes[token] for token in log[length:] if writes[token]["node"] == each["node"]]
+        assert all(x.get("ended", inf) >= each["began"] for x in later), "a write came after a look"
+    return len(done)
+
+
+def unused_pages(world):
+    store, cache = DatabaseStore(world.nodes["n1"].flows, 16), PageCache()
+    pages = {*map(store.page_of, world.keys(page_prefix(16)))}
+    root = head_of(rec.value_of(world.records[register_key(16)])).root
+    while True:
+        try:
+            return pages - cache.reachable(root)
+        except MissingPagesError as missing:
+            parts = [world.records[key] for key in store.keys_of(missing.ids[0])]
+            cache.load(missing.ids[0], b"".join(map(rec.value_of, parts)))
+
+
+def play(seed):
+    world, log = played(seed)
+    for each in world.history:
+        if len(each.get("answers", ())) == 3:
+            each["answers"].pop()
+    done = check(world, log)
+    assert not unused_pages(world)
+    return done, world.counts
+
+
+@pytest.mark.slow
+def test_transactions_have_one_order_and_no_page_stays_unused():
+    results = [play(seed) for seed in range(8)]
+    assert sum(done for done, _ in results) > 8 * 60
+    for name in ("repeats", "takeovers", "pages_loaded", "pages_removed", "slices"):
+        assert sum(getattr(counts, name) for _, counts in results) > 12, name
+
+
+def commit_without_condition(self, _, head):
+    body = bytes((rec.BYTES,)) + head.written()
+    return (yield from self._change(op.AtomicKind.REPLACE, body)).stamps[0]
+
+
+def repeat_by_executing(self, node, batch):
+    return (yield from self._run_all(node, batch.transactions))
+
+
+def sweep_without_commit(self, swept=leader._Term._swept):
+    self._space.add_keys((yield from swept(self)))
+    return []
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "bug"),
+    [
+        (DatabaseStore, "commit", commit_without_condition),
+        (DatabaseStore, "confirm", lambda *_: iter(())),
+        (leader._Term, "_repeat", repeat_by_executing),
+        (leader._Term, "_swept", sweep_without_commit),
+        (space.DatabaseSpace, "sweep_soon", lambda *_: None),
+    ],
+)
+def test_a_planted_bug_is_found(monkeypatch, owner, name, bug):
+    monkeypatch.setattr(owner, name, bug)
+    with pytest.raises(AssertionError):
+        all(map(play, range(30)))

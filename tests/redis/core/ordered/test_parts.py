@@ -1,0 +1,43 @@
+"""Large messages arrive whole, however their parts come, and are copied once at each end."""
+
+import random
+import tracemalloc
+
+import pytest
+
+from cluster.redis.core.ordered.parts import PART_BYTES, PartJoiner, parts_of
+from cluster.redis.core.ordered.transactions import (
+    BatchCommitted,
+    Ending,
+    Relayed,
+    TransactionOutcome,
+)
+
+
+def answer_with(*texts):
+    return Relayed(
+        "n1", "n2", BatchCommitted(7, [TransactionOutcome(Ending.DONE, [*texts], [])], 7)
+    )
+
+
+@pytest.mark.parametrize("more", [-1, 0, 1])
+@pytest.mark.parametrize("count", [1, 2, 5])
+def test_parts_may_come_twice_and_in_any_order(count, more):
+    rng, joiner = random.Random(count), PartJoiner()
+    (empty,) = parts_of(16, answer_with(b"a", b"", b"z"))
+    message = answer_with(b"a", rng.randbytes(count * PART_BYTES + more - len(empty.data)), b"z")
+    parts = parts_of(16, message)
+    assert len(parts) == count + (more > 0)
+    last, *others = rng.sample(parts, len(parts))
+    assert not any(joiner.add("n3", part) for part in others * 2)
+    assert joiner.add("n3", last) == message
+
+
+def test_writing_a_message_copies_it_once():
+    message = answer_with(bytes(4 << 20))
+    tracemalloc.start()
+    try:
+        parts_of(16, message)
+        assert tracemalloc.get_traced_memory()[1] < 5 << 20
+    finally:
+        tracemalloc.stop()

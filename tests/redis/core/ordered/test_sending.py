@@ -1,0 +1,190 @@
+"""The parts of the sender, each without a leader or a store."""
+
+import random
+from math import inf
+
+import pytest
+
+from cluster.redis.core.ordered.flows import Flows, OrderedCounts, OrderedLimits
+from cluster.redis.core.ordered.sending.batch import SentBatch
+from cluster.redis.core.ordered.sending.checks import LeaderChecks
+from cluster.redis.core.ordered.sending.deadlines import LONG_MAX_S, RESEND_S, BatchDeadlines
+from cluster.redis.core.ordered.sending.pending import PendingTransaction, TransactionQueue
+from cluster.redis.core.ordered.sending.pops import BlockingPops
+from cluster.redis.core.ordered.sending.relays import DIRECT, Relays
+from cluster.redis.core.ordered.sending.route import (
+    PATIENT_UNANSWERED_MAX,
+    UNANSWERED_MAX,
+    LeaderRoute,
+    RouteState,
+)
+from cluster.redis.core.ordered.transactions import (
+    BatchCommitted,
+    Transaction,
+    TransactionBatch,
+    TransactionKind,
+)
+
+
+@pytest.fixture
+def flows():
+    limits = OrderedLimits(value_max=2000, timeout_s=1.0)
+    return Flows("n1", limits, random.Random(0), None, ["n2", "n3", "n4"], OrderedCounts())
+
+
+@pytest.fixture
+def queue(flows):
+    return TransactionQueue(flows)
+
+
+@pytest.fixture
+def pops(flows, queue):
+    return BlockingPops(flows, queue)
+
+
+@pytest.fixture
+def route(flows, pops):
+    """A route that follows n2."""
+    route = LeaderRoute(flows, 16, Relays(flows, 16), pops, LeaderChecks(flows))
+    list(route.follow_or_take_over("n2"))
+    return route
+
+
+def write(**more):
+    return PendingTransaction(Transaction([[b"incr", b"a"]]), [].append, **more)
+
+
+def pop_under_way(pops, **more):
+    transaction = Transaction([[b"blpop", b"q", b"0"]], TransactionKind.POP, ticket=7)
+    pop = PendingTransaction(transaction, [].append, **more)
+    pops.add(pop)
+    pops.begin_attempt(pop)
+    return pop
+
+
+def copies_until_silent(route):
+    copies = 0
+    while route.state is RouteState.FOLLOWING:
+        route.note_sent()
+        copies += 1
+    return copies
+
+
+def test_postponed_transactions_keep_their_turns_and_deadlines(flows, queue):
+    writes = [write() for _ in range(3)]
+    for each in writes:
+        queue.add(each)
+    flows.now = 1.0
+    queue.put_back([queue.take(), queue.take()])
+    assert list(queue) == writes
+    assert {each.deadline for each in queue} == {flows.limits.give_up_s}
+
+
+def test_a_pop_that_is_woken_twice_is_queued_once(pops, queue):
+    pop = pop_under_way(pops)
+    pops.let_sleep(pop, place=1)
+    assert pops.sleeping_tickets() == [7]
+    pops.wake([7, 7, 8])
+    assert list(queue) == [pop]
+
+
+def test_a_waking_that_overtakes_the_answer_is_not_lost(pops, queue):
+    pop = pop_under_way(pops)
+    pops.wake([7])
+    assert queue.first is None
+    pops.let_sleep(pop, place=1)
+    assert queue.first is pop
+
+
+def test_a_pop_makes_its_last_attempt_at_its_timeout(flows, pops, queue):
+    pop = pop_under_way(pops, blocks_until=3.0)
+    pops.let_sleep(pop, place=1)
+    flows.now = pops.timeout_at
+    pops.wake_timed_out()
+    pops.begin_attempt(queue.take())
+    assert pop.transaction.kind is TransactionKind.POP_LAST
+    assert pop.blocked_s == 3.0
+
+
+def test_the_quickest_way_is_used_until_its_relay_is_lost(flows):
+    relays = Relays(flows, 16)
+    relays.probe("n2", [], tries_new_relays=True)
+    assert sorted(node for node, _, _ in flows.messages) == ["n2", "n3", "n4"]
+    relays.on_probed("n2", "n4", is_reached=True)
+    relays.on_probed("n2", "n3", is_reached=True)
+    assert relays.way_to("n2") == "n4"
+    assert relays.forget("n4") == ["n4", "n2"]
+    assert relays.way_to("n2") == DIRECT
+
+
+def test_a_node_takes_over_from_a_silent_leader(route):
+    assert copies_until_silent(route) == UNANSWERED_MAX
+    route.give_up_silent_target()
+    assert route.state is RouteState.SEARCHING
+    list(route.follow_or_take_over("n2"))
+    assert route.state is RouteState.LEADING
+
+
+def test_a_new_leader_has_an_unknown_term_and_gets_more_time(route):
+    route.note_term("n2", 5)
+    assert route.term == 5
+    route.on_took_over("n3", is_newcomer=False)
+    assert route.term == 0
+    assert copies_until_silent(route) == PATIENT_UNANSWERED_MAX
+
+
+@pytest.mark.parametrize("may_lead", [True, False])
+def test_only_a_node_that_may_lead_makes_its_planned_check(flows, may_lead):
+    flows.may_lead = may_lead
+    checks = LeaderChecks(flows)
+    checks.schedule()
+    flows.now = checks.advance()
+    assert not checks.is_due
+    assert checks.advance() == inf
+    assert checks.is_due is may_lead
+
+
+def test_long_work_extends_a_deadline_up_to_a_limit(flows):
+    deadlines = BatchDeadlines(flows)
+    deadlines.begin_batch(0)
+    assert deadlines.extended(4.0, allows_takeover=True) == 4.0
+    flows.now = 10.0
+    deadlines.note_long_work(4.0)
+    busy_until = deadlines.extended(4.0, allows_takeover=False)
+    assert flows.now < busy_until < deadlines.extended(4.0, allows_takeover=True)
+    flows.now = 2 * LONG_MAX_S
+    deadlines.note_long_work(4.0)
+    assert deadlines.extended(4.0, allows_takeover=True) == 4.0 + LONG_MAX_S
+
+
+def test_after_an_unbound_copy_only_a_saved_answer_holds(flows):
+    batch = SentBatch(flows, 1, [])
+    message = TransactionBatch(1, [], is_alone=True)
+    assert [batch.next_copy(message, term).term for term in (5, 0, 5)] == [5, 0, 0]
+    assert not batch.accept("n2", BatchCommitted(1, [], 1, is_unsaved=True))
+    assert batch.accept("n2", BatchCommitted(1, [], 1))
+
+
+def test_a_late_copy_has_only_the_writes_of_patient_clients(flows):
+    hasty = write()
+    patient = write(patience_s=30.0, connected=[True])
+    batch = SentBatch(flows, 1, [hasty, patient])
+    assert batch.pass_first_deadline() is hasty
+    assert batch.pass_first_deadline() is None
+    copy = batch.next_copy(TransactionBatch(1, [hasty.transaction, patient.transaction]), 0)
+    assert copy.transactions == [Transaction([]), patient.transaction]
+    flows.now = 30.0
+    assert batch.give_up_abandoned() == [patient]
+    assert not batch.is_awaited
+
+
+@pytest.mark.parametrize(
+    ("size_bytes", "expected_s"), [(4 << 20, [1, 2, 4, 8, 8]), (1 << 17, [1 / 32] * 5)]
+)
+def test_each_copy_of_a_large_batch_gets_more_time(flows, size_bytes, expected_s):
+    deadlines, waits_s = BatchDeadlines(flows), []
+    deadlines.begin_batch(size_bytes)
+    for _ in expected_s:
+        deadlines.note_sent()
+        waits_s.append(deadlines.resend_at - RESEND_S)
+    assert waits_s == expected_s

@@ -1,0 +1,31 @@
+"""Connections to database 16 of a simulated cluster."""
+
+from contextlib import asynccontextmanager
+
+from tests.redis.port.ports import ports, say
+
+
+@asynccontextmanager
+async def ordered(nodes=3, **options):
+    """Yield a cluster, and a function that connects to database 16 at a node."""
+    async with ports(nodes, **options) as (cluster, connect):
+
+        async def selected(node, database=16):
+            link = await connect(node)
+            assert await say(link, f"SELECT {database}") == "OK"
+            return link
+
+        yield cluster, selected
+
+
+async def ask(link, *words):
+    """Send one command whose words may have blanks."""
+    return (await link.ask([words], 60))[0]
+
+
+def counted(cluster, name, *labels, nodes=()):
+    """The sum of a metric of ordered databases."""
+    registries = [cluster[node].node.registry for node in nodes or cluster.names]
+    return sum(
+        each.find(f"hypercache_dist_ordered_{name}").labels(*labels).value for each in registries
+    )

@@ -1,0 +1,160 @@
+"""Long commands and scripts: they end, or do nothing, and only their own database waits."""
+
+import threading
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.redis.core.ordered import flows
+from cluster.redis.core.ordered.sending import deadlines
+from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
+from tests.redis.port.ordered.kit import ask, counted, ordered
+from tests.redis.port.ports import say
+
+FILL = "for i = 1, 1500 do redis.call('zadd', 'z', i, i) end"
+MOVE = "for i = 1, 1500 do redis.call('rpush', 'q', redis.call('zpopmin', 'z')[1]) end"
+SPIN = "redis.call('incr', 'n') for _ = 1, 10^6 do end "
+
+
+@virtual()
+async def test_only_its_own_database_waits_for_a_long_script(monkeypatch):
+    monkeypatch.setattr(flows, "PAUSE_S", 0.2)  # in all, longer than nodes wait for a silent leader
+    async with ordered() as (cluster, connect):
+        one, two = await connect("n1"), await connect("n2")
+        others = [await connect("n1", database) for database in (0, 17)]
+        await say(one, "SET n 0")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ask, one, "EVAL", SPIN + "redis.call('incr', 'n')", 0)
+            await trio.sleep(0.6)
+            assert [await say(link, "INCR n") for link in others] == [1, 1]
+            slices = counted(cluster, "slices_total")
+            assert await ask(two, "GET", "n") == "2"
+        assert 0 < slices < counted(cluster, "slices_total")
+        assert counted(cluster, "takeovers_total") == 2  # one for each database
+
+
+@virtual()
+async def test_a_client_that_has_waited_long_gets_its_answer_from_the_next_leader(monkeypatch):
+    monkeypatch.setattr(flows, "PAUSE_S", 0.5)
+    async with ordered() as (cluster, connect):
+        await say(await connect("n1"), "SET n 0")
+        link = await connect("n2")
+        await link.send(["EVAL", SPIN + "return redis.call('get', 'n')", 0])
+        await trio.sleep(6)
+        cluster.network.faults.partition("n1", ["n2", "n3"])
+        assert await link.receive() == "1"
+        cluster.kill("n1")
+
+
+@virtual()
+async def test_a_node_waits_for_a_long_script_that_it_repeats_seldom(monkeypatch):
+    monkeypatch.setattr(flows, "PAUSE_S", 1.0)
+    async with ordered() as (_, connect):
+        await say(await connect("n1"), "SET n 0")
+        monkeypatch.setattr(deadlines, "RESEND_BYTES_S", 20)  # as for a batch of many megabytes
+        assert await ask(await connect("n2"), "EVAL", SPIN + "return 7", 0) == 7
+
+
+@virtual()
+async def test_a_long_script_loads_pages_as_it_goes_or_does_nothing(monkeypatch):
+    def load(store, *arguments, real=DatabaseStore.load):
+        if counted(cluster, "slices_total", nodes=["n2", "n3"]) > 18:
+            raise StoreFailedError("no pages today")
+        return real(store, *arguments)
+
+    async with ordered(ordered_steps_max=200_000) as (cluster, connect):
+        one, two = await connect("n1"), await connect("n2")
+        await ask(one, "EVAL", FILL, 0)
+        await trio.sleep(1)
+        cluster.kill("n1")
+        with monkeypatch.context() as patched:
+            patched.setattr(DatabaseStore, "load", load)
+            error = await ask(two, "EVAL", f"{SPIN} pcall(function() {MOVE} end)", 0)
+        assert "no pages today: nothing was done" in error.text
+        assert await say(two, "EXISTS n q") == 0
+        members = [str(each) for each in range(1, 1501)]
+        read = SPIN + "return redis.call('zrange', 'z', 0, -1)"
+        assert await ask(two, "EVAL", read, 0) == members
+        assert await ask(two, "EVAL", MOVE, 0) is None
+        assert await say(two, "LRANGE q 0 -1") == members
+
+
+@virtual()
+async def test_a_node_that_is_killed_in_a_long_script_leaves_no_thread(monkeypatch):
+    monkeypatch.setattr(flows, "PAUSE_S", 0.2)
+    async with ordered() as (cluster, connect):
+        one, two, before = await connect("n1"), await connect("n2"), {*threading.enumerate()}
+        await say(one, "SET n 0")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ask, two, "EVAL", SPIN, 0)
+            await trio.sleep(0.6)
+            (thread,) = {*threading.enumerate()} - before
+            monkeypatch.undo()
+            cluster.kill("n1")
+        assert not thread.is_alive()
+        assert await say(two, "GET n") == "1"
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        "#redis.call('keys', 'new:' .. i .. ':*') == 1",
+        "redis.call('zrank', 'z', 700) == 699 + i",
+        "redis.call('zcount', 'z', '-inf', '(1500') == 1499 + i",
+        "redis.call('zrange', 'z', 700 + i, 700 + i)[1] == '701'",
+    ],
+)
+@virtual()
+async def test_reads_in_a_loop_do_not_pass_all_rows(read):
+    async with ordered(1, ordered_steps_max=20_000) as (_, connect):
+        link = await connect("n1")
+        await ask(link, "ZADD", "z", *[each for each in range(1, 1501) for _ in range(2)])
+        await ask(link, "MSET", *range(1500))
+        await trio.sleep(1)
+        write = "redis.call('set', 'new:' .. i .. ':', 1) redis.call('zadd', 'z', -i, -i)"
+        assert await ask(link, "EVAL", f"for i = 1, 50 do {write} assert({read}) end", 0) is None
+
+
+@pytest.mark.parametrize("delete", ["'del', 'a1'", "'flushdb'"])
+@virtual()
+async def test_keys_finds_a_key_whose_delete_was_undone(delete):
+    async with ordered(1, ordered_steps_max=3000) as (_, connect):
+        link = await connect("n1")
+        await ask(link, "MSET", "a1", 1, *range(300))
+        fill = "for i = 1, 100 do redis.call('set', 'a0' .. i, 1) end"
+        script = f"redis.call({delete}) {fill} redis.call('keys', 'a*') while true do end"
+        assert "--ordered-steps-max" in (await ask(link, "EVAL", script, 0)).text
+        assert await say(link, "KEYS a*") == ["a1"]
+
+
+@pytest.mark.parametrize("database", [0, 16])
+@virtual()
+async def test_the_first_line_says_whether_a_script_writes(database):
+    async with ordered(1) as (_, connect):
+        link, body = await connect("n1", database), "\nreturn redis.call('incr', KEYS[1])"
+        assert await ask(link, "EVAL", "#!lua" + body, 1, "n") == 1
+        assert "read-only" in (await ask(link, "EVAL", "#!lua flags=no-writes" + body, 1, "n")).text
+        assert "write flag" in (await ask(link, "EVAL_RO", "#!lua\nreturn 1", 0)).text
+
+
+@pytest.mark.parametrize("leaves", [True, False])
+@virtual()
+async def test_a_write_that_was_postponed_behind_a_long_script_needs_its_client(
+    monkeypatch, leaves
+):
+    monkeypatch.setattr(flows, "PAUSE_S", 0.5)
+    async with ordered(1) as (_, connect):
+        first, scripter, writer = [await connect("n1") for _ in range(3)]
+        await say(first, "SET k 0")
+        await first.send(["EVAL", SPIN, 0])  # the next two share the batch behind this one
+        await trio.sleep(0.1)
+        await scripter.send(["EVAL", SPIN, 0])
+        await trio.sleep(0.1)
+        await writer.send(["INCR", "k"])
+        await first.receive()
+        await trio.sleep(1)
+        if leaves:
+            await writer.close()
+        await scripter.receive()
+        assert await say(first, "GET k") == ("0" if leaves else "1")

@@ -1,0 +1,183 @@
+"""An ordered database goes on through cut links, stops, slow disks and long commands."""
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from chaos.history.result import Verdict
+from chaos.runner.scenario import Scenario, run_simulated
+from cluster.redis.core.ordered.databases import OrderedDatabases
+from cluster.redis.core.ordered.leading.execution import Executor
+from cluster.redis.core.ordered.leading.leader import _Term
+from cluster.redis.core.ordered.transactions import LeaderProbe, WakePops
+from tests.redis.port.ordered.kit import counted, ordered
+from tests.redis.port.ports import say
+
+
+def leaders(cluster, *nodes):
+    return [name for name in nodes or cluster.names if counted(cluster, "led", nodes=[name])]
+
+
+def ignore(monkeypatch, kind):
+    def take(self, node, database, message, relay, take=OrderedDatabases._take):
+        if not isinstance(message, kind):
+            take(self, node, database, message, relay)
+
+    monkeypatch.setattr(OrderedDatabases, "_take", take)
+
+
+def play(scenario):
+    options = {"resp": "0.0.0.0:6379", "data_dir": "disk"}
+    run = run_simulated(Scenario("test", scenario, nodes=3, options=options), seed=1, flows=False)
+    assert run.verdict is Verdict.HELD, (run.error, run.violations)
+
+
+@pytest.mark.parametrize("cuts", [["n1 n2"], ["n2 n1"], ["n1 n2", "n2 n1"]], ids=str)
+@virtual()
+async def test_a_cut_link_leaves_one_leader(cuts):
+    async with ordered() as (cluster, connect):
+        one, two, waiter = await connect("n1"), await connect("n2"), await connect("n2")
+        await say(one, "WATCH own")
+        await waiter.send(["BLPOP", "q", 0])
+        for each in cuts:
+            cluster.network.faults.cut(*each.split())
+        for number in range(1, 8):
+            with trio.fail_after(1.5):
+                assert await say(two, "INCR n") == number
+            await trio.sleep(3)
+        assert await say(one, "MULTI", "RPUSH q a", "EXEC") == [1]
+        with trio.fail_after(0.05):
+            assert await waiter.receive() == ["q", "a"]
+        cluster.network.faults.clear()
+        await cluster.wait_reachable(*cluster.names)
+        for _ in range(3):  # a probe follows each batch, and the relay may win one by chance
+            await say(two, "INCR n")
+            await trio.sleep(2)
+        relayed = counted(cluster, "relayed_total")
+        await say(two, "INCR n")
+        assert counted(cluster, "relayed_total") == relayed > 0
+        assert counted(cluster, "takeovers_total") == 1
+
+
+@virtual()
+async def test_a_leader_that_stops_hands_over():
+    async with ordered() as (cluster, connect), trio.open_nursery() as nursery:
+        await say(await connect("n1"), "INCR n")
+        nursery.start_soon(cluster.stop, "n1")
+        await trio.sleep(0.1)
+        assert len(leaders(cluster, "n2", "n3")) == 1
+
+
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_a_leader_hands_over_if_its_disk_is_slower_than_the_others(is_alone):
+    async def scenario(world):
+        async with world.transactions(clients=2, rate=20, sleepers=0, mix={"push": 1}):
+            await world.sleep(0.5)
+            first = leaders(world.cluster)
+            for node in first if is_alone else world.nodes:
+                world.slow_disk(node, 40)
+            await world.sleep(4)
+            assert (leaders(world.cluster) != first) == is_alone
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("fault", ["kill", "partition"])
+@virtual()
+async def test_a_pop_is_undone_after_the_end_of_the_leader_though_no_command_comes(fault):
+    async with ordered(resp_redeliver="all") as (cluster, connect):
+        await trio.sleep(2)
+        await say(await connect("n1"), "RPUSH q a", "BLPOP q 1")
+        if fault == "kill":
+            cluster.kill("n1")
+        else:
+            cluster.network.faults.partition("n1", ["n2", "n3"])
+        await trio.sleep(20)
+        assert counted(cluster, "redelivered_total", nodes=["n2", "n3"]) == 1
+
+
+def test_a_node_leads_after_a_power_cut_though_no_command_comes():
+    async def scenario(world):
+        async with world.transactions(sleepers=0, mix={"push": 1}):
+            await world.sleep(0.5)
+        await world.outage()
+        await world.sleep(13)  # the copies vote again after 5 s
+        assert len(leaders(world.cluster)) == 1
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+@virtual()
+async def test_each_command_is_answered_before_clients_repeat_it(node):
+    async def fail(link):
+        with trio.fail_after(4.5):
+            assert "ordered database" in (await say(link, "RPUSH q a")).text
+
+    async with ordered() as (cluster, connect), trio.open_nursery() as nursery:
+        await say(await connect("n1"), "INCR n")
+        await say(await connect(node), "INCR n")
+        cluster.network.faults.partition(node, [each for each in cluster.names if each != node])
+        for _ in range(5):
+            nursery.start_soon(fail, await connect(node))
+            await trio.sleep(1.1)
+
+
+@virtual()
+async def test_a_long_command_lets_others_wait_and_brings_back_no_pop(monkeypatch):
+    def slowly(self, node, transaction, run=_Term._run):
+        yield from self._flows.sleep(12.0 if transaction.commands[0][0] == b"APPEND" else 0.0)
+        return (yield from run(self, node, transaction))
+
+    monkeypatch.setattr(_Term, "_run", slowly)
+    async with ordered(resp_redeliver="all") as (cluster, connect):
+        await say(await connect("n1"), "RPUSH q a")
+        await say(await connect("n3"), "BLPOP q 1")
+        links = [await connect(node) for node in ("n2", "n2", "n1", "n3")]
+        for at, link in enumerate(links):
+            await link.send(["INCR", at] if at else ["APPEND", "slow", "x"])
+            await trio.sleep(0.1)
+        leaver = await connect("n2")
+        await leaver.send(["RPUSH", "q", "b"])
+        await trio.sleep(0.1)
+        await leaver.close()
+        assert [await link.receive() for link in links] == [1] * 4
+        await trio.sleep(3)
+        assert await say(links[0], "LLEN q") == 0
+        assert counted(cluster, "failures_total", "unavailable") == 1
+        assert counted(cluster, "takeovers_total") == 1
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+@virtual()
+async def test_sleeping_pops_ask_again_only_at_a_leader_that_knows_no_probes(monkeypatch, is_old):
+    def counting(*arguments, run=Executor.run, **options):
+        runs.append(None)
+        return run(*arguments, **options)
+
+    async with ordered() as (_, connect):
+        await say(await connect("n1"), "INCR n")
+        runs = []
+        ignore(monkeypatch, LeaderProbe if is_old else ())
+        monkeypatch.setattr(Executor, "run", counting)
+        await (await connect("n2")).send(["BLPOP", "q", 0])
+        await trio.sleep(5.5)
+        assert len(runs) == (5 if is_old else 1)
+
+
+@pytest.mark.parametrize(
+    ("pop", "push"), [("BLPOP q 0", "RPUSH q a"), ("XREAD BLOCK 0 STREAMS q 0", "XADD q * f v")]
+)
+@virtual()
+async def test_a_pop_is_woken_again_if_that_message_was_lost(monkeypatch, pop, push):
+    async with ordered() as (_, connect):
+        pusher, waiter = await connect("n1"), await connect("n2")
+        await say(pusher, "INCR n")
+        await waiter.send(pop.split())
+        await trio.sleep(0.1)
+        ignore(monkeypatch, WakePops)
+        await say(pusher, push)
+        await trio.sleep(0.5)
+        monkeypatch.undo()
+        with trio.fail_after(1):
+            assert await waiter.receive()
