@@ -13,8 +13,8 @@ from chaos.explore.network import START_S, QueuedFrame
 from chaos.explore.node import Extension, NodeHost
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.operations import DirectWrite, ReplicaWrite
-from cluster.core.paxos.ancestry import is_of
-from cluster.core.replication.context import Effects
+from cluster.core.replicator.paxos.ancestry import is_of
+from cluster.core.replicator.replication.context import Effects
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_final
 from cluster.core.values import Stamp, quorum
 

@@ -9,7 +9,6 @@ import attrs
 from chaos.explore.calls import EPOCH_MS, KEYS, PlayedCall
 from chaos.explore.network import Host, Network, QueuedFrame, Signal
 from chaos.explore.schedule import Setup
-from cluster.core.dispatch import Dispatcher
 from cluster.core.messages import operations as messages
 from cluster.core.messages.operations import FailureCode
 from cluster.core.messages.transfer import (
@@ -19,16 +18,17 @@ from cluster.core.messages.transfer import (
     WarmBits,
     WarmBitsHeard,
 )
-from cluster.core.replication.admission import RETRY_AFTER_MS
-from cluster.core.replication.context import Effects, NodeReply, NodeRequest, Settings
-from cluster.core.requests.coordinator import Coordinator
-from cluster.core.requests.replica import TOMBSTONE_TTL_MS_DEFAULT
+from cluster.core.rebalancer.pace import MovePace
+from cluster.core.rebalancer.pulls import Pulls
+from cluster.core.rebalancer.wanted import Pulled
+from cluster.core.replicator.dispatch import Dispatcher
+from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
+from cluster.core.replicator.replication.context import Effects, NodeReply, NodeRequest, Settings
+from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.replicator.requests.replica import TOMBSTONE_TTL_MS_DEFAULT
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT, HybridClock
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
-from cluster.core.transfer.pulling.pace import MovePace
-from cluster.core.transfer.pulling.pulls import Pulls
-from cluster.core.transfer.pulling.wanted import Pulled
 from cluster.redis.core.register_steps import KEY_COMMANDS
 from cluster.wire.client_messages import FrameHeader, RingRequest, RingState
 

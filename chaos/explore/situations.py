@@ -15,7 +15,7 @@ from chaos.explore.network import QueuedFrame
 from chaos.explore.node import NodeHost
 from chaos.explore.world import World, WorldPart
 from cluster.core.rare_branches import REACHED
-from cluster.core.replication.context import NodeReply
+from cluster.core.replicator.replication.context import NodeReply
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, hlc_of, is_final
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Stamp
 

@@ -31,11 +31,12 @@ from chaos.explore.node import NodeHost
 from chaos.explore.schedule import ScheduleError, Setup, Step, parse_steps
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.messages.transfer import WarmBitsHeard
-from cluster.core.requests.replica import ROOM_BYTES_MAX
-from cluster.core.ring import absence, decisions
+from cluster.core.replicator.requests.replica import ROOM_BYTES_MAX
+from cluster.core.ring import decisions
 from cluster.core.ring.placement import limits
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
+from cluster.core.ring_tenders import absence
 from cluster.core.storage import overwritten
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.values import COUNTER_BITS, quorum

@@ -63,7 +63,7 @@ from chaos.world.base import CRASHED, FAILED, PAUSED, STOPPED, UP
 from chaos.world.faults import FaultHandle
 from cluster.environment import BuggifySites, random_stream
 from cluster.errors import ClusterError, Unavailable
-from cluster.services.membership.link import BUGGIFIED_REDIAL_S, REDIAL_MAX_S
+from cluster.services.peers.link import BUGGIFIED_REDIAL_S, REDIAL_MAX_S
 
 DEMAND_TIMEOUT_S: Final = 1.0
 DEMAND_PAUSE_S: Final = 0.1

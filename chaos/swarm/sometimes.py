@@ -8,7 +8,7 @@ Left out are paths that no plan can reach:
 
 * Stamps that are refused for being too far ahead (`stamps_skewed`, `replica_refused_skewed`). Nodes
   use the clock that most members agree on, so none of them creates such a stamp. Only foreign
-  senders do, and `tests/core/requests` plays them.
+  senders do, and `tests/core/replicator/requests` plays them.
 * Evictions of keys that are checked. Evictions that a node makes just before it ends,
   or while it is unreachable, stay unknown, and no checker could tell them from a loss. So plans
   with such keys reach no memory limit; the scenarios `memory_full` and `restarts_when_full` do.

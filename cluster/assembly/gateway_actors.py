@@ -16,7 +16,7 @@ from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.config.redis_ports import PortKind
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import BootRows, KnownBoots
-from cluster.core.ring.absence import AbsenceWatch
+from cluster.core.ring_tenders.absence import AbsenceWatch
 from cluster.core.values import Level
 from cluster.environment import Environment
 from cluster.gateway.access.client_slots import ClientSlots
@@ -49,9 +49,9 @@ from cluster.redis.port.scripts import Scripts
 from cluster.redis.port.transactions.execution import Transactions
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers, Members
-from cluster.services.ring.absence_tender import ABSENCE_TENDER, AbsenceTender
-from cluster.services.ring.automation import RING_TENDER, RingAutomation
-from cluster.services.ring.ring_keeper import FIRST_STARTUP_WAIT_S
+from cluster.services.ring_keeper.ring_keeper import FIRST_STARTUP_WAIT_S
+from cluster.services.ring_tenders.absence_tender import ABSENCE_TENDER, AbsenceTender
+from cluster.services.ring_tenders.automation import RING_TENDER, RingAutomation
 
 TOPICS: Final = MailboxSpec(capacity=16_384)
 REQUEST_VALUES: Final = 256

@@ -6,23 +6,23 @@ from typing import Final
 from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring, advertised
 from cluster.config import Config
+from cluster.core.failure_detector.members import SwimSettings
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.membership.members import SwimSettings
 from cluster.core.membership.peer_directory import MemberEntry
-from cluster.core.ring.ring_consensus import RingConsensus
 from cluster.core.ring.ring_spec import RingMember, RingSpec
-from cluster.core.ring.ring_tracker import RingTracker
 from cluster.core.ring.roots import NodePlace, Roots
+from cluster.core.ring_keeper.ring_consensus import RingConsensus
+from cluster.core.ring_keeper.ring_tracker import RingTracker
 from cluster.core.values import BootId
 from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns import is_name
 from cluster.parsing.values import is_local
-from cluster.services.membership.failure_detector import FailureDetector
-from cluster.services.membership.link import LinkOptions
-from cluster.services.membership.peers import Peers
-from cluster.services.membership.seed_resolver import LookUp, SeedResolver
-from cluster.services.membership.traffic import Traffic
-from cluster.services.ring.ring_keeper import RingKeeper
+from cluster.services.failure_detector.failure_detector import FailureDetector
+from cluster.services.peers.link import LinkOptions
+from cluster.services.peers.peers import Peers
+from cluster.services.peers.seed_resolver import LookUp, SeedResolver
+from cluster.services.peers.traffic import Traffic
+from cluster.services.ring_keeper.ring_keeper import RingKeeper
 from cluster.wire.codec import Codec
 
 DETECTOR_MESSAGES: Final = 1024

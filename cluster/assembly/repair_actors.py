@@ -5,11 +5,11 @@ from typing import Final
 from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring
 from cluster.core.anti_entropy.differences import PurgeAges
-from cluster.core.hints.store import HintLedger, HintLimits
+from cluster.core.hint_queue.store import HintLedger, HintLimits
 from cluster.core.messages.transfer import PAGE_BYTES_MAX
 from cluster.services.anti_entropy.anti_entropy import AntiEntropy, AntiEntropyOptions
-from cluster.services.hints.hint_queue import HintQueue, weigh
-from cluster.services.transfer.rebalancer import Rebalancer, RebalancerOptions
+from cluster.services.hint_queue.hint_queue import HintQueue, weigh
+from cluster.services.rebalancer.rebalancer import Rebalancer, RebalancerOptions
 
 HINT_MISSES: Final = 4096
 HINT_MISSES_BYTES: Final = 32 << 20

@@ -76,7 +76,7 @@ class Consistency(enum.IntEnum):
     QUORUM = 2
     ALL = 3
     LINEARIZABLE = 4
-    """A quorum, by `core.paxos.acceptor`: all operations on a key have one order."""
+    """A quorum, by `core.replicator.paxos.acceptor`: all operations on a key have one order."""
 
     def needed(self, owners: int) -> int:
         """How many answers this level needs if a key has `owners` owners, reachable or not."""

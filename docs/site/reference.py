@@ -46,12 +46,12 @@ REDIS_GROUPS = {
 }
 """Titles of groups, where they differ from the name."""
 COUNTED = (
-    "cluster.core.replication.context:Counters",
-    "cluster.core.requests.coordinator:Coordinator.gauges",
-    "cluster.core.requests.replica:ReplicaCounters",
-    "cluster.core.anti_entropy.digest_responder:ResponderCounters",
-    "cluster.core.anti_entropy.tombstone_gc:TombstoneGcCounters",
-    "cluster.core.transfer.counters:RecoveryCounters",
+    "cluster.core.replicator.replication.context:Counters",
+    "cluster.core.replicator.requests.coordinator:Coordinator.gauges",
+    "cluster.core.replicator.requests.replica:ReplicaCounters",
+    "cluster.core.replicator.digest_responder:ResponderCounters",
+    "cluster.core.replicator.purging.tombstone_gc:TombstoneGcCounters",
+    "cluster.core.replicator.recovery.counters:RecoveryCounters",
     "cluster.services.replicator.digest_answers:DigestAnswers.statistics",
     "cluster.services.replicator.record_queries:RecordQueries._on_statistics",
 )

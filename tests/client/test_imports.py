@@ -33,8 +33,8 @@ LIBRARIES = {"msgpack", "xxhash"}
 
 SERVER = [
     "actors", "asyncio", "cattrs", "hypercorn", "loguru", "rich", "starlette",
-    "cluster.core.replication.context", "cluster.core.ring.placement.assign",
-    "cluster.core.storage.table", "cluster.core.transfer.source", "cluster.gateway",
+    "cluster.core.replicator.replication.context", "cluster.core.ring.placement.assign",
+    "cluster.core.storage.table", "cluster.core.replicator.recovery.source", "cluster.gateway",
     "cluster.config", "cluster.services", "cluster.wire.messages",
 ]  # fmt: skip
 """Modules that `hypercache get` does not need."""

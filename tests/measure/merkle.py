@@ -14,8 +14,8 @@ import sys
 from array import array
 from time import perf_counter_ns, process_time_ns
 
-from cluster.core.anti_entropy.digest_responder import DigestResponder
 from cluster.core.messages.digests import ITEMS_MAX, RECORDS_MAX, DigestRequest, RecordsRequest
+from cluster.core.replicator.digest_responder import DigestResponder
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage.clock import stamp

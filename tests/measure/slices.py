@@ -18,24 +18,24 @@ from time import process_time_ns
 
 from cluster.core.anti_entropy.differences import PurgeAges
 from cluster.core.anti_entropy.digest_queries import AskOwn, AskPeer, Geometry, MergeHere
-from cluster.core.anti_entropy.digest_responder import DigestResponder
 from cluster.core.anti_entropy.repair_session import RepairSession
-from cluster.core.anti_entropy.tombstone_gc import TombstoneGc
-from cluster.core.hints.handoff import HintedHandoff
-from cluster.core.hints.store import HintLedger, HintLimits
+from cluster.core.hint_queue.handoff import HintedHandoff
+from cluster.core.hint_queue.store import HintLedger, HintLimits
 from cluster.core.messages.operations import FailureCode
 from cluster.core.owners.routes import Routes
 from cluster.core.owners.voting_copies import VotingCopies, bits_of
+from cluster.core.rebalancer.pulls import Pulls
+from cluster.core.replicator.digest_responder import DigestResponder
+from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
+from cluster.core.replicator.recovery.source import ROOTS_LOOKED_MAX, TransferSource, root_of
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.table import RecordTable
-from cluster.core.transfer.pulling.pulls import Pulls
-from cluster.core.transfer.source import ROOTS_LOOKED_MAX, TransferSource, root_of
 from cluster.core.values import partition_shift
 from tests.core.anti_entropy.digests import ask, fold
-from tests.core.membership.world import World
+from tests.core.failure_detector.world import World
 
 PARTITIONS = 1024
 WALL_MS = 1_700_000_000_000
@@ -233,7 +233,7 @@ def measure_routes(members):
 
 
 def roots_of(table, partitions):
-    """Return the root digests of some partitions, as `core.transfer.page_receiver` does."""
+    """Return the root digests of some partitions, as `recovery.page_receiver` does."""
     found, looked = [], 0
     for partition in partitions:
         if looked > ROOTS_LOOKED_MAX:

@@ -1,4 +1,4 @@
-"""Chromium draws each page of the console. `tests/management/http` has the long tests of its use."""
+"""Chromium draws each page of the console. `tests/management/http` has the long tests."""
 
 import pytest
 

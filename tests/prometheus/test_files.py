@@ -81,7 +81,7 @@ def test_the_page_about_lost_writes_finds_the_line_of_the_log():
     [word] = re.findall(
         r"hypercache .* grep -i (\w+)", (PAGES / "HyperCacheDataLoss.md").read_text()
     )
-    rebalancer = DEPLOY.parents[1] / "cluster/services/transfer/rebalancer.py"
+    rebalancer = DEPLOY.parents[1] / "cluster/services/rebalancer/rebalancer.py"
     [line] = re.findall(r'f"(possible .*) in \{len\(lost\)', rebalancer.read_text())
     assert word in line
 

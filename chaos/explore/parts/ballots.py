@@ -11,7 +11,7 @@ from chaos.explore.node import NodeHost
 from chaos.explore.schedule import Step
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.paxos import RegisterAccept
-from cluster.core.paxos.acceptor import successor
+from cluster.core.replicator.paxos.acceptor import successor
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES
 from cluster.core.values import Stamp, quorum
 

@@ -14,7 +14,7 @@ from chaos.explore.history import KeyOperation
 from chaos.explore.node import Extension, NodeHost
 from chaos.explore.schedule import ScheduleError, Step
 from chaos.explore.world import World, WorldPart
-from cluster.core.replication.context import Effects
+from cluster.core.replicator.replication.context import Effects
 from cluster.core.storage.clock import LOWEST_BALLOT
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit

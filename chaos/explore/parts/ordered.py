@@ -20,7 +20,7 @@ from chaos.explore.node import Extension, NodeHost
 from chaos.explore.schedule import Step
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.ordered import OrderedPart
-from cluster.core.replication.context import Effects
+from cluster.core.replicator.replication.context import Effects
 from cluster.core.storage.record import value_of
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases

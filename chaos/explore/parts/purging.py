@@ -18,12 +18,12 @@ from chaos.explore.world import World, WorldPart
 from cluster.core.anti_entropy import digest_queries as queries
 from cluster.core.anti_entropy.compared import is_plausible
 from cluster.core.anti_entropy.differences import PurgeAges
-from cluster.core.anti_entropy.digest_responder import DigestResponder
 from cluster.core.anti_entropy.repair_session import RepairSession
-from cluster.core.anti_entropy.tombstone_gc import TombstoneGc
 from cluster.core.messages import digests
 from cluster.core.messages.operations import Origin
-from cluster.core.replication.context import Effects
+from cluster.core.replicator.digest_responder import DigestResponder
+from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
+from cluster.core.replicator.replication.context import Effects
 from cluster.core.storage.clock import LOWEST_BALLOT
 from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.core.values import CoreError

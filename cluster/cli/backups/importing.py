@@ -27,7 +27,7 @@ from cluster.client.drivers.base import Driver
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
-from cluster.core.replication.admission import TTL_MS_MAX
+from cluster.core.replicator.replication.admission import TTL_MS_MAX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.values import VALUE_BYTES_MAX, Level

@@ -1,1 +1,1 @@
-"""Compares copies with other owners, repairs differences, and purges what has expired."""
+"""The rules of anti-entropy: when to compare copies with other owners, and what to repair."""

@@ -97,7 +97,7 @@ class AtomicKind(enum.IntEnum):
     INCREMENT = 4
     """Add to its integer, or to 0 if it is absent."""
     COMMAND = 5
-    """Execute calls of commands, see `redis.core.commands.calls`. Releases without them refuse it."""
+    """Execute calls of commands, see `core.commands`. Releases without them refuse it."""
     UPDATE = 6
     """As REPLACE, but it keeps its expiry. Releases up to 0.2.0 refuse it."""
     CLAIM = 7

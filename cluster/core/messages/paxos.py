@@ -1,4 +1,4 @@
-"""Messages between proposers and acceptors, as plain data; see `core.paxos.acceptor`.
+"""Messages between proposers and acceptors, as plain data; see `core.replicator.paxos.acceptor`.
 
 The receiver owns all keys of a message. Columns have one item per key. Ballots are stamps of level
 LINEARIZABLE. Empty bytes stand for no ballot, and for no record.

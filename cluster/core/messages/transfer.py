@@ -1,7 +1,7 @@
 """The messages that move whole partitions between nodes, and say which ones a node is recovering.
 
 The rebalancer of one node pulls pages, and the replicator of another one sends them
-(`core.transfer.source`, which has the rules).
+(`core.replicator.recovery.source`, which has the rules).
 """
 
 from typing import Final

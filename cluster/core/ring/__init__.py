@@ -1,1 +1,1 @@
-"""The ring: its members, and which of them own which partition."""
+"""The ring as all actors and clients read it: its members, their partitions, and plans."""

@@ -12,7 +12,7 @@ import attrs
 import trio
 
 from cluster.core.identity.fair_line import FairAccount, FairLine, LinePlace
-from cluster.core.replication.admission import RETRY_AFTER_MS
+from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
 from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import Overloaded

@@ -29,7 +29,7 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
     WriteReply,
 )
-from cluster.core.requests.reply_cache import without_values
+from cluster.core.replicator.requests.reply_cache import without_values
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.environment import Environment
 from cluster.errors import (
@@ -48,10 +48,10 @@ from cluster.errors import (
 from cluster.gateway.access.buffer_limit import Held, KeptBytes
 from cluster.net.close_codes import CLOSE_REFUSED
 from cluster.net.interface import Connection, Keep
-from cluster.services.membership.outbox import Outbox
-from cluster.services.membership.traffic import Traffic
 from cluster.services.messages.followers import OVER, SendInvalidations
 from cluster.services.messages.front_door import CloseSlowClient, Replies
+from cluster.services.peers.outbox import Outbox
+from cluster.services.peers.traffic import Traffic
 from cluster.wire.client_messages import FrameHeader, RingState
 from cluster.wire.codec import Codec
 from cluster.wire.control import ControlReply, ControlRequest

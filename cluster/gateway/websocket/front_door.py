@@ -8,7 +8,7 @@ and the log get the reason, and nothing else is affected.
 
 A session actor for each client (`client_writer`) sends its replies. Nothing is ever sent to a peer
 on the connection that the peer dialled: this node sends on its own connection,
-`services.membership.link`.
+`services.peers.link`.
 """
 
 import math

@@ -5,7 +5,7 @@ from typing import Final
 
 from cluster.core.telemetry.metrics import Registry
 from cluster.net.interface import Transport
-from cluster.services.membership.traffic import Traffic
+from cluster.services.peers.traffic import Traffic
 from cluster.wire.handshake import ROLE_CLIENT, Hello
 
 

@@ -72,7 +72,7 @@ from cluster.core.messages.swim import (
     StateList,
 )
 from cluster.core.messages.transfer import TransferReply
-from cluster.core.replication.admission import RETRY_AFTER_MS
+from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.roots import Roots
@@ -86,7 +86,6 @@ from cluster.gateway.websocket.call_reports import CallReports
 from cluster.gateway.websocket.client_writer import SendRing
 from cluster.gateway.websocket.request_samples import RequestSamples
 from cluster.net.interface import Connection
-from cluster.services.membership.traffic import Traffic
 from cluster.services.messages.anti_entropy import DigestHeard
 from cluster.services.messages.failure_detector import SwimHeard
 from cluster.services.messages.followers import OVER, Followed
@@ -97,6 +96,7 @@ from cluster.services.messages.rebalancer import TransferHeard
 from cluster.services.messages.replicator import ClientBatch, PeerBatch, PeerMessage
 from cluster.services.messages.ring_keeper import RingAsked, RingHeard, VoteHeard
 from cluster.services.node_context import NodeContext
+from cluster.services.peers.traffic import Traffic
 from cluster.wire.client_messages import Frame, FrameHeader, RingRequest, RingState
 from cluster.wire.codec import Codec
 from cluster.wire.control import ControlRequest

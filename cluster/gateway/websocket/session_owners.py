@@ -15,7 +15,7 @@ from typing import Final
 import attrs
 
 from cluster.core.identity.proofs import is_same
-from cluster.core.requests.reply_cache import IDLE_S
+from cluster.core.replicator.requests.reply_cache import IDLE_S
 from cluster.errors import Unauthorized
 from cluster.gateway.access.access_control import Principal
 

@@ -86,7 +86,7 @@ from cluster.management.http.value_bodies import BYTES, JSON, MSGPACK, TEXT
 from cluster.net.throttled_log import ThrottledLog
 from cluster.services.call_records import note_call, record_call
 from cluster.services.node_context import NodeContext
-from cluster.services.ring.ring_agreement import DECIDE_S
+from cluster.services.ring_keeper.ring_agreement import DECIDE_S
 
 REQUESTS_MAX: Final = 32
 """Most management requests handled at a time; further ones wait."""

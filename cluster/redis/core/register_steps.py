@@ -5,7 +5,7 @@ from functools import partial
 from typing import Final
 
 from cluster.core.commands import ExecuteCalls, KeyCommands
-from cluster.core.paxos import locks
+from cluster.core.replicator.paxos import locks
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.values import Stamp

@@ -23,7 +23,7 @@ import attrs
 import trio
 
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
-from cluster.core.replication.admission import TTL_MS_MAX
+from cluster.core.replicator.replication.admission import TTL_MS_MAX
 from cluster.core.storage.record import BYTES, FLAGS_AT, HEADER_BYTES, STR
 from cluster.errors import ClusterError, Effect
 from cluster.redis.core.commands.answers import OK, Answer, Problem, bytes_in

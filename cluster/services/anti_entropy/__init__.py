@@ -1,1 +1,1 @@
-"""The actor that compares copies with other owners."""
+"""Anti-entropy: the actor that compares copies. Its rules are in `core.anti_entropy`."""

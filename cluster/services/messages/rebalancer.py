@@ -6,8 +6,8 @@ import attrs
 
 from actors import Ref
 from cluster.core.messages.transfer import TransferReply
+from cluster.core.rebalancer.wanted import Pulled
 from cluster.core.ring.ring import RingView
-from cluster.core.transfer.pulling.wanted import Pulled
 
 
 @attrs.frozen
@@ -113,7 +113,7 @@ class PartitionsPulled:
 
 @attrs.frozen
 class PartitionsJudged:
-    """The verdict on partitions that were pulled; see `core.transfer.recovery.PullVerdict`."""
+    """The verdict on partitions that were pulled; see `PullVerdict`."""
 
     whole: tuple[int, ...]
     lost: tuple[int, ...]

@@ -30,9 +30,9 @@ from cluster.core.messages.paxos import (
 from cluster.core.messages.popularity import PopularKeys
 from cluster.core.messages.transfer import TransferRead, WarmBits, WarmBitsHeard
 from cluster.core.owners.known_boots import BootRows
+from cluster.core.replicator.recovery.majority import PossibleLoss
 from cluster.core.storage.counting import KeyCount, KeySelection
 from cluster.core.telemetry.slow_requests import SlowRequest
-from cluster.core.transfer.majority import PossibleLoss
 from cluster.wire.client_messages import FrameHeader
 
 # --------------------------------------------------------------------------- frames
@@ -223,7 +223,7 @@ class ComparedEqual:
             no hints.
         except_leaves: `partition * 256 + leaf` of those of their leaves that differed. A leaf also
             counts as equal if one of the two only lacks tombstones or expired records
-            (`core.anti_entropy.tombstone_gc`).
+            (`core.replicator.purging.tombstone_gc`).
         boot: boot of the other owner; 0: unknown.
         told_ms: the latest known reading of the other owner's clock; 0: none.
         lacking_leaves: of the equal leaves, those in which one of the two lacks the deleted or

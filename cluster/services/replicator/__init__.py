@@ -1,1 +1,1 @@
-"""The actor that owns the record table, and its parts."""
+"""The replicator: the actor that owns the record table. Its rules are in `core.replicator`."""

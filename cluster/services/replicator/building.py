@@ -4,10 +4,10 @@ from collections.abc import Callable
 from typing import Any
 
 from actors import Context
-from cluster.core.dispatch import Dispatcher
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.replication.context import CoordinatorContext
-from cluster.core.requests.coordinator import Coordinator
+from cluster.core.replicator.dispatch import Dispatcher
+from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
 from cluster.core.telemetry.slow_requests import SlowRequest

@@ -7,7 +7,7 @@ tasks never see half of a change. Nothing here changes a record.
 from collections.abc import Sequence
 
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.replication.context import CoordinatorContext
+from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.reserved_keys import any_reserved
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.services.replicator.metrics import ReplicatorMetrics

@@ -1,4 +1,4 @@
-"""Recovers copies: the part of the replicator's shell around `core.transfer.recovery`.
+"""Recovers copies: the part of the replicator's shell around `core.replicator.recovery.recovery`.
 
 The rebalancer requests merges of pages, and verdicts on pulled partitions. Other nodes request
 pages, and report which of their copies are recovering. Reports to peers are sent when they are due.
@@ -10,13 +10,13 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from actors import Context, Ref
-from cluster.core.dispatch import Dispatcher
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.messages.transfer import TransferRead, WarmBits
 from cluster.core.owners.availability import partitions_without_quorum
+from cluster.core.replicator.dispatch import Dispatcher
+from cluster.core.replicator.recovery.loaded_copies import MAJORITY_WAIT_S
 from cluster.core.ring.ring import RingView
-from cluster.core.transfer.loaded_copies import MAJORITY_WAIT_S
 from cluster.core.values import COUNTER_BITS
 from cluster.services.decisions import DecisionSums, SumsDue, record_decision
 from cluster.services.messages.journal import SaveNow

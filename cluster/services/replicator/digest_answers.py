@@ -14,12 +14,12 @@ from typing import Any, Final
 import attrs
 
 from actors import Context
-from cluster.core.anti_entropy.digest_responder import DigestResponder
-from cluster.core.anti_entropy.tombstone_gc import TombstoneGc
 from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply, RecordsRequest
 from cluster.core.messages.operations import FailureCode
 from cluster.core.owners.voting_copies import VotingCopies, bits_of
-from cluster.core.replication.context import CoordinatorContext
+from cluster.core.replicator.digest_responder import DigestResponder
+from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
+from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import BURST_CHECK_S, FAN_OUT, root_sum
 from cluster.services.messages.anti_entropy import Burst

@@ -21,7 +21,12 @@ import attrs
 from actors import Ref, TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import ClientRequest, ReplicaWrite, Settled, chain_of
-from cluster.core.replication.context import CoordinatorContext, Effects, NodeReply, NodeRequest
+from cluster.core.replicator.replication.context import (
+    CoordinatorContext,
+    Effects,
+    NodeReply,
+    NodeRequest,
+)
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
 from cluster.services.messages.journal import SaveNow

@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from actors import Ref
-from cluster.core.replication.context import CoordinatorContext
+from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.ring.ring import RingView
 from cluster.services.messages.link import Outgoing
 from cluster.wire.client_messages import FrameHeader

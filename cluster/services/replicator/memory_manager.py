@@ -9,8 +9,8 @@ from typing import Any, Final
 import attrs
 
 from actors import Context
-from cluster.core.eviction.evictor import Evictor
-from cluster.core.requests.coordinator import Coordinator
+from cluster.core.replicator.eviction.evictor import Evictor
+from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit

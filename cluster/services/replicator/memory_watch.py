@@ -6,7 +6,7 @@ It needs no timer: records grow only by mail, so the replicator asks before it h
 from math import inf
 from typing import Final
 
-from cluster.core.replication.context import CoordinatorContext
+from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.storage.memory.container import ContainerLimit, is_filling_up, is_near
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare, wasted_bytes

@@ -8,11 +8,11 @@ import attrs
 from actors import Context
 from cluster.core.anti_entropy.digest_queries import OtherRingError
 from cluster.core.owners.voting_copies import VotingCopies
-from cluster.core.requests.coordinator import Coordinator
-from cluster.core.requests.replica import Replica
+from cluster.core.replicator.recovery.counters import RecoveryCounters
+from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.replicator.requests.replica import Replica
 from cluster.core.storage.counting import KeyCounter
 from cluster.core.storage.scanning import largest, scan
-from cluster.core.transfer.counters import RecoveryCounters
 from cluster.core.values import CoreError
 from cluster.services.messages.replicator import (
     CountedKeys,

@@ -1,8 +1,8 @@
 """The replicator: owns the record table, coordinates client operations, serves replica operations.
 
-A shell: it passes mail to `core.requests.coordinator` and `core.dispatch`, and sends their
-output. All output of one drained batch of mail leaves together, as one `Outgoing` per peer and one
-`Replies` per client session (`settled`).
+A shell: it passes mail to `core.replicator.requests.coordinator` and `core.replicator.dispatch`,
+and sends their output. All output of one drained batch of mail leaves together, as one `Outgoing`
+per peer and one `Replies` per client session (`settled`).
 
 All guarantees depend on the state of this actor, so if it crashes, the node exits: it is supervised
 without restarts.
@@ -13,7 +13,7 @@ from enum import Enum, auto
 from typing import Any, Final
 
 from actors import Behaviour, Context, Reply
-from cluster.core.requests.coordinator import Coordinator
+from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.messages.front_door import BootProven
 from cluster.services.messages.replicator import (
     BootsKnown,

@@ -17,19 +17,21 @@ from tests.chaos.explore.mutation import say
 
 GROUPS = {
     "the code that counts answers and decides": """
-        core/replication/verdict core/replication/quorum core/replication/shares
-        core/replication/write_back core/owners/tally core/owners/joint_quorum core/owners/calm
-        core/storage/overwritten core/requests/undecided_guesses core/paxos/proposal""",
+        core/replicator/replication/verdict core/replicator/replication/quorum
+        core/replicator/replication/shares core/replicator/replication/write_back core/owners/tally
+        core/owners/joint_quorum core/owners/calm core/storage/overwritten
+        core/replicator/requests/undecided_guesses core/replicator/paxos/proposal""",
     "the code that carries decisions out, with its limits and checks of input": """
-        core/replication/writes core/replication/reads core/replication/mixed_reads
-        core/replication/rounds core/requests/coordinator core/requests/replica
-        core/requests/direct core/owners/voting_copies core/storage/promises core/paxos/acceptor
-        core/paxos/ancestry core/paxos/rounds core/paxos/proposer core/paxos/intake
-        core/paxos/key_queues core/paxos/sealing_places core/paxos/open_steps core/paxos/ballots
-        core/paxos/outcomes
-        client/machine/direct/path client/machine/direct/rounds client/machine/direct/choice
-        client/machine/direct/owners client/machine/direct/unsent
-        client/machine/direct/outcomes""",
+        core/replicator/replication/writes core/replicator/replication/reads
+        core/replicator/replication/mixed_reads core/replicator/replication/rounds
+        core/replicator/requests/coordinator core/replicator/requests/replica
+        core/replicator/requests/direct core/owners/voting_copies core/storage/promises
+        core/replicator/paxos/acceptor core/replicator/paxos/ancestry core/replicator/paxos/rounds
+        core/replicator/paxos/proposer core/replicator/paxos/intake core/replicator/paxos/key_queues
+        core/replicator/paxos/sealing_places core/replicator/paxos/open_steps
+        core/replicator/paxos/ballots core/replicator/paxos/outcomes client/machine/direct/path
+        client/machine/direct/rounds client/machine/direct/choice client/machine/direct/owners
+        client/machine/direct/unsent client/machine/direct/outcomes""",
 }
 
 

@@ -6,7 +6,7 @@ from unittest.mock import patch
 import attrs
 
 from chaos.world import ordered
-from cluster.core.eviction import victims
+from cluster.core.replicator.eviction import victims
 from cluster.redis.core.ordered.commands import combinations
 from cluster.redis.core.ordered.confirmations import PopConfirmations
 from cluster.redis.core.ordered.head import Head

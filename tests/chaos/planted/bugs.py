@@ -17,14 +17,14 @@ from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import Origin
 from cluster.core.owners import routes
 from cluster.core.owners.voting_copies import VotingCopies
-from cluster.core.paxos import acceptor, intake
-from cluster.core.paxos.acceptor import Acceptor
-from cluster.core.paxos.intake import StepIntake
-from cluster.core.paxos.proposal import Next, Proposal
-from cluster.core.replication import quorum
-from cluster.core.replication.request import TOUCH
-from cluster.core.replication.write_back import WriteBack
-from cluster.core.requests import coordinator
+from cluster.core.replicator.paxos import acceptor, intake
+from cluster.core.replicator.paxos.acceptor import Acceptor
+from cluster.core.replicator.paxos.intake import StepIntake
+from cluster.core.replicator.paxos.proposal import Next, Proposal
+from cluster.core.replicator.replication import quorum
+from cluster.core.replicator.replication.request import TOUCH
+from cluster.core.replicator.replication.write_back import WriteBack
+from cluster.core.replicator.requests import coordinator
 from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.promises import Promises
@@ -45,7 +45,7 @@ def a_restarted_node_votes() -> Iterator[None]:
     """A restarted node treats its empty copies as complete as soon as it knows the ring.
 
     It has forgotten which records of registers it accepted and which ballots it promised, and votes
-    all the same. (To forget just the promises: `tests/core/paxos/test_recovery.py`.)
+    all the same. (To forget just the promises: `tests/core/replicator/paxos/test_recovery.py`.)
     """
     original = VotingCopies.enter_ring
 

@@ -5,15 +5,15 @@ from contextlib import contextmanager
 from unittest.mock import PropertyMock, patch
 
 from cluster.core.owners.known_boots import KnownBoots
-from cluster.core.ring.ring_consensus import RingConsensus
+from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
+from cluster.core.replicator.recovery.loaded_copies import LoadedCopies
 from cluster.core.ring.roots import NodePlace
-from cluster.core.transfer.disk_recovery import DiskRecovery
-from cluster.core.transfer.loaded_copies import LoadedCopies
+from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.values import COUNTER_BITS
 from cluster.services.journal.journal import Journal
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.replicator.held_replies import ReservedReplies
-from cluster.services.ring.ring_agreement import RingAgreement
+from cluster.services.ring_keeper.ring_agreement import RingAgreement
 
 
 def _always(value):

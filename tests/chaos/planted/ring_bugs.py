@@ -13,9 +13,9 @@ import attrs
 from cluster.core.owners import voting_copies
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.local_copies import Copies, carry_over
-from cluster.core.requests.replica import Replica
-from cluster.core.transfer.pulling.pulls import Pulls
-from cluster.core.transfer.pulling.wanted import Pulled, WantedPartitions
+from cluster.core.rebalancer.pulls import Pulls
+from cluster.core.rebalancer.wanted import Pulled, WantedPartitions
+from cluster.core.replicator.requests.replica import Replica
 from cluster.core.values import Level
 
 

@@ -13,7 +13,7 @@ from chaos.history.violation import (
 from chaos.runner.scenario import load, run_simulated
 from tests.chaos.kit.search import search_runs
 from tests.chaos.planted import ring_bugs as bugs
-from tests.core.ring import left_out
+from tests.core.ring_keeper import left_out
 
 pytestmark = pytest.mark.nightly
 

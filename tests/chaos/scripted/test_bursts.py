@@ -6,7 +6,7 @@ import pytest
 
 from chaos.history.violation import LIVENESS
 from cluster.core.messages.operations import FailureCode
-from cluster.core.replication.writes import WriteCoordinator
+from cluster.core.replicator.replication.writes import WriteCoordinator
 from tests.chaos.scripted.kit import REDIS, shows
 
 pytestmark = pytest.mark.swarm

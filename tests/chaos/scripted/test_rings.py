@@ -9,7 +9,7 @@ from chaos.history.violation import LIVENESS, OWNERS_ONLY, PLANNED_SHARES, REGUL
 from chaos.scenarios import proposer_ends, voter_restarts
 from tests.chaos.planted import ring_bugs as bugs
 from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose, shows
-from tests.core.ring import left_out
+from tests.core.ring_keeper import left_out
 
 pytestmark = pytest.mark.swarm
 

@@ -13,7 +13,7 @@ from chaos.runner.scenario import Scenario, run_simulated
 from chaos.world.gauges import BASELINE, LIMITS
 from chaos.world.settling import NOT_LOOKED_AT
 from cluster.client.machine.core import ClientCore
-from cluster.services.membership.peers import Peers
+from cluster.services.peers.peers import Peers
 from cluster.services.replicator.replicator import Replicator
 from tests.chaos.kit.playing import NO_IDLING, play, texts
 

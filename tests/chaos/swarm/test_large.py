@@ -12,7 +12,7 @@ from chaos.swarm.draw import draw
 from chaos.swarm.judge import judge, play_plan
 from chaos.swarm.kinds import DEFAULT_KINDS, chosen_kinds
 from chaos.swarm.plan import SMALL_NODES_MAX, Outcast, PlanStep
-from cluster.core.replication.shares import MixedRead, Shares
+from cluster.core.replicator.replication.shares import MixedRead, Shares
 from cluster.wire.dissect import message_names
 
 

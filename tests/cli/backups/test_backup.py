@@ -22,7 +22,7 @@ from cluster.client.control.owner_poll import OwnerPoll
 from cluster.client.machine.operation import AtomicOperation, ReadOperation
 from cluster.core.identity.proofs import digest_of
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.replication import admission
+from cluster.core.replicator.replication import admission
 from cluster.core.storage.record import body_of, expiry_of, make
 from cluster.core.values import WALL_MS_MAX
 from cluster.errors import Timeout

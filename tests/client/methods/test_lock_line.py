@@ -13,7 +13,7 @@ from cluster.client.machine.in_flight.budget import RETRY_FLOOR_PER_S
 from cluster.client.methods import lease, lock_line
 from cluster.client.methods.lock_line import PLACE_S, place_key
 from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused
-from cluster.core.paxos.acceptor import STRIDE
+from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.storage.clock import ballot
 from cluster.core.storage.record import lease_body
 from cluster.errors import Contended, LockLost, Overloaded

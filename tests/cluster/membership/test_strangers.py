@@ -16,7 +16,7 @@ from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
 from cluster.errors import ClusterError, Unavailable
 from cluster.gateway.websocket.front_door import FrontDoor
 from cluster.management.control.forwarding import ask_member
-from cluster.services.membership.peers import Peers
+from cluster.services.peers.peers import Peers
 from tests.cluster.kit.memory_cluster import ALL, empty_cluster, memory_cluster
 
 pytestmark = pytest.mark.slow

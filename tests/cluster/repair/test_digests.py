@@ -7,9 +7,9 @@ import trio
 
 from actors import AskFailed, introspection
 from actors.testing import virtual
-from cluster.core.anti_entropy.digest_responder import QUESTION_WORK
 from cluster.core.messages.digests import DigestRequest, RecordsRequest
 from cluster.core.messages.operations import FailureCode
+from cluster.core.replicator.digest_responder import QUESTION_WORK
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import hash_of
 from cluster.services.messages.peers import SendTo

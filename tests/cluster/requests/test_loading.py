@@ -9,7 +9,7 @@ import trio
 from actors.testing import virtual
 from cluster.client.methods.lease import Lease
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.replication import admission
+from cluster.core.replicator.replication import admission
 from cluster.core.storage import record as rec
 from tests.cluster.kit.memory_cluster import memory_cluster
 

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.ring import absence
+from cluster.core.ring_tenders import absence
 from cluster.errors import Unavailable
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.cluster.storage.test_memory import metric

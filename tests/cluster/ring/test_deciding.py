@@ -4,11 +4,11 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.ring.change_driver import AWAY_S
 from cluster.core.ring.ring_spec import RingMember
+from cluster.core.ring_keeper.change_driver import AWAY_S
 from cluster.services.messages.ring_keeper import CancelChange, ChangeRing, GetRing
-from cluster.services.ring import ring_keeper
-from cluster.services.ring.ring_keeper import RingKeeper
+from cluster.services.ring_keeper import ring_keeper
+from cluster.services.ring_keeper.ring_keeper import RingKeeper
 from cluster.wire.client_messages import RingState
 from tests.cluster.kit import ring_changes
 from tests.cluster.kit.memory_cluster import memory_cluster

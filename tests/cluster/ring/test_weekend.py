@@ -14,10 +14,10 @@ import trio
 from actors.testing import virtual
 from cluster.client.limiting import RateLimit
 from cluster.management import history_keeper
-from cluster.services.membership import link
+from cluster.services.peers import link
 from cluster.services.replicator import digest_answers
 from cluster.services.replicator.messaging import timers
-from cluster.services.ring import absence_tender
+from cluster.services.ring_tenders import absence_tender
 from tests.cluster.kit.memory_cluster import generator, memory_cluster
 from tests.cluster.ring.test_absence import ring_becomes
 from tests.cluster.storage.test_memory import metric

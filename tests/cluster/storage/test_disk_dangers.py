@@ -17,10 +17,10 @@ from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import Replay
 from cluster.core.messages.paxos import RegisterAccept
 from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.replicator.recovery.copy_judge import CopyJudge
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage.clock import HybridClock, ballot
 from cluster.core.storage.record import make
-from cluster.core.transfer.copy_judge import CopyJudge
 from cluster.errors import ClusterError
 from cluster.services.messages.replicator import PeerBatch
 from cluster.wire.client_messages import FrameHeader

@@ -14,7 +14,7 @@ from cluster.core.storage import unsaved
 from cluster.services.journal.journal import Journal
 from cluster.services.journal.loading import load_journal
 from cluster.services.messages.journal import SaveNow
-from cluster.services.ring.ring_keeper import RingKeeper
+from cluster.services.ring_keeper.ring_keeper import RingKeeper
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.cluster.kit.ring_changes import ring_of
 

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.eviction.evictor import Evictor
 from cluster.core.messages.operations import FailureCode, Read
+from cluster.core.replicator.eviction.evictor import Evictor
 from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
 from cluster.core.values import Level
 from cluster.errors import InvalidValue, StoreFull

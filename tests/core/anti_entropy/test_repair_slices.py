@@ -5,8 +5,8 @@ import pytest
 from cluster.core.anti_entropy import comparison
 from cluster.core.anti_entropy.comparison import PAIRS_AT_ONCE, PARTS_AT_ONCE, Limits
 from cluster.core.anti_entropy.digest_queries import AskOwn, AskPeer, MergeHere
-from cluster.core.anti_entropy.digest_responder import DigestResponder
 from cluster.core.messages.digests import shared_with_all
+from cluster.core.replicator.digest_responder import DigestResponder
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage import record as rec

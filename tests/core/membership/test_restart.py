@@ -10,7 +10,7 @@ from cluster.core.membership.restart import LASTING, obstacles
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
 from cluster.core.values import quorum
-from tests.core.replication.coordination import view_of
+from tests.core.replicator.replication.coordination import view_of
 
 ring = lru_cache(view_of)
 

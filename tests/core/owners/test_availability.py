@@ -9,7 +9,7 @@ from cluster.core.owners.availability import partitions_without_quorum
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
 from cluster.core.values import quorum
-from tests.core.replication.coordination import view_of
+from tests.core.replicator.replication.coordination import view_of
 
 ring = lru_cache(view_of)
 

@@ -9,7 +9,7 @@ from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRu
 from cluster.core.ring import decisions
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
-from tests.core.replication.coordination import view_of
+from tests.core.replicator.replication.coordination import view_of
 
 PARTITIONS = 256
 WARM, COLD = PulledFrom(1, warming=False), PulledFrom(1, warming=True)

@@ -10,12 +10,12 @@ from cluster.core.messages.operations import (
     Uncounted,
 )
 from cluster.core.owners.release_0_2 import LEFT_OUT_MS, REMEMBERED_MS, YOUNG_MS, OldPeers
-from cluster.core.replication.quorum import ReadRound
+from cluster.core.replicator.replication.quorum import ReadRound
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS
-from tests.core.replication.coordination import Cluster
+from tests.core.replicator.replication.coordination import Cluster
 
 NOW_MS = 1_700_000_000_000
 

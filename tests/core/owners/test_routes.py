@@ -7,7 +7,7 @@ from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.values import Level
-from tests.core.replication.coordination import view_of
+from tests.core.replicator.replication.coordination import view_of
 
 
 def routes(nodes=3, own="n1", replication_factor=3):

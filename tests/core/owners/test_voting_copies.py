@@ -13,7 +13,7 @@ from cluster.core.owners.voting_copies import (
     sources_needed,
 )
 from cluster.core.values import quorum
-from tests.core.replication.coordination import view_of
+from tests.core.replicator.replication.coordination import view_of
 
 WARM = PulledFrom(1, warming=False)
 COLD = PulledFrom(1, warming=True)

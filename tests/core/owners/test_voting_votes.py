@@ -7,7 +7,7 @@ import attrs
 from cluster.core.messages.operations import FailureCode, Refused, ReplicaWriteReply
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.values import COUNTER_BITS, Level
-from tests.core.replication.coordination import Cluster
+from tests.core.replicator.replication.coordination import Cluster
 
 ALL = (1 << 256) - 1
 NOBODY = 0

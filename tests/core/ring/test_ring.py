@@ -19,7 +19,7 @@ from cluster.core.ring.ring_spec import (
     RingMember,
     RingSpec,
 )
-from cluster.core.ring.ring_tracker import NO_EPOCH, RingOutput, RingTracker
+from cluster.core.ring_keeper.ring_tracker import NO_EPOCH, RingOutput, RingTracker
 from cluster.core.values import CoreError, InvalidNodeIdError, partition_of
 
 A, B, C, D = (RingMember(name, f"10.0.0.{n}:7000") for n, name in enumerate("abcd"))

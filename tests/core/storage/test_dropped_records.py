@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from cluster.core.paxos.acceptor import Acceptor
+from cluster.core.replicator.paxos.acceptor import Acceptor
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import Popularity

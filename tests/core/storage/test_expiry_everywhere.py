@@ -6,12 +6,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.core.eviction.victims import eviction_marker
+from cluster.core.replicator.eviction.victims import eviction_marker
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.record import version
 from cluster.core.storage.table import RecordTable
-from tests.core.replication.coordination import Cluster
+from tests.core.replicator.replication.coordination import Cluster
 
 KEYS = [b"key %d" % number for number in range(4)]
 LAST_MS = 40

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.replication.quorum import Refusals
-from cluster.core.replication.verdict import Said
+from cluster.core.replicator.replication.quorum import Refusals
+from cluster.core.replicator.replication.verdict import Said
 from cluster.core.storage import overwritten
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import above, ballot, final_stamp, stamp

@@ -40,8 +40,8 @@ from cluster.gateway.websocket.client_writer import (
     UnreadReplies,
     weigh,
 )
-from cluster.services.membership.traffic import Traffic
 from cluster.services.messages.front_door import CloseSlowClient, Replies
+from cluster.services.peers.traffic import Traffic
 from cluster.wire.client_messages import FrameHeader, RingState
 from cluster.wire.codec import Codec
 from cluster.wire.control import ControlReply, ControlRequest

@@ -1,8 +1,8 @@
 """Clients hardly notice when a process that was paused gets the writes that it missed.
 
 The effect is a figure, which is meaningful only on a quiet machine: `pytest -m soak -s
-tests/process/cluster/test_hints.py` measures and prints it. `tests/core/hints/test_pace.py` tests
-the rules behind it, and `test_survival` that all writes arrive.
+tests/process/cluster/test_hints.py` measures and prints it. `tests/core/hint_queue/test_pace.py`
+tests the rules behind it, and `test_survival` that all writes arrive.
 """
 
 import sys

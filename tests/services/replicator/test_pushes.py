@@ -3,9 +3,9 @@
 import attrs
 
 from cluster.core.messages.operations import FailureCode, Origin
-from cluster.core.replication.context import Effects
-from cluster.core.replication.context import UnackedWrites as CoreMissed
-from cluster.core.replication.request import DELIVER, PendingRequest
+from cluster.core.replicator.replication.context import Effects
+from cluster.core.replicator.replication.context import UnackedWrites as CoreMissed
+from cluster.core.replicator.replication.request import DELIVER, PendingRequest
 from cluster.core.values import partition_of, partition_shift
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.replicator.pushes import Pushes

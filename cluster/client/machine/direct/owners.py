@@ -22,7 +22,7 @@ from cluster.client.machine.operation import (
 )
 from cluster.client.machine.routing import Router
 from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX, DIRECT_SHARED_KEYS_MAX
-from cluster.core.replication.shares import Owners
+from cluster.core.replicator.replication.shares import Owners
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import Level, NodeId, hash_of

@@ -66,7 +66,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.owners.calm import Calm
 from cluster.core.rare_branches import Rare, reach
-from cluster.core.replication.shares import TOGETHER_S
+from cluster.core.replicator.replication.shares import TOGETHER_S
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
 from cluster.core.values import BootId, NodeId
 

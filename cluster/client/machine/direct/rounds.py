@@ -2,8 +2,8 @@
 
 A round is one request to each node, with those of its keys that the node owns. The keys belong to
 operations of one key each, or all to one operation. Answers are counted by the same rules as in a
-coordinator: `core.replication.verdict` and `core.replication.shares`. The module `unsent` decides
-which keys join a round, and `path` what happens to it.
+coordinator: `core.replicator.replication.verdict` and `core.replicator.replication.shares`. The
+module `unsent` decides which keys join a round, and `path` what happens to it.
 """
 
 from abc import ABC, abstractmethod
@@ -32,9 +32,9 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
 )
 from cluster.core.owners.tally import QuorumAnswer
-from cluster.core.replication.quorum import ACK, Refusals, WriteRound
-from cluster.core.replication.shares import MixedRead, Owners
-from cluster.core.replication.verdict import WriteKind, WriteVerdict
+from cluster.core.replicator.replication.quorum import ACK, Refusals, WriteRound
+from cluster.core.replicator.replication.shares import MixedRead, Owners
+from cluster.core.replicator.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.watermarks import is_watermark

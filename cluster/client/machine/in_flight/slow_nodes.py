@@ -26,7 +26,7 @@ from cluster.client.machine.in_flight.refusals import RefusedKey
 from cluster.client.machine.links import ClientLink
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.messages.operations import FailureCode
-from cluster.core.replication.hedging import Percentile
+from cluster.core.replicator.replication.hedging import Percentile
 
 SILENT_AFTER_S: Final = 1.0
 """Seconds without any answer after which a node is asked last until it answers."""

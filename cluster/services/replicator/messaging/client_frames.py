@@ -4,7 +4,6 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from actors import Context
-from cluster.core.dispatch import Dispatcher
 from cluster.core.messages.operations import (
     ClientRequest,
     DirectMissed,
@@ -14,6 +13,7 @@ from cluster.core.messages.operations import (
     Settled,
     chain_of,
 )
+from cluster.core.replicator.dispatch import Dispatcher
 from cluster.services.messages.replicator import (
     ClientBatch,
     ClientGone,

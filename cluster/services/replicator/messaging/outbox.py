@@ -7,8 +7,13 @@ may have to wait for the disk (`held_replies`); requests never do.
 from typing import Any, Final
 
 from actors import Context
-from cluster.core.replication.context import CoordinatorContext, Effects, NodeReply, NodeRequest
-from cluster.core.requests.reply_cache import without_values
+from cluster.core.replicator.replication.context import (
+    CoordinatorContext,
+    Effects,
+    NodeReply,
+    NodeRequest,
+)
+from cluster.core.replicator.requests.reply_cache import without_values
 from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.node_context import NodeContext

@@ -4,7 +4,6 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from actors import Context
-from cluster.core.dispatch import Dispatcher
 from cluster.core.messages.operations import (
     DirectMissed,
     ReplicaReadReply,
@@ -15,7 +14,8 @@ from cluster.core.messages.paxos import (
     RegisterPromise,
 )
 from cluster.core.messages.popularity import PopularKeys
-from cluster.core.replication.context import NodeRequest
+from cluster.core.replicator.dispatch import Dispatcher
+from cluster.core.replicator.replication.context import NodeRequest
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import (
     PeerBatch,

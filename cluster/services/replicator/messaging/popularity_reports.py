@@ -10,9 +10,9 @@ from typing import Any, Final
 import attrs
 
 from actors import Context
-from cluster.core.eviction.reports import reports_for
 from cluster.core.messages.popularity import PopularKeys
-from cluster.core.replication.context import CoordinatorContext
+from cluster.core.replicator.eviction.reports import reports_for
+from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerUp

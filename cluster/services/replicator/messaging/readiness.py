@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.core.owners.voting_copies import VotingCopies
-from cluster.core.requests.coordinator import Coordinator
+from cluster.core.replicator.requests.coordinator import Coordinator
 
 
 class Readiness:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from actors import Context
-from cluster.core.requests.coordinator import Coordinator
+from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged, RingHeard
 from cluster.services.replicator.copy_recovery import CopyRecovery

@@ -6,7 +6,7 @@ from typing import Any, Final
 import attrs
 
 from actors import Context
-from cluster.core.requests.coordinator import Coordinator
+from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.messages.failure_detector import ProbeNow
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.copy_recovery import CopyRecovery

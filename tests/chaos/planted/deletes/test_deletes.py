@@ -7,7 +7,7 @@ import pytest
 from chaos.history.violation import LIVENESS, NO_RESURRECTION
 from chaos.swarm.draw import draw
 from chaos.swarm.loads.deletes import DELETES
-from cluster.core.anti_entropy import tombstone_gc
+from cluster.core.replicator.purging import tombstone_gc
 from cluster.core.storage import record as rec
 from cluster.core.storage.memory.watermarks import Watermarks
 from tests.chaos.kit.search import search_plans

@@ -9,8 +9,8 @@ from cluster.client.entry import Stamp
 from cluster.client.limiting import RateLimit
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.lock_line import LockLine
-from cluster.core.paxos import atomic, proposal
-from cluster.core.paxos.atomic import Act
+from cluster.core.replicator.paxos import atomic, proposal
+from cluster.core.replicator.paxos.atomic import Act
 from cluster.core.storage import record as rec
 from cluster.core.storage import sealing
 

@@ -4,8 +4,8 @@ from unittest.mock import patch
 
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.methods import lock_line
-from cluster.core.paxos import locks
-from cluster.core.ring.absence import AbsenceWatch
+from cluster.core.replicator.paxos import locks
+from cluster.core.ring_tenders.absence import AbsenceWatch
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable

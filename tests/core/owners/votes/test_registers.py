@@ -2,10 +2,10 @@
 
 import pytest
 
-from cluster.core.replication import context
+from cluster.core.replicator.replication import context
 from cluster.core.values import Level
 from tests.core.owners.votes.races import seen, unheard
-from tests.core.replication.coordination import Cluster
+from tests.core.replicator.replication.coordination import Cluster
 
 CHANGE = "ring n1 124; pull n4; pull n1; pull n2"
 RESTART = "kill n2; start n2"

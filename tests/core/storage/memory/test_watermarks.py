@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.messages.operations import Origin, ReplicaRead, ReplicaReadReply, ReplicaWrite
-from cluster.core.replication.quorum import ReadRound
+from cluster.core.replicator.replication.quorum import ReadRound
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.memory.evicting_table import EvictingTable
@@ -19,8 +19,8 @@ from cluster.core.storage.memory.watermarks import (
     highest_of,
     is_watermark,
 )
-from tests.core.eviction.test_evictor import LIMIT, limited, make_room
-from tests.core.replication.coordination import Cluster
+from tests.core.replicator.eviction.test_evictor import LIMIT, limited, make_room
+from tests.core.replicator.replication.coordination import Cluster
 
 KEYS = [b"key %d" % number for number in range(40)]
 NOW_MS = 1_700_000_000_000

@@ -12,8 +12,9 @@ from math import inf
 import pytest
 
 from cluster.core.messages import operations as op
-from cluster.core.paxos.atomic import Act, AtomicStep, execute_steps
+from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.storage import record as rec
+from cluster.core.values import VALUE_BYTES_MAX
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.flows import (
@@ -30,6 +31,7 @@ from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.storing import DatabaseStore
 from cluster.redis.core.ordered.transactions import Ending, Transaction
 from cluster.redis.core.ordered.tree import MissingPagesError, PageCache
+from cluster.redis.core.register_steps import KEY_COMMANDS
 from cluster.redis.ordered.turns import in_turns
 
 NODES = ("n1", "n2", "n3")
@@ -103,6 +105,8 @@ class World:
             (key,) = request.keys
             act = Act[request.kind.name]
             step = AtomicStep(None, 0, act, request.bodies[0], request.conditions[0])
+            if act is Act.COMMAND:
+                step.calls = KEY_COMMANDS.prepare(step.body, step.condition, VALUE_BYTES_MAX)
             record, ((_, result),) = execute_steps([step], self.records.get(key), stamp, WALL_MS)
             self.records[key] = record or self.records[key]
             reply = op.AtomicReply(number, [result.stamp], [result.record], [], 1, 1)

@@ -3,7 +3,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.replication.context import CoordinatorContext, Settings
+from cluster.core.replicator.replication.context import CoordinatorContext, Settings
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Unsaved

@@ -1,0 +1,351 @@
+"""The failure detector: SWIM with Lifeguard, as a state machine of messages and times.
+
+Das, Gupta, Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process Group Membership
+Protocol" (DSN 2002); Dadgar et al., "Lifeguard" (DSN 2018). In each interval one member is probed,
+in turn. If it does not answer, and other members cannot reach it either, it is suspected
+(`suspect`), and gossip spreads this to all members. Unless it refutes in time it is declared
+`dead`. Only the member itself can end either state.
+
+The differences from the papers, and the reasons:
+
+* The interval never grows, only timeouts do: a node that doubts its own health notices just as
+  quickly that all is well again. Pings are repeated within a probe.
+* The accuser probes a suspect in every interval, and some of the members that learn of the
+  suspicion probe it, too. So there is soon a confirmation or a refutation.
+* A member that others can reach and this node cannot is `unreachable` here. Other nodes are not
+  told, since it is alive. This is how a connection shows that is cut in one direction.
+* One member that is dead or has left is probed in each interval, in turn and for ever, so that a
+  network partition of any length heals. A new connection leads to a probe at once.
+* A member is suspected only if it has sent a message of this protocol in its current boot.
+* After a pause of its own, the node suspects no other member for a while.
+* A node that is pinged shortly before its own next probe begins that probe at once. So all nodes
+  come to probe at about the same moment, and an idle process wakes up once in an interval instead
+  of three times.
+
+This module does no I/O: it is told whether there is a connection, and what time it is.
+"""
+
+import random
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import attrs
+
+from cluster.core.failure_detector.lifeguard import LATE_S, PAUSE_S, OwnTime
+from cluster.core.failure_detector.members import (
+    KnownMember,
+    MemberChange,
+    Members,
+    SwimCounters,
+    SwimSettings,
+)
+from cluster.core.failure_detector.prober import Prober
+from cluster.core.failure_detector.probes import IndirectProbes
+from cluster.core.failure_detector.sending import Sender
+from cluster.core.messages.swim import (
+    Ack,
+    IndirectAck,
+    Nack,
+    Ping,
+    PingRequest,
+    StateDigest,
+    StateList,
+    SwimMessage,
+    precedence,
+)
+from cluster.core.values import BootId, NodeId
+
+SYNC_INTERVAL_S: Final = 30.0
+GOSSIP_INTERVAL_S: Final = 0.2
+EARLY: Final = 0.5
+"""Part of an interval by which the next one may begin early, if the node is awake anyway. With a
+half, one of any two nodes can follow the other; with more, they would chase each other."""
+QUIET_INTERVALS: Final = 2.0
+"""Intervals for which a node that was paused suspects no member."""
+
+LEAVE_TIMEOUT_S: Final = 0.5
+NEWS_MAX: Final = 64
+"""Most updates that a message may carry. Lists of members may carry one for each member."""
+
+
+@attrs.frozen
+class SwimOutput:
+    """The actions that follow from an event.
+
+    Attributes:
+        sends: messages, each with the member to send it to.
+        verdicts: members whose observed state has changed, in this order.
+        probe_times_s: response times of the members that have just answered, in seconds.
+        has_left: whether all members have acknowledged that this node leaves, or did not answer.
+        wake_at: when to call `wake`, on the clock whose time is passed in.
+    """
+
+    sends: Sequence[tuple[NodeId, SwimMessage]]
+    verdicts: Sequence[MemberChange]
+    probe_times_s: Sequence[float]
+    has_left: bool
+    wake_at: float
+
+
+class Swim:
+    """The failure detector of one node; see the module."""
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        boot: BootId,
+        settings: SwimSettings,
+        rng: random.Random,
+        *,
+        now: float,
+    ) -> None:
+        """Schedule the first probe at a random moment of the first interval."""
+        self.members: Final = Members(node_id, boot, settings, rng)
+        self._settings: Final = settings
+        self._sender: Final = Sender(self.members, rng)
+        self._prober: Final = Prober(self.members, self._sender, settings, rng)
+        self._indirect_probes: Final = IndirectProbes()
+        self._clock: Final = OwnTime()
+        self._next_probe = now + rng.random() * settings.probe_interval_s
+        self._next_sync = now + rng.random() * SYNC_INTERVAL_S
+        self._next_gossip = now
+        self._quiet_until = now
+        self._farewells: dict[int, float] | None = None
+        self._reactions: Final[dict[type, Callable[[KnownMember, Any, float, int], None]]] = {
+            Ping: self._on_ping,
+            Ack: self._on_ack,
+            PingRequest: self._on_request,
+            IndirectAck: self._prober.on_indirect_ack,
+            Nack: self._on_nack,
+            StateDigest: self._on_digest,
+            StateList: self._on_list,
+        }
+
+    @property
+    def counters(self) -> SwimCounters:
+        """Counts of events since the start."""
+        return self.members.counters
+
+    # ------------------------------------------------------------------ events
+
+    def begin(self, now: float) -> SwimOutput:
+        """Return when to wake up first."""
+        return self._output(self._time(now))
+
+    def introduce(self, node_id: NodeId, boot: BootId, now: float) -> SwimOutput:
+        """Add a member, in this boot or a later one."""
+        t = self._time(now)
+        self.members.introduce(node_id, boot)
+        return self._output(t)
+
+    def linked(self, node_id: NodeId, boot: BootId, now: float) -> SwimOutput:
+        """Note that there is a connection to a member in this boot, and probe the member."""
+        t = self._time(now)
+        self.members.introduce(node_id, boot)
+        member = self.members.met(node_id, boot)
+        if member is not None:
+            member.linked = True
+            if not self.members.leaving:
+                self._prober.probe(member, t)
+                self._sender.digest_to(node_id)
+        return self._output(t)
+
+    def unlinked(self, node_id: NodeId, now: float) -> SwimOutput:
+        """Note that the connection to a member is down, and probe it at once through others."""
+        t = self._time(now)
+        member = self.members.known.get(node_id)
+        if member is not None and member.linked:
+            member.linked = False
+            if not self.members.leaving:
+                self._prober.probe(member, t)
+        return self._output(t)
+
+    def forget(self, node_id: NodeId, now: float) -> SwimOutput:
+        """Remove a member."""
+        t = self._time(now)
+        self._prober.forget(node_id)
+        self.members.forget(node_id)
+        return self._output(t)
+
+    def probe_now(self, node_id: NodeId, now: float) -> SwimOutput:
+        """Probe a member, since another part of this node doubts that it answers."""
+        t = self._time(now)
+        member = self.members.known.get(node_id)
+        if member is not None and not self.members.leaving:
+            self._prober.on_request(member, t)
+        return self._output(t)
+
+    def leave(self, now: float) -> SwimOutput:
+        """Tell all members that this node leaves.
+
+        `has_left` is set once each of them has acknowledged it or timed out.
+        """
+        t = self._time(now)
+        if self._farewells is None:
+            self.members.leave()
+            self._farewells = {}
+            for member in self.members.known.values():
+                if member.linked and not member.gone:
+                    seq = self._sender.next_seq()
+                    self._farewells[seq] = t + LEAVE_TIMEOUT_S
+                    self._sender.ping(member, seq)
+        return self._output(t)
+
+    def wake(self, now: float) -> SwimOutput:
+        """Do what is due at the time that the last output named."""
+        t = self._time(now)
+        for indirect in self._indirect_probes.due_nacks(t):
+            self._sender.send(indirect.requester, Nack(indirect.their_seq))
+        if self._farewells is not None:
+            self._farewells = {seq: at for seq, at in self._farewells.items() if at > t}
+        else:
+            self._run(t)
+        return self._output(t)
+
+    def on_message(
+        self, sender: NodeId, boot: BootId, message: Any, now: float, wall_ms: int
+    ) -> SwimOutput:
+        """Process a message from a member.
+
+        Args:
+            sender: the member, from the handshake of its connection.
+            boot: its boot, from the same handshake.
+            message: a `SwimMessage` whose fields have the right types.
+            now: the time in seconds.
+            wall_ms: the wall clock, against which boots are judged.
+        """
+        t = self._time(now)
+        self.counters.messages_received += 1
+        news = getattr(message, "news", ())
+        if len(news) > NEWS_MAX:
+            self.counters.news_refused += 1
+            return self._output(t)
+        member = self.members.met(sender, boot, getattr(message, "counter", None))
+        if member is not None:
+            for each in news:
+                self.members.hear(each, sender, t, wall_ms)
+            react = self._reactions.get(type(message))
+            if react is not None:
+                react(member, message, t, wall_ms)
+            if not self.members.leaving:
+                self._prober.probe_suspects(t)
+        return self._output(t)
+
+    # ------------------------------------------------------------------ messages
+
+    def _on_ping(self, sender: KnownMember, ping: Ping, t: float, _wall_ms: int) -> None:
+        news = self._sender.news_for(sender)
+        self._sender.send(sender.node_id, Ack(ping.seq, self.members.counter, news))
+        early_s = EARLY * self._settings.probe_interval_s
+        if t >= self._next_probe - early_s and not self.members.leaving:
+            self._begin_interval(t)
+
+    def _on_ack(self, member: KnownMember, ack: Ack, t: float, _wall_ms: int) -> None:
+        if self._farewells is not None:
+            self._farewells.pop(ack.seq, None)
+            return
+        indirect = self._indirect_probes.done(ack.seq, member.node_id)
+        if indirect is None:
+            self._prober.on_ack(member, ack, t)
+        else:
+            word = IndirectAck(indirect.their_seq, member.node_id, member.boot, ack.counter)
+            self._sender.send(indirect.requester, word)
+
+    def _on_request(
+        self, requester: KnownMember, request: PingRequest, t: float, _wall_ms: int
+    ) -> None:
+        target = self.members.known.get(request.target)
+        if target is None or not target.linked:
+            self._sender.send(requester.node_id, Nack(request.seq))
+            return
+        seq = self._sender.next_seq()
+        who, timeout_s = requester.node_id, self._settings.probe_timeout_s
+        if self._indirect_probes.take(seq, who, request.seq, request.target, t, timeout_s):
+            self._sender.ping(target, seq)
+        else:
+            self.counters.news_refused += 1
+
+    def _on_nack(self, helper: KnownMember, nack: Nack, _t: float, _wall_ms: int) -> None:
+        self._prober.on_nack(helper, nack.seq)
+
+    def _on_digest(
+        self, sender: KnownMember, message: StateDigest, _t: float, _wall_ms: int
+    ) -> None:
+        if message.digest != self.members.digest():
+            states = StateList(self.members.all_news(), answer=True)
+            self._sender.send(sender.node_id, states)
+
+    def _on_list(self, sender: KnownMember, message: StateList, t: float, wall_ms: int) -> None:
+        if len(message.members) > self._settings.members_max + 1:
+            self.counters.news_refused += 1
+            return
+        theirs = {}
+        for news in message.members:
+            theirs[news.node_id] = precedence(news)
+            self.members.hear(news, sender.node_id, t, wall_ms)
+        if message.answer:
+            lacking = [
+                news
+                for news in self.members.all_news()
+                if news.node_id not in theirs or precedence(news) > theirs[news.node_id]
+            ]
+            if lacking:
+                self._sender.send(sender.node_id, StateList(lacking, answer=False))
+
+    # ------------------------------------------------------------------ time
+
+    def _time(self, now: float) -> float:
+        """Return the time on the node's own clock; if the node is late, adjust its health score."""
+        t, late_s = self._clock.read(now)
+        if late_s >= LATE_S:
+            self.members.health.worsen()
+        if late_s >= PAUSE_S:
+            self._quiet_until = t + QUIET_INTERVALS * self._settings.probe_interval_s
+        return t
+
+    def _run(self, t: float) -> None:
+        members = self.members
+        quiet = t < self._quiet_until
+        self._prober.run(t, quiet=quiet)
+        if t >= self._next_probe:
+            self._begin_interval(t)
+        if not quiet:
+            for member in [each for each in members.suspects.values() if _ends_at(each) <= t]:
+                members.declare_dead(member, t)
+        if members.gossip_queue and t >= self._next_gossip:
+            self._next_gossip = t + GOSSIP_INTERVAL_S
+            self._sender.gossip()
+
+    def _begin_interval(self, t: float) -> None:
+        """Probe the members that are due, and now and then compare views with a random member."""
+        self._next_probe = t + self._settings.probe_interval_s
+        self._prober.begin_interval(t)
+        if t >= self._next_sync:
+            self._next_sync = t + SYNC_INTERVAL_S
+            for node in self._sender.others(1):
+                self._sender.digest_to(node)
+
+    def _wake_at(self, t: float) -> float:
+        if self._farewells is not None:
+            return min((*self._farewells.values(), t + SYNC_INTERVAL_S))
+        times = [self._next_probe]
+        if self.members.gossip_queue:
+            times.append(self._next_gossip)
+        times += [
+            due for due in (self._prober.wake_at, self._indirect_probes.wake_at) if due is not None
+        ]
+        times += [max(_ends_at(each), self._quiet_until) for each in self.members.suspects.values()]
+        return min(times)
+
+    def _output(self, t: float) -> SwimOutput:
+        wake_at = self._clock.sleep_until(self._wake_at(t))
+        verdicts, self.members.verdicts = tuple(self.members.verdicts.values()), {}
+        times, self._prober.times_s = self._prober.times_s, []
+        has_left = self._farewells is not None and not self._farewells
+        return SwimOutput(self._sender.take(), verdicts, times, has_left, wake_at)
+
+
+def _ends_at(member: KnownMember) -> float:
+    """Return when a suspect is declared dead unless it refutes."""
+    assert member.suspicion is not None, "every suspect has one"
+    return member.suspicion.ends_at

@@ -1,0 +1,400 @@
+"""The failure detector's view of the members, and the rules by which it accepts updates.
+
+There is one `KnownMember` for each member. It holds the update with the highest precedence
+(`swim.precedence`), and what this node has observed itself: whether there is a connection to the
+member, and whether the member has answered.
+
+**Which updates are believed.** A member's own updates hold, whatever others have said about it.
+Updates from others must be plausible: about a member that was introduced, in a boot that has begun
+by this node's wall clock, with a refutation count near the known one (each refutation raises it by
+one). All others are refused and counted. So are a later boot of a member that has just answered in
+its known boot, and a suspicion raised by an unknown member or by the suspect itself. If this node
+itself is accused, it refutes: it says that it is alive, with a refutation count above that of the
+accusation. No other node ever raises that count.
+
+**Nothing is forgotten.** A dead member stays known, together with the update that declared it dead,
+so that older updates about it never count again. Only the member itself can end that state, by a
+higher refutation count or a later boot.
+
+This module sends nothing. Updates to spread go to `Rumours`, and changes that other parts of this
+node must know go to `verdicts`.
+"""
+
+import enum
+import random
+from typing import Final
+
+import attrs
+import xxhash
+
+from cluster.core.failure_detector.dissemination import GossipQueue
+from cluster.core.failure_detector.lifeguard import LocalHealth, Suspicion, shortest_suspicion_s
+from cluster.core.membership.peer_directory import BOOT_SLACK_MS
+from cluster.core.messages.swim import COUNTER_MAX, MemberState, SwimUpdate, precedence
+from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.values import COUNTER_BITS, BootId, NodeId
+
+COUNTER_LEAP_MAX: Final = 1_000
+"""How far a second-hand refutation count may be above the one that this node knows."""
+
+
+class ObservedState(enum.StrEnum):
+    """A member as this node sees it."""
+
+    ALIVE = "alive"
+    UNREACHABLE = "unreachable"
+    """Other nodes report that it is alive, but it does not answer this node."""
+    SUSPECT = "suspect"
+    DEAD = "dead"
+    LEFT = "left"
+
+
+_OBSERVED_STATES: Final = {
+    MemberState.ALIVE: ObservedState.ALIVE,
+    MemberState.SUSPECT: ObservedState.SUSPECT,
+    MemberState.DEAD: ObservedState.DEAD,
+    MemberState.LEFT: ObservedState.LEFT,
+}
+
+
+@attrs.frozen
+class MemberChange:
+    """How this node sees a member in one of its boots."""
+
+    node_id: NodeId
+    boot: BootId
+    counter: int
+    observed_state: ObservedState
+
+
+@attrs.frozen(kw_only=True)
+class SwimSettings:
+    """Times and limits of the failure detector.
+
+    Attributes:
+        probe_interval_s: pause between two probes. Each member is probed once in as many intervals
+            as there are members.
+        probe_timeout_s: how long a member may take to answer before other members are asked to
+            probe it. After twice this time it is suspected.
+        sample: number of random members to probe in each interval; 0 probes one, in turn.
+        members_max: most members that are remembered.
+        clock_offset_max_ms: how far the clocks of other nodes may be ahead.
+    """
+
+    probe_interval_s: float = 1.0
+    probe_timeout_s: float = 0.5
+    sample: int = 0
+    members_max: int = MEMBERS_MAX
+    clock_offset_max_ms: int = 500
+
+
+@attrs.define
+class SwimCounters:
+    """Counts of events since the start."""
+
+    probes_answered: int = 0
+    probes_failed: int = 0
+    probes_void: int = 0
+    """Probes without a verdict: this node itself had been paused, or the member has refuted or
+    restarted meanwhile."""
+    probes_indirect: int = 0
+    """Failed probes of members that another node could still reach."""
+    suspicions: int = 0
+    """Suspicions raised by this node."""
+    refutations: int = 0
+    messages_sent: int = 0
+    messages_received: int = 0
+    bytes_sent: int = 0
+    news_refused: int = 0
+    """Implausible updates, messages that are too long, and members and indirect probes beyond the
+    limits."""
+    news_unknown: int = 0
+    """Updates about members that have not been introduced yet."""
+
+
+@attrs.define
+class KnownMember:
+    """One member. Its state holds for one boot and refutation count (`boot`, `counter`)."""
+
+    node_id: NodeId
+    boot: BootId
+    counter: int = 0
+    state: MemberState = MemberState.ALIVE
+    suspicion: Suspicion | None = None
+    linked: bool = False
+    """Whether there is a connection to send by."""
+    answers: bool = True
+    """Whether it answered this node's last probe. If not, other nodes may still reach it."""
+    proven: BootId = 0
+    """The latest boot in which this node has met it, by handshake or message."""
+    spoken: BootId = 0
+    """The latest boot in which this node has received a message of this protocol from it."""
+    told: tuple[BootId, ObservedState] | None = None
+
+    @property
+    def gone(self) -> bool:
+        """Whether it is dead or has left."""
+        return self.state >= MemberState.DEAD
+
+    @property
+    def in_touch(self) -> bool:
+        """Whether this node has itself observed that the member is alive in this boot."""
+        return self.linked and self.answers and self.spoken == self.boot and not self.gone
+
+    @property
+    def observed_state(self) -> ObservedState:
+        """How this node sees the member."""
+        if self.state is MemberState.ALIVE and not self.answers:
+            return ObservedState.UNREACHABLE
+        return _OBSERVED_STATES[self.state]
+
+    def news(self) -> SwimUpdate:
+        """Return the current update about the member."""
+        by = ""
+        if self.state is MemberState.SUSPECT and self.suspicion is not None:
+            by = next(reversed(self.suspicion.accusers), "")
+        return SwimUpdate(self.node_id, self.boot, self.counter, self.state, by)
+
+
+class Members:
+    """All members that one node knows, except itself; see the module."""
+
+    def __init__(
+        self, node_id: NodeId, boot: BootId, settings: SwimSettings, rng: random.Random
+    ) -> None:
+        self.node_id: Final = node_id
+        self.boot: Final = boot
+        self.settings: Final = settings
+        self._rng: Final = rng
+        self.counter = 0
+        self.leaving = False
+        self.known: dict[NodeId, KnownMember] = {}
+        self.order: list[NodeId] = []
+        """All members, each inserted at a random place: the order in which they are probed."""
+        self.suspects: dict[NodeId, KnownMember] = {}
+        self.gone: dict[NodeId, KnownMember] = {}
+        """Members that are dead or have left."""
+        self.gossip_queue: Final = GossipQueue()
+        self.health: Final = LocalHealth()
+        self.counters: Final = SwimCounters()
+        self._digest = 0
+        self._digest_of = -1
+        self.version = 0
+        """Rises with every change that could alter the digest."""
+        self.verdicts: dict[NodeId, MemberChange] = {}
+        """By member that is seen differently than before: its latest state, to be reported
+        next."""
+        self.accused: list[NodeId] = []
+        """Members that other nodes have just accused. This node may want to probe them itself."""
+
+    @property
+    def count(self) -> int:
+        """Members that are neither dead nor have left, this node included."""
+        return len(self.known) - len(self.gone) + 1
+
+    def own_news(self) -> SwimUpdate:
+        """Return the update that this node sends about itself."""
+        state = MemberState.LEFT if self.leaving else MemberState.ALIVE
+        return SwimUpdate(self.node_id, self.boot, self.counter, state)
+
+    def all_news(self) -> list[SwimUpdate]:
+        """Return the updates about all members, this node included, sorted by id."""
+        known = [self.known[node].news() for node in sorted(self.known)]
+        return [self.own_news(), *known]
+
+    def digest(self) -> int:
+        """Return a hash of this node's view, equal on nodes that agree; accusers are left out."""
+        if self._digest_of != self.version:
+            rows = sorted((n.node_id, *map(int, precedence(n))) for n in self.all_news())
+            self._digest = xxhash.xxh3_64_intdigest(repr(rows).encode())
+            self._digest_of = self.version
+        return self._digest
+
+    def leave(self) -> None:
+        """Mark this node as left in the updates that it sends about itself."""
+        self.leaving = True
+        self.version += 1
+
+    # ------------------------------------------------------------------ first hand
+
+    def introduce(self, node_id: NodeId, boot: BootId) -> KnownMember | None:
+        """Add a member, or note that it has a later boot.
+
+        Returns:
+            The member; None if it is this node itself, or if too many members are known already.
+        """
+        if node_id == self.node_id:
+            return None
+        member = self.known.get(node_id)
+        if member is None:
+            if len(self.known) >= self.settings.members_max:
+                self.counters.news_refused += 1
+                return None
+            member = self.known[node_id] = KnownMember(node_id, boot)
+            self.order.insert(self._rng.randint(0, len(self.order)), node_id)
+            self.version += 1
+        elif boot > member.boot:
+            self._set(member, boot, 0, MemberState.ALIVE)
+        return member
+
+    def met(self, node_id: NodeId, boot: BootId, counter: int | None = None) -> KnownMember | None:
+        """Note the boot, and perhaps the refutation count, that a member itself has sent.
+
+        Args:
+            node_id: the member.
+            boot: its boot, from the handshake of its connection.
+            counter: refutation count in its message; None if there was only a handshake.
+
+        Returns:
+            The member; None if it is not known, its boot has ended, or its refutation count is
+            invalid.
+        """
+        member = self.known.get(node_id)
+        if member is None or boot < member.proven:
+            return None
+        member.proven = boot
+        if counter is not None and counter > COUNTER_MAX:
+            self.counters.news_refused += 1
+            return None
+        if counter is not None:
+            member.spoken = boot
+        if boot != member.boot:
+            # If its boot is later than the known one, the member has restarted. If it is earlier,
+            # other nodes named a later boot that this node has never met, and that was not true.
+            self._set(member, boot, counter or 0, MemberState.ALIVE)
+        elif counter is not None and counter > member.counter:
+            self._set(member, boot, counter, MemberState.ALIVE)
+        return member
+
+    def answered(self, member: KnownMember) -> None:
+        """Note that a member has answered a probe of this node."""
+        member.answers = True
+        self._tell(member)
+
+    def unanswered(self, member: KnownMember) -> None:
+        """Note that a member did not answer this node, though other nodes can reach it."""
+        member.answers = False
+        self._tell(member)
+
+    def declare_suspect(self, member: KnownMember, now: float) -> None:
+        """Suspect a member that neither this node nor its helpers could reach."""
+        member.answers = False
+        if member.gone:
+            return
+        self.counters.suspicions += 1
+        accusation = attrs.evolve(member.news(), state=MemberState.SUSPECT, by=self.node_id)
+        if member.state is MemberState.SUSPECT:
+            self._confirm(member, accusation)
+        else:
+            self._apply(member, accusation, now)
+
+    def declare_dead(self, member: KnownMember, now: float) -> None:
+        """Declare a suspect dead, since its time to refute has passed."""
+        self._apply(member, attrs.evolve(member.news(), state=MemberState.DEAD, by=""), now)
+
+    def forget(self, node_id: NodeId) -> None:
+        """Remove a member that owned nothing and will not be back."""
+        if self.known.pop(node_id, None) is not None:
+            self.order.remove(node_id)
+            self.suspects.pop(node_id, None)
+            self.gone.pop(node_id, None)
+            self.verdicts.pop(node_id, None)
+            self.accused = [each for each in self.accused if each != node_id]
+            self.version += 1
+
+    # ------------------------------------------------------------------ hearsay
+
+    def hear(self, news: SwimUpdate, sender: NodeId, now: float, wall_ms: int) -> None:
+        """Apply an update about a member that `sender` passed on, if it is plausible and newer."""
+        if news.node_id == self.node_id:
+            self._hear_of_myself(news)
+            return
+        member = self.known.get(news.node_id)
+        if member is None:
+            self.counters.news_unknown += 1
+            return
+        if not self._credible(news, member, sender, wall_ms):
+            self.counters.news_refused += 1
+            return
+        if news.state is MemberState.SUSPECT and not news.by:
+            news = attrs.evolve(news, by=sender)
+        if precedence(news) > precedence(member.news()):
+            self._apply(member, news, now)
+            if news.state is MemberState.SUSPECT:
+                self.accused.append(member.node_id)
+        elif precedence(news) == precedence(member.news()):
+            self._confirm(member, news)
+
+    def _credible(
+        self, news: SwimUpdate, member: KnownMember, sender: NodeId, wall_ms: int
+    ) -> bool:
+        ahead_ms = (news.boot >> COUNTER_BITS) - wall_ms
+        if ahead_ms > self.settings.clock_offset_max_ms + BOOT_SLACK_MS:
+            return False
+        if news.boot > member.boot and member.in_touch:
+            return False  # this node is in touch with the known boot, and will notice its end
+        known = member.counter if news.boot == member.boot else 0
+        if news.counter > COUNTER_MAX:
+            return False
+        if sender != news.node_id and news.counter > known + COUNTER_LEAP_MAX:
+            return False
+        return not news.by or (news.by != news.node_id and self._is_member(news.by))
+
+    def _is_member(self, node_id: NodeId) -> bool:
+        return node_id == self.node_id or node_id in self.known
+
+    def _hear_of_myself(self, news: SwimUpdate) -> None:
+        if news.boot > self.boot or news.counter >= COUNTER_MAX:
+            self.counters.news_refused += 1  # a boot or count that this node never had
+            return
+        if news.boot < self.boot or news.counter < self.counter or self.leaving:
+            return
+        if news.counter > self.counter:
+            self.counters.news_refused += 1  # only this node raises it, but it must outrank this
+            self.counter = news.counter
+        if news.state is not MemberState.ALIVE:
+            self._refute()
+
+    def _refute(self) -> None:
+        self.counter += 1
+        self.counters.refutations += 1
+        self.version += 1
+        self.health.worsen()
+        self.gossip_queue.add(self.own_news())
+
+    # ------------------------------------------------------------------ what holds
+
+    def _apply(self, member: KnownMember, news: SwimUpdate, now: float) -> None:
+        self._set(member, news.boot, news.counter, news.state)
+        if news.state is MemberState.SUSPECT:
+            shortest_s = shortest_suspicion_s(self.count, self.settings.probe_interval_s)
+            member.suspicion = Suspicion(now, shortest_s, self.count, {news.by: None})
+            self.suspects[member.node_id] = member
+        self.gossip_queue.add(member.news())
+
+    def _confirm(self, member: KnownMember, news: SwimUpdate) -> None:
+        suspicion = member.suspicion
+        if suspicion is not None and suspicion.confirm(news.by):
+            self.gossip_queue.add(member.news())
+
+    def _set(self, member: KnownMember, boot: BootId, counter: int, state: MemberState) -> None:
+        if boot != member.boot:
+            member.answers = True
+        member.boot, member.counter, member.state = boot, counter, state
+        member.suspicion = None
+        self.suspects.pop(member.node_id, None)
+        if member.gone:
+            self.gone[member.node_id] = member
+        else:
+            self.gone.pop(member.node_id, None)
+        self.version += 1
+        if state is MemberState.ALIVE:
+            self.gossip_queue.add(member.news())
+        self._tell(member)
+
+    def _tell(self, member: KnownMember) -> None:
+        standing = member.observed_state
+        if member.told != (member.boot, standing):
+            member.told = (member.boot, standing)
+            verdict = MemberChange(member.node_id, member.boot, member.counter, standing)
+            self.verdicts[member.node_id] = verdict

@@ -1,0 +1,217 @@
+"""Chooses the members that a failure detector probes, and judges the outcome.
+
+In each interval these are probed: the next member in turn, some of those that did not answer the
+last time, and one that is dead or has left. `probes` describes how a probe runs, and `members` what
+follows from a suspicion.
+"""
+
+import random
+from typing import Final
+
+from cluster.core.failure_detector.members import KnownMember, Members, SwimSettings
+from cluster.core.failure_detector.probes import MemberProbe, Probes
+from cluster.core.failure_detector.sending import Sender
+from cluster.core.messages.swim import Ack, IndirectAck, MemberState, PingRequest, SwimUpdate
+from cluster.core.values import NodeId
+
+HELPERS: Final = 3
+
+WATCHED_MAX: Final = 3
+"""Members that did not answer and are probed again in each interval, besides the one in turn."""
+
+LOOKERS: Final = 8
+"""About how many of the nodes that learn of a suspicion probe the suspect themselves."""
+
+REPROBE_AFTER_S: Final = 0.2
+"""A member that answered within this time is not probed again on request."""
+
+
+class Prober:
+    """The probes of one node. Times are on its own clock."""
+
+    def __init__(
+        self, members: Members, sender: Sender, settings: SwimSettings, rng: random.Random
+    ) -> None:
+        self._members: Final = members
+        self._sender: Final = sender
+        self._settings: Final = settings
+        self._rng: Final = rng
+        self._probes: Final = Probes()
+        self._answered_at: dict[NodeId, float] = {}
+        self._turn = 0
+        self._turn_gone = 0
+        self._turn_watched = 0
+        self.times_s: list[float] = []
+        """How long members took to answer, since this list was last taken."""
+
+    @property
+    def wake_at(self) -> float | None:
+        """When a probe next needs attention; None if none is under way."""
+        return self._probes.wake_at
+
+    # ------------------------------------------------------------------ whom
+
+    def begin_interval(self, t: float) -> None:
+        """Probe the members that are due in this interval."""
+        for member in [*self._regular(), *self._watched(), *self._next_dead()]:
+            self.probe(member, t)
+
+    def _regular(self) -> list[KnownMember]:
+        """Pick the next member in turn, or some at random if `sample` is set."""
+        known, order = self._members.known, self._members.order
+        if self._settings.sample:
+            there = [node for node in order if not known[node].gone]
+            picked = self._rng.sample(there, min(self._settings.sample, len(there)))
+            return [known[node] for node in picked]
+        for _ in order:
+            self._turn = (self._turn + 1) % len(order)
+            member = known[order[self._turn]]
+            if not member.gone and self._probes.of(member.node_id) is None:
+                return [member]
+        return []
+
+    def _watched(self) -> list[KnownMember]:
+        silent = [
+            each
+            for each in self._members.known.values()
+            if not (each.answers or each.gone) and self._probes.of(each.node_id) is None
+        ]
+        if len(silent) > WATCHED_MAX:
+            self._turn_watched += WATCHED_MAX
+            begin = self._turn_watched % len(silent)
+            silent = [*silent[begin:], *silent[:begin]][:WATCHED_MAX]
+        return silent
+
+    def _next_dead(self) -> list[KnownMember]:
+        """Pick one connected member that is dead or has left, in turn.
+
+        Such members are probed for ever, in case they are alive after all. Without a connection
+        that would be pointless.
+        """
+        dead = [each for each in self._members.gone.values() if each.linked]
+        if not dead:
+            return []
+        self._turn_gone += 1
+        return [dead[self._turn_gone % len(dead)]]
+
+    def on_request(self, member: KnownMember, t: float) -> None:
+        """Probe a member now, unless it has answered within `REPROBE_AFTER_S`."""
+        if t - self._answered_at.get(member.node_id, -REPROBE_AFTER_S) >= REPROBE_AFTER_S:
+            self.probe(member, t)
+
+    def forget(self, node_id: NodeId) -> None:
+        """Drop all state about a member that was removed."""
+        self._answered_at.pop(node_id, None)
+        under_way = self._probes.of(node_id)
+        if under_way is not None:
+            self._probes.end(under_way)
+
+    def probe_suspects(self, t: float) -> None:
+        """Probe some members that other nodes have just accused, chosen at random."""
+        accused, self._members.accused = self._members.accused, []
+        for node in accused:
+            if self._rng.random() * self._members.count < LOOKERS:
+                self.probe(self._members.known[node], t)
+
+    def probe(self, member: KnownMember, t: float) -> None:
+        """Begin a probe, unless one of the member's current boot is under way."""
+        under_way = self._probes.of(member.node_id)
+        if under_way is not None and under_way.boot != member.boot:
+            self._probes.end(under_way)
+        elif under_way is not None:
+            return
+        if member.gone and not member.linked:
+            return
+        timeout_s = self._settings.probe_timeout_s * self._members.health.timeout_factor
+        seq = self._sender.next_seq()
+        probe = self._probes.begin(seq, member.node_id, member.boot, t, timeout_s)
+        probe.counter = member.counter
+        if not member.linked:
+            probe.ask_at = t
+        self._continue(probe, t)
+
+    # ------------------------------------------------------------------ a probe
+
+    def run(self, t: float, *, quiet: bool) -> None:
+        """Continue or end the probes that are due.
+
+        Args:
+            t: the time on this node's own clock.
+            quiet: whether to ignore failures, since this node itself may be the cause.
+        """
+        for probe in self._probes.due(t):
+            if probe.ends_at <= t:
+                self._probes.end(probe)
+                self._judge(probe, t, quiet=quiet)
+            else:
+                self._continue(probe, t)
+
+    def _continue(self, probe: MemberProbe, t: float) -> None:
+        member = self._members.known[probe.target]
+        if probe.next_ping <= t:
+            probe.pinged(t)
+            if member.linked:
+                self._sender.ping(member, probe.seq)
+        if not probe.asked and probe.ask_at <= t:
+            probe.asked = True
+            if not member.gone:
+                self._ask_others(probe, member)
+
+    def _ask_others(self, probe: MemberProbe, member: KnownMember) -> None:
+        for node in self._sender.others(HELPERS, member.node_id):
+            probe.helpers[node] = False
+            news = self._sender.news_for(self._members.known[node])
+            request = PingRequest(probe.seq, member.node_id, self._members.counter, news)
+            self._sender.send(node, request)
+
+    def _judge(self, probe: MemberProbe, t: float, *, quiet: bool) -> None:
+        """Decide whether the member, this node or the connection caused a probe to fail."""
+        members = self._members
+        member = members.known[probe.target]
+        if quiet or member.boot != probe.boot:
+            members.counters.probes_void += 1
+            return
+        if member.counter > probe.counter:  # it has refuted, so it is alive: probe it again
+            members.counters.probes_void += 1
+            self.probe(member, t)
+            return
+        members.counters.probes_failed += 1
+        if not all(probe.helpers.values()):
+            members.health.worsen()
+        if probe.seen_by_others:
+            members.counters.probes_indirect += 1
+            members.unanswered(member)
+        elif member.spoken == member.boot:
+            members.declare_suspect(member, t)
+
+    # ------------------------------------------------------------------ answers
+
+    def on_ack(self, member: KnownMember, ack: Ack, t: float) -> None:
+        """End the probe that a member has answered. Late and repeated answers have no effect."""
+        probe = self._probes.get(ack.seq)
+        if probe is None or probe.target != member.node_id:
+            return
+        self._probes.end(probe)
+        self._answered_at[member.node_id] = t
+        self.times_s.append(t - probe.began)
+        self._members.counters.probes_answered += 1
+        self._members.health.improve()
+        self._members.answered(member)
+
+    def on_indirect_ack(
+        self, helper: KnownMember, ack: IndirectAck, t: float, wall_ms: int
+    ) -> None:
+        """Note that a helper reached the member: it is alive, but may not hear this node."""
+        probe = self._probes.get(ack.seq)
+        if probe is None or probe.target != ack.target or helper.node_id not in probe.helpers:
+            return
+        probe.helpers[helper.node_id] = True
+        probe.seen_by_others = True
+        news = SwimUpdate(ack.target, ack.boot, ack.target_counter, MemberState.ALIVE)
+        self._members.hear(news, helper.node_id, t, wall_ms)
+
+    def on_nack(self, helper: KnownMember, seq: int) -> None:
+        """Note that a helper has no answer either, but does receive this node's messages."""
+        probe = self._probes.get(seq)
+        if probe is not None and helper.node_id in probe.helpers:
+            probe.helpers[helper.node_id] = True

@@ -1,0 +1,1 @@
+"""The rules of the hint queue: the writes that a peer misses are kept, and replayed."""

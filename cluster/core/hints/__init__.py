@@ -1,1 +1,0 @@
-"""Hints: the writes that a peer misses while it is unreachable, kept and replayed."""

@@ -1,0 +1,227 @@
+"""The exchange of requests and pages with one source, as the pulling node sees it.
+
+    NoRequest --ask--> AwaitingPage --accept--> MergingPage --finish--> NoRequest
+
+A refusal, or a page that cannot be merged, leads back to `NoRequest` with a pause (`fail`). If the
+source does not answer, the same request is sent again, with growing pauses and for shorter pages.
+"""
+
+from collections.abc import Container
+from enum import Enum, auto
+from itertools import islice
+from typing import Final
+
+import attrs
+
+from cluster.core.backoff import ExponentialBackoff
+from cluster.core.messages.transfer import TransferRead, TransferReply
+from cluster.core.rebalancer.source_queue import SourceQueue
+from cluster.core.values import BootId
+
+ASKED_MAX: Final = 256
+"""Most partitions named in one request. If all of them are the same here, one page completes
+them."""
+
+ASKED_MIN: Final = 4
+"""Partitions named after a page that completed none. Looking up the digests of each costs both ends
+as much as some records do."""
+
+SILENT_FAILURES: Final = 2
+"""Failures in a row from which a source no longer keeps other sources waiting."""
+
+PAGE_BYTES_MIN: Final = 4096
+"""Size below which resends do not shorten a page."""
+
+SILENT: Final = ExponentialBackoff(0.5, 4.0)
+GREETING: Final = ExponentialBackoff(0.05, 4.0)
+REFUSED: Final = ExponentialBackoff(0.02, 1.0)
+"""Pauses before a source is asked again: if it did not answer, if it has never answered (it may
+have no connection back yet), or if it refused."""
+
+
+class _Contact(Enum):
+    DOWN = auto()
+    """The source is unreachable."""
+    UNPROVEN = auto()
+    """The source has become reachable, and has not answered since."""
+    PROVEN = auto()
+    """The source is reachable, and has answered."""
+
+
+@attrs.frozen
+class NoRequest:
+    """No request is open."""
+
+
+@attrs.frozen
+class AwaitingPage:
+    """A request waits for its answer. It was first sent at `asked_at`."""
+
+    request: TransferRead
+    asked_at: float
+
+
+@attrs.frozen
+class MergingPage:
+    """The page for a request has arrived, and is being merged into the local table."""
+
+    request: TransferRead
+    asked_at: float
+    page: TransferReply
+
+
+class RemoteSource:
+    """Another owner from which this node pulls. Times are seconds on this node's clock.
+
+    Attributes:
+        boot: its latest known boot.
+        queue: the partitions that it still has to send.
+        state: how far the current request has got. Only a reachable source is `AwaitingPage`.
+        due_at: when to send the next request, or to resend the open one.
+        bytes_max: most bytes of its next page.
+        partitions_max: most partitions to name in the next request.
+    """
+
+    def __init__(self, page_bytes: int) -> None:
+        self._page_bytes: Final = page_bytes
+        self.boot: BootId = 0
+        self.queue = SourceQueue()
+        self.state: NoRequest | AwaitingPage | MergingPage = NoRequest()
+        self.due_at = 0.0
+        self.bytes_max = page_bytes
+        self.partitions_max = ASKED_MAX
+        self._contact = _Contact.DOWN
+        self._failures = 0
+        """How many requests in a row were unanswered or of no use."""
+        self._new_per_page = 0
+        """How many partitions that are new to this node its next page will probably cover."""
+
+    @property
+    def is_up(self) -> bool:
+        """Whether the source is reachable."""
+        return self._contact is not _Contact.DOWN
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a page is probably under way or being merged. A silent source is not busy."""
+        return not isinstance(self.state, NoRequest) and self._failures < SILENT_FAILURES
+
+    def about_to_send(self, here: Container[int]) -> list[int]:
+        """Return the partitions whose records will probably come from this source next.
+
+        Args:
+            here: the partitions that this node has already, of which little will be sent.
+        """
+        if self._failures or self._contact is _Contact.DOWN:
+            return []  # it may never go on, so no other source should leave anything to it
+        cursor = self.queue.resume_at
+        partitions = [] if cursor is None else [cursor.partition]
+        if not isinstance(self.state, NoRequest):
+            new = (each for each in self.state.request.partitions if each not in here)
+            partitions.extend(islice(new, self._new_per_page))
+        return partitions
+
+    # ------------------------------------------------------------------ changes from outside
+
+    def start_over(self) -> None:
+        """Drop the queue, the open request and any pause, since no earlier page counts."""
+        self.queue = SourceQueue()
+        self.state = NoRequest()
+        self.due_at = 0.0
+        self._failures = 0
+
+    def on_up(self, now: float) -> None:
+        """Note a new connection, on which the source may be asked at once."""
+        self._contact = _Contact.UNPROVEN
+        self._failures = 0
+        self.due_at = now
+        self._drop_unanswered()
+
+    def on_down(self) -> None:
+        """Note that the source is unreachable."""
+        self._contact = _Contact.DOWN
+        self._drop_unanswered()
+
+    def _drop_unanswered(self) -> None:
+        """Give up a request whose connection is gone. A page that has arrived is still merged."""
+        if isinstance(self.state, AwaitingPage):
+            self.state = NoRequest()
+
+    def on_restart(self, boot: BootId) -> None:
+        """Note a newer boot, which cannot continue a partition that an older one has begun."""
+        assert boot > self.boot, "the boots of a node only rise"
+        self.boot = boot
+        self.queue.drop_cursor()
+
+    # ------------------------------------------------------------------ one request
+
+    def rest_until(self, due_at: float) -> None:
+        """Drop the open request, if there is one, and allow the next one at this time."""
+        self.state = NoRequest()
+        self.due_at = due_at
+
+    def ask(self, request: TransferRead, now: float) -> None:
+        """Note that a new request is sent now."""
+        assert isinstance(self.state, NoRequest), "a source has one request at a time"
+        assert request.partitions, "a source is asked only if it has something to send"
+        self.state = AwaitingPage(request, now)
+        self._plan_resend(now)
+
+    def resend(self, now: float) -> TransferRead:
+        """Count the open request as unanswered, and return it to be sent again."""
+        assert isinstance(self.state, AwaitingPage), "only an unanswered request is sent again"
+        self._failures += 1
+        if self._contact is _Contact.PROVEN:
+            # The connection has worked, so the page may be too long for it.
+            self.bytes_max = max(PAGE_BYTES_MIN, self.bytes_max // 2)
+        request = attrs.evolve(self.state.request, bytes_max=self.bytes_max)
+        self.state = AwaitingPage(request, self.state.asked_at)
+        self._plan_resend(now)
+        return request
+
+    def _plan_resend(self, now: float) -> None:
+        assert self.is_up, "only a reachable source is asked"
+        backoff = SILENT if self._contact is _Contact.PROVEN else GREETING
+        self.due_at = now + backoff.pause_s(self._failures)
+
+    def match_reply(self, reply: TransferReply) -> TransferRead | None:
+        """Return the open request that a reply answers, and note that the source does answer.
+
+        Returns:
+            None for a reply that is late, a duplicate, or from a boot that is over.
+        """
+        if not isinstance(self.state, AwaitingPage):
+            return None
+        if reply.request_id != self.state.request.request_id or reply.boot < self.boot:
+            return None
+        assert self.is_up, "the request of an unreachable source was dropped"
+        self._contact = _Contact.PROVEN
+        return self.state.request
+
+    def accept(self, page: TransferReply) -> None:
+        """Keep the page for the open request until it is merged."""
+        assert isinstance(self.state, AwaitingPage), "a page answers an open request"
+        self.state = MergingPage(self.state.request, self.state.asked_at, page)
+
+    def fail(self, now: float) -> None:
+        """End a request whose answer was of no use. The pause grows with each failure in a row."""
+        self.rest_until(now + REFUSED.pause_s(self._failures))
+        self._failures += 1
+
+    def finish(self, next_at: float) -> None:
+        """End a request whose page was merged, and size the next request by that page."""
+        assert isinstance(self.state, MergingPage), "only a page that has arrived is merged"
+        page = self.state.page
+        self.bytes_max = min(2 * self.bytes_max, self._page_bytes)
+        self.partitions_max = partitions_after(page)
+        if page.keys:
+            known = sum(root != 0 for root in self.state.request.roots[: page.done])
+            # A page may also cover a part of a partition at each of its two ends.
+            self._new_per_page = len(self.state.request.partitions[: page.done]) - known + 2
+        self._failures = 0
+        self.rest_until(next_at)
+
+
+def partitions_after(page: TransferReply) -> int:
+    """Return how many partitions the next request names: some more than this page completed."""
+    return min(ASKED_MAX, max(ASKED_MIN, 4 * page.done))

@@ -1,0 +1,143 @@
+"""The dispatcher: joins the cores of one node, and passes each frame of a peer to them.
+
+The replicator and the explorer (`chaos.explore`) both use it, so that the explorer searches the
+checks that a real node makes, in their order. The caller passes the header of a frame to `hear`,
+and then each message to `serve`, `serve_recovery` or `Coordinator.on_reply`.
+"""
+
+from typing import Final
+
+from cluster.core.journal.ledger import JournalLedger
+from cluster.core.messages.operations import ReplicaRead, ReplicaWrite
+from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
+from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.replicator.recovery.recovery import Recovery
+from cluster.core.replicator.replication.context import NodeReply, NodeRequest
+from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.replicator.requests.direct import DirectOwner
+from cluster.core.replicator.requests.paxos_replica import PaxosReplica
+from cluster.core.replicator.requests.replica import TOMBSTONE_TTL_MS_DEFAULT, Replica
+from cluster.core.values import BootId, NodeId
+
+OTHER_RING_AGAIN_S: Final = 0.1
+"""Seconds between two reports that a peer uses the same other ring."""
+
+
+class Dispatcher:
+    """The cores that serve the peers and the direct clients of one node."""
+
+    def __init__(
+        self,
+        coordinator: Coordinator,
+        journal: JournalLedger | None = None,
+        *,
+        tombstone_ttl_ms: int = TOMBSTONE_TTL_MS_DEFAULT,
+    ) -> None:
+        context = coordinator.context
+        self._context: Final = context
+        self.coordinator: Final = coordinator
+        self.voting: Final = VotingCopies(context.settings.node_id, context.table.partitions)
+        self.recovery: Final = Recovery(self.voting, coordinator, journal)
+        self._announcer: Final = self.recovery.announcer
+        self.replica: Final = Replica(context, self.voting, tombstone_ttl_ms=tombstone_ttl_ms)
+        self.direct: Final = DirectOwner(context, self.replica)
+        self._registers: Final = PaxosReplica(context, coordinator.acceptor, self.replica)
+        self._other_rings: Final[dict[NodeId, tuple[tuple[int, int], float]]] = {}
+        """By peer: the digests of its last ring that differed from this node's, and of this node's
+        ring then; and when to report it again."""
+
+    def hear(self, sender: NodeId, boot: BootId, reading: int, same_ring: bool) -> bool:
+        """Take the boot, clock reading and ring of a peer's frame.
+
+        Returns:
+            Whether its messages count. A fenced node may have writes that the other owners have
+            gone on without.
+        """
+        context = self._context
+        refused = context.clock.observe(reading, context.wall_ms)
+        if refused is not None or context.clock.ahead:
+            self._weigh_clock(sender, reading, is_refused=refused is not None)
+        self.coordinator.learn_boot(sender, boot)
+        if same_ring and sender in self._other_rings:
+            del self._other_rings[sender]
+            self.coordinator.ring_matches(sender)  # it will accept the requests that it refused
+        return sender not in context.routes.fences
+
+    def note_other_ring(self, sender: NodeId, digest: int, own_digest: int) -> bool:
+        """Note that a peer's frame names another ring. Returns whether to report that now.
+
+        A report is answered with a whole ring, so there is not one for every frame.
+        """
+        seen, now = (digest, own_digest), self._context.now
+        before, again_at = self._other_rings.get(sender, (None, 0.0))
+        if seen == before and now < again_at:
+            return False
+        self._other_rings[sender] = seen, now + OTHER_RING_AGAIN_S
+        return True
+
+    def _weigh_clock(self, sender: NodeId, reading: int, *, is_refused: bool) -> None:
+        view = self.coordinator.view
+        if view is not None and view.member(sender) is not None:
+            # While this node recovers copies, it has no vote about clocks either, and does not
+            # count as a member.
+            members = len(view.members) - bool(self.voting.recovering_bits)
+            self._context.clock.note_refusal(sender, reading, members, is_refused=is_refused)
+
+    def hear_client(self, reading: int) -> bool:
+        """Take the clock reading of a client. Returns False if the own clock may be wrong."""
+        context = self._context
+        if not context.is_clock_sure:
+            return False
+        context.clock.observe_client(reading, context.wall_ms)
+        return True
+
+    def serve(self, sender: NodeId, message: NodeRequest, *, same_ring: bool) -> NodeReply | None:
+        """Answer the request of a coordinator; None for the reasons of `Replica.write`."""
+        self._context.asked_at = self._context.now
+        answer: NodeReply | None
+        if isinstance(message, ReplicaWrite):
+            answer = self.replica.write(message, same_ring=same_ring, sender=sender)
+        elif isinstance(message, ReplicaRead):
+            answer = self.replica.read(message, same_ring=same_ring)
+        else:
+            answer = self._registers.serve(message, same_ring=same_ring)
+        if answer is not None and sender not in self._announcer.informed:
+            answer.boots = self._announcer.unheard_boots(sender)
+        return answer
+
+    def serve_recovery(
+        self,
+        sender: NodeId,
+        boot: BootId,
+        message: TransferRead | WarmBits | WarmBitsHeard,
+        *,
+        same_ring: bool,
+    ) -> list[TransferReply | WarmBitsHeard]:
+        """Handle a peer's message about the recovery of copies. Returns the answers."""
+        recovery, view = self.recovery, self.coordinator.view
+        if isinstance(message, TransferRead):
+            return [recovery.giver.answer(message, same_ring=same_ring)]
+        if isinstance(message, WarmBitsHeard):
+            self._announcer.on_heard(sender, boot, message)
+            return []
+        if view is not None and message.epoch == view.epoch:
+            recovery.accept_writes(sender)
+        return [*recovery.on_bits(sender, boot, message)]
+
+    def merge_page(self, sender: NodeId, page: TransferReply, epoch: int) -> str:
+        """Merge a page that was pulled at this epoch. Returns why it was not; empty if it was."""
+        reason = self.recovery.receiver.merge(sender, page, epoch)
+        if not reason:
+            self.recovery.accept_writes(sender)
+        return reason
+
+    def peer_up(self, node: NodeId, boot: BootId) -> None:
+        """Add a peer that can be reached, in this boot."""
+        self.coordinator.peer_up(node, boot)
+        self._announcer.peer_up(node, boot)
+
+    def peer_down(self, node: NodeId) -> None:
+        """Remove a peer that can no longer be reached."""
+        self._other_rings.pop(node, None)
+        self._announcer.peer_down(node)
+        self.coordinator.peer_down(node)

@@ -1,0 +1,414 @@
+"""Eviction: makes room by removing records before they expire, the least popular ones first.
+
+**Which node decides.** For each partition, the first of its owners that is reachable decides
+(`deciding_owner`). Otherwise several owners would evict records for the same need. The decision is
+written to all owners like any other write: an eviction marker for each key, in a round that keeps
+the marker's stamp.
+
+**How much.** Eviction begins a twentieth below the limit. It continues until another fortieth is
+free, or as much as waiting writes need (`backlog`).
+
+**Markers go first.** A marker takes nearly as much memory as a small value did. If a node needs
+room and markers take some of it, the node drops those of ordinary keys before it evicts a value,
+whether the keys were evicted, deleted or have expired. A watermark stands for them (`watermarks`).
+That needs no other owner, so evictions make room even while one is unreachable. But a watermark
+also evicts the older records that the node has missed. So a node that needs no room drops nothing.
+
+All owners notice the need at about the same time, so each one evicts its share. A node whose values
+take less memory than its share lets others begin. Otherwise the quickest node would evict all
+records that it decides for.
+
+A node may not see the reads in partitions that other owners decide for, so it evicts there only as
+a last step: for the writes that wait at it, of which no other node knows, once half of its own
+share is gone; and if it stays a twentieth above its limit, since owners may have different limits.
+
+During a ring change, only current owners decide, and they send the markers to the target owners,
+too. A target owner that still pulls its copy accepts the records whatever its limit is. Otherwise a
+node that is too small, and may never become a current owner, would evict records that the others
+have room for.
+"""
+
+import itertools
+import random
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from cluster.core.replicator.eviction.registers import (
+    MARKER_BYTES,
+    EvictRegister,
+    RegisterEvictions,
+)
+from cluster.core.replicator.eviction.victims import VictimSampler, eviction_marker
+from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.replication.writes import WriteCoordinator
+from cluster.core.reserved_keys import PREFIX
+from cluster.core.ring.ring import RingView
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import hlc_of, is_ballot
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.memory.popularity import Popularity
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.core.values import COUNTER_BITS, NodeId, partition_of, partition_shift
+
+LOOK_FORTIETHS: Final = 28
+"""Memory use from which room may be needed for the markers of registers, in fortieths of the
+limit."""
+
+LOW_FORTIETHS: Final = 37
+START_FORTIETHS: Final = 38
+HIGH_FORTIETHS: Final = 42
+"""Memory use in fortieths of the limit: down to the first a node evicts, above the second it
+begins, and above the third it also evicts in partitions that other owners decide for."""
+
+MARKERS_SHARE: Final = 20
+"""Markers may take this part of the limit: one twentieth."""
+
+MARKER_KEPT_MS: Final = 500
+"""A marker is kept until its stamp is this old, unless clients have to wait for room: older writes
+from other nodes may arrive that late."""
+
+WANTED_SHARE: Final = 2
+"""At most this part of the limit is freed for writes that wait: one half."""
+
+LOOKED_MAX: Final = 2_000
+"""Records that one slice checks to find markers, 0.1 us each."""
+
+MARKERS_FREED_MAX: Final = 250
+"""Markers that one slice drops, 2.5 us each."""
+
+VICTIMS_MAX: Final = 16
+VICTIMS_WANTED_MAX: Final = 32
+"""Records that one slice evicts, 25 us each; the second number applies while writes wait."""
+
+TURN_SHARE: Final = 0.95
+WAITING_SHARE: Final = 0.5
+"""Parts of its share of the values. A node that has less than the first lets other nodes begin.
+With less than the second, it evicts in their partitions for the writes that wait at it."""
+
+PATIENCE_MS: Final = 2_000
+"""How long a node waits for others to evict before it begins, or evicts in their partitions."""
+
+PAUSE_MS: Final = 50
+"""Pause if nothing was found to evict, or nothing is to be evicted although the limit is
+exceeded."""
+EXHAUSTED_PAUSE_MS: Final = 500
+"""Pause if the limit is exceeded and no partition has anything to evict."""
+
+DEADLINE_S: Final = 2.0
+"""How long an eviction is resent. Owners that it does not reach find out by comparing copies."""
+
+
+def deciding_owner(
+    owners: Sequence[NodeId], node: NodeId, is_reachable: Callable[[NodeId], bool]
+) -> NodeId | None:
+    """The owner that decides for a partition, as `node` sees it: the first that is reachable."""
+    return next((each for each in owners if each == node or is_reachable(each)), None)
+
+
+class Evictor:
+    """Evicts records of one node. Times are milliseconds of the wall clock, except deadlines."""
+
+    def __init__(
+        self,
+        context: CoordinatorContext,
+        writes: WriteCoordinator,
+        end_register: EvictRegister,
+        memory_limit: MemoryLimit,
+        popularity: Popularity,
+        rng: random.Random,
+    ) -> None:
+        """Start without evictions.
+
+        Args:
+            context: table and routes.
+            writes: sends the eviction markers to the owners.
+            end_register: evicts a key that was written at level LINEARIZABLE.
+            memory_limit: the memory limit.
+            popularity: of the keys.
+            rng: draws the records to choose from.
+        """
+        self._context: Final = context
+        self._writes: Final = writes
+        self._memory_limit: Final = memory_limit
+        table = context.table
+        assert isinstance(table, EvictingTable), "who evicts knows what is used"
+        self._table: Final = table
+        self._shift: Final = partition_shift(table.partitions)
+        registers = RegisterEvictions(context, table, memory_limit.bytes_max, end_register)
+        self._registers: Final = registers
+        self._draw: Final = VictimSampler(
+            table, popularity, rng, registers.may_evict, registers.under_way
+        )
+        self._follow_limit()
+        self.forgotten = 0
+        """How many markers were dropped."""
+        self._next_partition = 0
+        self._quota = 0
+        """Bytes that this node still has to evict, as its share of the excess that it found."""
+        self._rest_until_ms = 0
+        self._missing = self._missing_until_ms = 0
+        self._waits_since_ms: int | None = None
+        self._above_since_ms: int | None = None
+        self._view: RingView | None = None
+        self._seen: tuple[tuple[NodeId, ...], int] = ((), 0)
+        self._own: list[int] = []
+        self._others: list[int] = []
+
+    def _follow_limit(self) -> None:
+        """Derive the levels of eviction from the limit, which follows a resized container."""
+        bytes_max = self._registers.bytes_max = self._memory_limit.bytes_max
+        self._look_from = bytes_max * LOOK_FORTIETHS // 40
+        self._low = bytes_max * LOW_FORTIETHS // 40
+        self._start_at = bytes_max * START_FORTIETHS // 40
+        self._high = bytes_max * HIGH_FORTIETHS // 40
+        self._markers_max = bytes_max // MARKERS_SHARE // MARKER_BYTES
+
+    @property
+    def evicted(self) -> int:
+        """How many records this node decided to evict."""
+        return self._table.evictions.count
+
+    @property
+    def recent(self) -> Mapping[int, tuple[bytes, bytes, float]]:
+        """The latest evictions; see `watermarks.EvictionLog`."""
+        return self._table.evictions.recent
+
+    def is_due(self) -> bool:
+        """Whether `step` may have something to do now; a cheap check."""
+        memory_limit = self._memory_limit
+        if memory_limit.bytes_max != self._registers.bytes_max:
+            self._follow_limit()
+        table = self._table
+        wants = self._quota or memory_limit.wanted or memory_limit.missing or table.queued_markers
+        held = memory_limit.held_bytes
+        if held <= memory_limit.bytes_max:
+            memory_limit.has_victims = True
+        if held > self._look_from:
+            self._registers.sample_registers()
+            held += self._registers.to_keep_free
+        if held <= self._start_at and not wants:
+            self._waits_since_ms = self._above_since_ms = None
+            return False
+        rests = 0 < self._rest_until_ms - self._context.wall_ms <= self._pause_ms
+        return not rests and self._context.routes.view is not None
+
+    @property
+    def _pause_ms(self) -> int:
+        return PAUSE_MS if self._memory_limit.has_victims else EXHAUSTED_PAUSE_MS
+
+    def step(self) -> int:
+        """Evict some records, in one slice of the work; returns how many."""
+        wall_ms = self._context.wall_ms
+        self._look_at_ring()
+        memory_limit, found = self._memory_limit, self._overrule()
+        wanted = min(
+            memory_limit.wanted + memory_limit.missing, memory_limit.begins_max // WANTED_SHARE
+        )
+        if memory_limit.missing != self._missing:
+            self._missing, self._missing_until_ms = memory_limit.missing, wall_ms + PATIENCE_MS
+        elif memory_limit.missing and not wall_ms < self._missing_until_ms <= wall_ms + PATIENCE_MS:
+            memory_limit.missing = self._missing = 0  # the write was not sent again
+        dropped = self.forgotten
+        if self.free_markers():
+            if not found and self.forgotten == dropped:
+                self._rest_until_ms = wall_ms + PAUSE_MS
+            memory_limit.has_victims = True
+            return found
+        held = memory_limit.held_bytes
+        taken = held + self._registers.to_keep_free
+        wanted_max = memory_limit.begins_max
+        if memory_limit.wanted and held + wanted <= wanted_max:
+            wanted_max = self._start_at  # only writes of registers still wait: they begin below it
+        if wanted and held + wanted > wanted_max:
+            has_own = self._share_left() >= WAITING_SHARE
+            partitions = self._own if has_own else self._own + self._others
+            found += self._evict(partitions, held + wanted - wanted_max)[0]
+        elif taken > self._low:
+            found += self._make_room(taken)
+        else:
+            self._quota = 0
+        if held > memory_limit.bytes_max:
+            memory_limit.has_victims = bool(found or self._draw.some(self._own + self._others, 1))
+        if not found:
+            self._rest_until_ms = wall_ms + self._pause_ms
+        return found
+
+    def _make_room(self, held: int) -> int:
+        """Evict this node's share of the excess of all owners; returns how many records."""
+        found = 0
+        if not self._quota and held > self._start_at and self._is_its_turn():
+            self._quota = int((held - self._low) * self._fair_share) + 1
+        if self._quota:
+            found, freed = self._evict(self._own, self._quota)
+            self._quota = max(self._quota - freed, 0) if found else 0
+        if not found and self._is_left_to_it(held):
+            found, _ = self._evict(self._others, held - self._high)
+        return found
+
+    # ------------------------------------------------------------------ how much
+
+    def free_markers(self) -> bool:
+        """Replace some markers by watermarks, partition by partition, if their room is needed.
+
+        Returns:
+            Whether the search will make more room in a moment, so that no value is to be evicted.
+        """
+        table = self._table
+        is_urgent = self._memory_limit.held_bytes > self._memory_limit.begins_max
+        young_from_ms = self._context.wall_ms - MARKER_KEPT_MS
+        looked = dropped = young = 0
+        while looked < LOOKED_MAX and dropped < MARKERS_FREED_MAX and self._markers_take_room():
+            partition = self._next_partition
+            self._next_partition = (partition + 1) % table.partitions
+            looked += len(table.partition(partition)) + 1
+            for key, marker in self._replaceable_markers(partition):
+                if is_urgent or hlc_of(marker) >> COUNTER_BITS <= young_from_ms:
+                    table.watermarks.raise_for(key, marker)
+                    table.remove(key)
+                    dropped += 1
+                else:  # its watermark would evict the writes that are still under way
+                    young += 1
+        self.forgotten += dropped
+        goes_on = dropped > 0 or (young > 0 and not self._memory_limit.wanted)
+        return goes_on and self._markers_take_room()
+
+    def _markers_take_room(self) -> bool:
+        """Whether room is needed, and enough markers of ordinary keys count to search for them.
+
+        Markers that the table does not count still take room if they enlarge the reserve.
+        """
+        table, limit = self._table, self._memory_limit
+        reserved = self._registers.to_keep_free
+        ordinary = table.gone - table.gone_registers + table.tombstones - table.deleted_registers
+        if ordinary <= self._markers_max or not (table.counted_marker_bytes or reserved):
+            return False
+        return bool(limit.wanted or limit.missing) or limit.held_bytes + reserved > self._low
+
+    def _replaceable_markers(self, partition: int) -> list[tuple[bytes, bytes]]:
+        """The keys and markers of a partition for which a watermark may stand."""
+        if self._table.watermarks.lacking >> partition & 1:  # an older record may yet be pulled
+            return []
+        return [
+            (key, record)
+            for key, record in self._table.partition(partition).items()
+            if not record[rec.FLAGS_AT] & rec.ENCODING_MASK
+            and not is_ballot(record)
+            and not (rec.is_tombstone(record) and key.startswith(PREFIX))
+        ]
+
+    @property
+    def _fair_share(self) -> float:
+        """The share of this node's partitions that it decides for."""
+        return len(self._own) / max(len(self._own) + len(self._others), 1)
+
+    def _share_left(self) -> float:
+        """The memory of the values that this node decides for, as a part of its fair share."""
+        own, others = map(self._draw.value_bytes, (self._own, self._others))
+        return own / (own + others) / self._fair_share if own else 0.0
+
+    def _is_its_turn(self) -> bool:
+        """Whether this node has its share of the values, or others have had time to begin."""
+        wall_ms = self._context.wall_ms
+        if not self._own:
+            return False
+        if self._share_left() >= TURN_SHARE:
+            self._waits_since_ms = None
+            return True
+        if self._waits_since_ms is None or self._waits_since_ms > wall_ms:
+            self._waits_since_ms = wall_ms
+        return wall_ms - self._waits_since_ms >= PATIENCE_MS
+
+    def _is_left_to_it(self, held: int) -> bool:
+        """Whether the memory use has been above `HIGH_FORTIETHS` for `PATIENCE_MS`.
+
+        Then the other owners make no room, and this node evicts records in their partitions.
+        """
+        wall_ms = self._context.wall_ms
+        if held <= self._high:
+            self._above_since_ms = None
+            return False
+        if self._above_since_ms is None or self._above_since_ms > wall_ms:
+            self._above_since_ms = wall_ms
+        return wall_ms - self._above_since_ms >= PATIENCE_MS
+
+    # ------------------------------------------------------------------ where
+
+    def _look_at_ring(self) -> None:
+        """Find the partitions that this node decides for, and those that it only holds."""
+        routes = self._context.routes
+        view, reachable = routes.view, routes.reachable()
+        assert view is not None, "nothing is evicted until a ring is in force"
+        seen = (reachable, routes.warming_changes)
+        if view is self._view and seen == self._seen:
+            return
+        self._view, self._seen = view, seen
+        own: list[int] = []
+        others: list[int] = []
+        node = routes.node_id
+        for partition, owners in enumerate(view.table.rows):
+            if not routes.is_warming(node, partition) and node == deciding_owner(
+                owners,
+                node,
+                lambda each, at=partition: (  # type: ignore[misc]  # a default binds the loop's
+                    routes.is_reachable(each) and not routes.is_warming(each, at)
+                ),
+            ):
+                own.append(partition)
+            elif node in owners:
+                others.append(partition)
+        self._own, self._others = own, others
+
+    # ------------------------------------------------------------------ ending
+
+    def _evict(self, partitions: Sequence[int], need: int) -> tuple[int, int]:
+        """Evict about `need` bytes of records of these partitions.
+
+        Returns:
+            How many records and how many bytes were evicted.
+        """
+        context = self._context
+        most = VICTIMS_WANTED_MAX if self._memory_limit.wanted else VICTIMS_MAX
+        groups, shift = context.routes.groups, self._shift
+        victims: dict[int, list[tuple[bytes, bytes]]] = {}
+        count = freed = 0
+        for key, record in self._draw.victims(partitions, most, context.wall_ms):
+            if freed >= need:
+                break
+            freed += RECORD_OVERHEAD_BYTES + len(key) + len(record)
+            count += 1
+            if is_ballot(record):
+                self._registers.evict(key, record)
+                continue
+            over = eviction_marker(record, context.wall_ms)
+            self._table.evictions.note(key, over, context.now)
+            victims.setdefault(groups[partition_of(key, shift)], []).append((key, over))
+        for group, some in victims.items():
+            self._write(context.routes.route(group).owners, some)
+        return count, freed
+
+    def _overrule(self) -> int:
+        """Send eviction markers for records that other owners sent and that are evicted here.
+
+        Returns:
+            How many markers were sent.
+        """
+        overruled = self._table.queued_markers
+        if not overruled:
+            return 0
+        some = list(itertools.islice(overruled.items(), VICTIMS_MAX))
+        for key, (over, is_evicted) in some:
+            del overruled[key]
+            self._write(self._context.routes.of_key(key).owners, [(key, over)])
+            if is_evicted:
+                self._table.evictions.note(key, over, self._context.now)
+        return len(some)
+
+    def _write(self, owners: tuple[NodeId, ...], victims: list[tuple[bytes, bytes]]) -> None:
+        """Send eviction markers to all owners, this node among them.
+
+        No hints are kept for owners that miss a marker. They learn of it from the marker at this
+        node, or from a watermark.
+        """
+        keys, records = map(list, zip(*victims, strict=True))
+        self._writes.push(owners, keys, records, self._context.now + DEADLINE_S)

@@ -1,0 +1,145 @@
+"""Eviction of registers: keys that were written at level LINEARIZABLE.
+
+An ordinary record is evicted by merging an eviction marker into each copy. For a register that
+would bypass the proposals under way: a client could get another sum for its increment than the one
+that is stored. So a register is evicted by a step that is proposed like those of clients, and that
+changes nothing if the record is no longer the one that was chosen for eviction. All clients see the
+value before that step, and none after it: a counter begins at 0 again. The step needs a majority of
+the owners; without one, only ordinary records are evicted.
+
+**Room.** The marker or ballot of an evicted register is kept until all owners are known to have
+dropped it (`retired_register_gc`), since it outranks every ordinary write of its key. That takes
+some minutes, or as long as an owner is unreachable. For a counter it takes as much memory as the
+counter did. So room is reserved in advance, a fifth of the limit if all records are registers, and
+only as many registers are evicted as fit into it. Otherwise a single write that waits for room
+would evict all registers, and still wait. Larger registers, such as most results of cached
+functions, free more than their markers take, and need no such room. The memory that the table does
+not count (`RecordTable.uncounted_bytes_max`) is used first, and replaces as much of the reserve.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from itertools import islice
+from typing import Final, TypeAlias
+
+from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import above, is_ballot
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.core.values import Level, Stamp
+
+RESERVE_SHARE: Final = 5
+"""The part of the limit that is reserved for evicted registers if all records are registers: one
+fifth."""
+
+SAMPLE_MS: Final = 1_000
+SAMPLED: Final = 200
+"""How often the share of registers is estimated, and from how many records."""
+LOOKED_MAX: Final = 5_000
+"""Most records that are looked at to find these among markers."""
+
+UNDER_WAY_MAX: Final = 64
+"""Registers whose eviction is under way at the same time."""
+
+MARKER_BYTES: Final = RECORD_OVERHEAD_BYTES + rec.HEADER_BYTES + rec.EXPIRY_BYTES
+"""Memory that an eviction marker takes, without its key."""
+
+EvictRegister: TypeAlias = Callable[[bytes, Stamp, Callable[[Stamp | None], None]], bool]
+"""Evicts a key if it still has this stamp. Returns False if that cannot begin now. Otherwise it
+calls back with the stamp of the eviction marker: empty if the key was not evicted, None if that is
+unknown."""
+
+
+class RegisterEvictions:
+    """Evicts the registers that one node chooses.
+
+    Attributes:
+        under_way: keys whose eviction is under way, and since when, in seconds on the node's clock.
+    """
+
+    def __init__(
+        self, context: CoordinatorContext, table: EvictingTable, bytes_max: int, end: EvictRegister
+    ) -> None:
+        """Start without evictions.
+
+        Args:
+            context: clock and routes.
+            table: holds the registers.
+            bytes_max: limit of the memory for records.
+            end: evicts one register.
+        """
+        self._context: Final = context
+        self._table: Final = table
+        self.bytes_max = bytes_max
+        self._end: Final = end
+        self.under_way: Final[dict[bytes, float]] = {}
+        self._share = 0.0
+        """The share of registers among the records that have a value."""
+        self._next_partition = 0
+        self._sample_at_ms = 0
+
+    @property
+    def _marker_bytes(self) -> int:
+        """Memory that evicted registers still take, including those whose eviction is under way."""
+        table = self._table
+        return (
+            table.gone_registers + len(self.under_way)
+        ) * MARKER_BYTES + table.retired_registers.bytes
+
+    @property
+    def _reserve_bytes(self) -> int:
+        return int(self._share * self.bytes_max) // RESERVE_SHARE
+
+    @property
+    def _uncounted_room_bytes(self) -> int:
+        """Memory that further markers can take without counting for the limit."""
+        table = self._table
+        taken = table.marker_bytes + len(self.under_way) * MARKER_BYTES
+        return max(0, table.uncounted_bytes_max - taken)
+
+    @property
+    def to_keep_free(self) -> int:
+        """Bytes to keep free for the markers of registers that are yet to be evicted."""
+        if self._share:
+            return max(0, self._reserve_bytes - self._marker_bytes - self._uncounted_room_bytes)
+        return 0
+
+    def sample_registers(self) -> None:
+        """Estimate the share of registers, once in `SAMPLE_MS`."""
+        wall_ms = self._context.wall_ms
+        if wall_ms < self._sample_at_ms <= wall_ms + SAMPLE_MS:
+            return
+        self._sample_at_ms = wall_ms + SAMPLE_MS
+        table, live = self._table, list[bool]()
+        looked = 0
+        for _ in range(table.partitions):
+            records = list(islice(table.partition(self._next_partition).values(), SAMPLED))
+            looked += len(records)
+            self._next_partition = (self._next_partition + 1) % table.partitions
+            live += [is_ballot(each) for each in records if each[rec.FLAGS_AT] & rec.ENCODING_MASK]
+            if len(live) >= SAMPLED or looked >= LOOKED_MAX:
+                break
+        self._share = sum(live) / max(len(live), 1)
+
+    def may_evict(self, partition: int, record: bytes) -> bool:
+        """Whether a register of a partition may be evicted now."""
+        if len(self.under_way) >= UNDER_WAY_MAX:
+            return False
+        has_room = self._uncounted_room_bytes or self._marker_bytes < self._reserve_bytes
+        if len(record) < 2 * MARKER_BYTES and not has_room:
+            return False
+        routes = self._context.routes
+        return routes.route(routes.groups[partition]).serves[Level.LINEARIZABLE]
+
+    def evict(self, key: bytes, record: bytes) -> None:
+        """Begin to evict a register, provided that it still has this record."""
+        looked_at = rec.stamp_of(record)
+        self.under_way[key] = self._context.now
+        if not self._end(key, looked_at, partial(self._on_evicted, key, looked_at)):
+            del self.under_way[key]
+
+    def _on_evicted(self, key: bytes, looked_at: Stamp, ended: Stamp | None) -> None:
+        began = self.under_way.pop(key)
+        if ended != b"":
+            self._table.evictions.note(key, ended or above(looked_at), began)

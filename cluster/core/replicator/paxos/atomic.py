@@ -1,0 +1,350 @@
+"""The steps of level LINEARIZABLE: each reads a record, decides and makes the next record.
+
+Steps of several clients on one key are executed together: each sees the record that the one before
+it left, and one proposal writes the last record (`proposer`). Each write still has a stamp of its
+own, as it would have had alone: the last step has the ballot of the proposal, the one before it the
+clock reading below, and so on. No other proposal uses these readings (`acceptor.STRIDE`).
+
+All functions are pure: they depend on records and on the wall clock, which decides what has
+expired.
+"""
+
+import enum
+from collections.abc import Sequence
+from typing import Final
+
+import attrs
+
+from cluster.core.commands import ExecuteCalls
+from cluster.core.messages.operations import (
+    NO_LOCK,
+    AtomicKind,
+    ClientRequest,
+    Delete,
+    Expire,
+    Read,
+    Touch,
+    Write,
+)
+from cluster.core.replicator.paxos import locks
+from cluster.core.replicator.paxos.ancestry import is_of
+from cluster.core.replicator.replication.context import Settings
+from cluster.core.replicator.replication.request import EXPIRE, GET, TOUCH, PendingRequest
+from cluster.core.storage import claims
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.integers import (
+    INTEGER_MAX,
+    INTEGER_MIN,
+    body_of_integer,
+    count_of_body,
+    integer_of_body,
+)
+from cluster.core.storage.sealing import seal
+from cluster.core.values import Stamp
+
+
+class Act(enum.Enum):
+    """The kinds of steps."""
+
+    GET = "get"
+    SET = "set"
+    DELETE = "delete"
+    TOUCH = "touch"
+    EXPIRE = "expire"
+    """Give the held value exactly this expiry, or none."""
+    ADD = "add"
+    REPLACE = "replace"
+    UPDATE = "update"
+    """Replace a value, and keep its expiry."""
+    REMOVE = "remove"
+    """Delete a value that meets a condition."""
+    INCREMENT = "increment"
+    SETTLE = "settle"
+    """Write the held record again, unchanged, so that no promise stays open."""
+    ADOPT = "adopt"
+    """Write a late record of level ONE into the register, unless a newer one is held."""
+    EVICT = "evict"
+    """Evict the held value."""
+    COMMAND = "command"
+    """Execute calls of commands on the held value."""
+    CLAIM = "claim"
+    """Claim an absent key for a value that a client is about to load."""
+
+    __hash__ = object.__hash__  # that of `Enum` runs in Python, several times for each step
+
+
+_ACTS: Final = {
+    AtomicKind.ADD: Act.ADD,
+    AtomicKind.REPLACE: Act.REPLACE,
+    AtomicKind.UPDATE: Act.UPDATE,
+    AtomicKind.DELETE: Act.REMOVE,
+    AtomicKind.INCREMENT: Act.INCREMENT,
+    AtomicKind.COMMAND: Act.COMMAND,
+    AtomicKind.CLAIM: Act.CLAIM,
+}
+
+
+ACT_OF_ENDING: Final = {TOUCH: Act.TOUCH, EXPIRE: Act.EXPIRE}
+ENDINGS: Final = frozenset(ACT_OF_ENDING.values())
+"""Steps that change the expiry of the held value."""
+
+_PUTS: Final = frozenset((Act.SET, Act.DELETE, Act.ADOPT))
+
+
+@attrs.define(eq=False)
+class AtomicStep:
+    """One client's operation on one key.
+
+    Attributes:
+        request: the request that the step belongs to.
+        index: of the key in the request.
+        act: the kind of the step.
+        body: the value to write, or the amount of an increment.
+        condition: the stamp or body that the key must have, see `operations.Atomic`. For `ADOPT`,
+            the latest clock reading of a held record that may be replaced. For `EVICT`, the stamp
+            of the record to evict. For `TOUCH` and `EXPIRE`, the stamp of the value whose expiry
+            changes, empty for any value.
+        expiry_ms: when the written value expires, on the wall clock; 0 means never.
+        tried: the ordinary stamps under which the step may have been done already; see `ancestry`.
+        open: whether the step waits for its outcome.
+        is_blocked: for a read, whether a ballot has blocked its write-back. That may be the ballot
+            of a retired register, which a look does not show.
+        calls: for `COMMAND`, executes the calls of commands.
+    """
+
+    request: PendingRequest
+    index: int
+    act: Act
+    body: bytes = b""
+    condition: bytes = b""
+    expiry_ms: int = 0
+    tried: Sequence[Stamp] = ()
+    open: bool = True
+    is_blocked: bool = False
+    calls: ExecuteCalls | None = None
+
+
+def steps_of(
+    pending: PendingRequest, request: ClientRequest, wall_ms: int, settings: Settings
+) -> list[AtomicStep]:
+    """The steps of a request of level LINEARIZABLE, one for each of its keys."""
+    size = range(len(request.keys))
+    if isinstance(request, Read | Delete):
+        act = Act.GET if isinstance(request, Read) else Act.DELETE
+        return [AtomicStep(pending, at, act) for at in size]
+    expiry_ms = rec.expiry_after(wall_ms, request.ttl_ms) if request.ttl_ms else 0
+    if isinstance(request, Write):
+        rows = zip(size, request.bodies, strict=True)
+        return [AtomicStep(pending, at, Act.SET, body, b"", expiry_ms) for at, body in rows]
+    if isinstance(request, Touch):
+        return [AtomicStep(pending, at, Act.TOUCH, expiry_ms=expiry_ms) for at in size]
+    if isinstance(request, Expire):
+        return [AtomicStep(pending, at, Act.EXPIRE, expiry_ms=expiry_ms) for at in size]
+    act, nothing = _ACTS[AtomicKind(request.kind)], [b""] * len(request.keys)
+    bodies = request.bodies or nothing
+    columns = zip(size, bodies, request.conditions or nothing, strict=True)
+    if act is Act.COMMAND:
+        assert settings.commands is not None, "admission refuses commands otherwise"
+        prepare, value_max = settings.commands.prepare, settings.value_max
+        return [
+            AtomicStep(pending, at, act, body, calls=prepare(body, given, value_max))
+            for at, body, given in columns
+        ]
+    return [AtomicStep(pending, at, act, body, given, expiry_ms) for at, body, given in columns]
+
+
+def step_of(
+    request: PendingRequest, index: int, record: bytes, tried: Sequence[Stamp]
+) -> AtomicStep:
+    """The step for one key of a request of another level, since the key is a register.
+
+    Args:
+        request: was tried at its own level.
+        index: of the key.
+        record: the record that the request was to write.
+        tried: the stamps under which another owner may have stored that record.
+    """
+    if request.op in ACT_OF_ENDING and request.writing:
+        act, expiry_ms = ACT_OF_ENDING[request.op], request.expiry_ms
+        return AtomicStep(request, index, act, expiry_ms=expiry_ms, tried=tried)
+    if request.op == GET or request.op in ACT_OF_ENDING:
+        return AtomicStep(request, index, Act.GET, is_blocked=bool(record))
+    if rec.is_tombstone(record):
+        return AtomicStep(request, index, Act.DELETE, tried=tried)
+    body, expiry_ms = rec.body_of(record), rec.expiry_of(record)
+    return AtomicStep(request, index, Act.SET, body, b"", expiry_ms, tried)
+
+
+@attrs.define(unsafe_hash=True)  # frozen ones take three times as long to make
+class StepResult:
+    """The outcome of a step.
+
+    Attributes:
+        stamp: the stamp that the step wrote; empty if it wrote nothing.
+        record: the record of the key after the step, expired or not; None if there is none. For
+            `COMMAND` a record that holds the answers; None if the condition was not met.
+        problem: why the held value does not allow the step; empty if it does.
+        is_unknown: whether it is unknown if an earlier attempt of the step was done.
+        needs_recount: whether the owners can tell that; see `WriteKind.RECOUNT`.
+    """
+
+    stamp: Stamp
+    record: bytes | None
+    problem: str = ""
+    is_unknown: bool = False
+    needs_recount: bool = False
+
+
+def execute_steps(
+    steps: Sequence[AtomicStep], held: bytes | None, ballot: Stamp, wall_ms: int
+) -> tuple[bytes | None, list[tuple[AtomicStep, StepResult]]]:
+    """Execute steps one after the other.
+
+    Args:
+        steps: in this order; at most `acceptor.STRIDE`.
+        held: the record that the first step finds; None if there is none.
+        ballot: stamp of the record that is written in the end.
+        wall_ms: the wall clock.
+
+    Returns:
+        The record to write (None: the steps write nothing), and the result of each step.
+    """
+    now = held
+    results: list[tuple[AtomicStep, StepResult]] = []
+    for at, step in enumerate(steps, 1 - len(steps)):  # the last step has the ballot itself
+        stamp = below(ballot, -at) if at else ballot
+        if step.calls is not None:
+            after, told = step.calls(now, stamp, wall_ms)
+            results.append((step, StepResult(_written(now, after), told)))
+            now = after
+            continue
+        after, problem = _after(step, now, stamp, wall_ms)
+        if after is not now and after is not None:
+            after = _noted(step, now, after, wall_ms)
+        results.append((step, StepResult(_written(now, after), after, problem)))
+        now = after
+    if now is held or now is None:
+        return None, results
+    return now if now.startswith(ballot) else rec.rewritten_as(now, ballot), results
+
+
+def _written(held: bytes | None, after: bytes | None) -> Stamp:
+    """The stamp that a step has written; empty if it has left the record as it was."""
+    return b"" if after is held or after is None else after[:STAMP_BYTES]
+
+
+def _noted(step: AtomicStep, held: bytes | None, after: bytes, wall_ms: int) -> bytes:
+    """The record that a step has written, with the note whether it is a lock; see `locks`."""
+    if step.act is Act.TOUCH or not rec.is_token(after):  # a touch keeps the stamp of the value
+        return after
+    if held is not None and rec.is_visible(held, wall_ms):
+        is_conditional = step.act in (Act.REPLACE, Act.UPDATE)
+        is_lock = rec.is_lock(held) if is_conditional else locks.is_renewal(held, after)
+    else:
+        is_lock = step.act is Act.ADD and step.condition != NO_LOCK
+    return locks.noted(after, is_lock=is_lock)
+
+
+def below(ballot: Stamp, count: int) -> Stamp:
+    """The stamp of the same boot that is `count` clock readings earlier."""
+    reading = int.from_bytes(ballot[:8], "big") - count
+    return reading.to_bytes(8, "big") + ballot[8:]
+
+
+def _after(
+    step: AtomicStep, held: bytes | None, stamp: Stamp, wall_ms: int
+) -> tuple[bytes | None, str]:
+    """Execute one step.
+
+    Returns:
+        The record after the step, the same object if the step writes nothing. Then why the held
+        value does not allow the step; empty if it does.
+    """
+    act, expiry_ms = step.act, step.expiry_ms
+    if act in _PUTS:
+        return _put(step, held, stamp), ""
+    if held is None or not rec.is_visible(held, wall_ms):
+        return _after_absent(step, held, stamp, wall_ms)
+    if act is Act.INCREMENT:
+        before = None if rec.is_lease(held) else count_of_body(rec.body_of(held))
+        return _sum(step, before, held, stamp, rec.expiry_of(held))
+    if act in (Act.TOUCH, Act.EXPIRE):
+        return _with_end(step, held, stamp), ""
+    if act in (Act.REPLACE, Act.UPDATE) and _meets(held, step.condition):
+        expiry_ms = rec.expiry_of(held) if act is Act.UPDATE else expiry_ms
+        return rec.make(stamp, step.body, expiry_ms), ""
+    if act is Act.REMOVE and _meets(held, step.condition):
+        # A lease would have expired anyway, and markers are purged hours before tombstones.
+        return (seal(stamp, wall_ms) if rec.is_lease(held) else rec.tombstone(stamp)), ""
+    if act is Act.EVICT and rec.stamp_of(held) == step.condition:
+        return seal(stamp, wall_ms), ""
+    return held, ""
+
+
+def _after_absent(
+    step: AtomicStep, held: bytes | None, stamp: Stamp, wall_ms: int
+) -> tuple[bytes | None, str]:
+    """Execute one step on a key without a value; returns as `_after`."""
+    act = step.act
+    if act is Act.INCREMENT:
+        return _sum(step, 0, held, stamp, step.expiry_ms)
+    if act is Act.CLAIM:
+        return claims.claimed(held, stamp, wall_ms), ""
+    has_claim = claims.is_open(held, wall_ms) and step.condition == b"\0" + claims.token_of(held)
+    if act is Act.ADD or (act is Act.REPLACE and has_claim):
+        return rec.make(stamp, step.body, step.expiry_ms), ""
+    if act is Act.REMOVE and has_claim:
+        return seal(stamp, wall_ms), ""
+    return held, ""
+
+
+def _with_end(step: AtomicStep, held: bytes, stamp: Stamp) -> bytes:
+    before, expiry_ms = rec.expiry_of(held), step.expiry_ms
+    if step.condition and not is_of(step.condition, rec.value_stamp_of(held)):
+        return held
+    if step.act is Act.TOUCH:  # a value without expiry keeps none
+        return rec.rewritten_as(held, stamp, expiry_ms) if 0 < before < expiry_ms else held
+    if before == expiry_ms:
+        return held
+    return rec.make(stamp, rec.body_of(held), expiry_ms)  # a new version, as at other levels
+
+
+def _put(step: AtomicStep, held: bytes | None, stamp: Stamp) -> bytes | None:
+    """The record of a step that writes whatever is held.
+
+    Only `ADOPT` changes nothing if the held record is newer, since its write comes late from
+    another level.
+    """
+    if step.act is Act.ADOPT and held is not None:
+        latest = int.from_bytes(step.condition, "big")
+        if rec.reading_since(held) > latest:
+            return held
+    return rec.make(stamp, step.body, step.expiry_ms) if step.body else rec.tombstone(stamp)
+
+
+def _sum(
+    step: AtomicStep, before: int | None, held: bytes | None, stamp: Stamp, expiry_ms: int
+) -> tuple[bytes | None, str]:
+    amount = integer_of_body(step.body)
+    assert amount is not None, "checked when the request came"
+    if before is None:
+        return held, f"the key holds {_kind_of(held)}, no integer: delete it to count from 0"
+    total = before + amount
+    if not INTEGER_MIN <= total <= INTEGER_MAX:
+        return held, f"{before} and {amount} are more than 64 bits can hold"
+    return rec.make(stamp, body_of_integer(total), expiry_ms), ""
+
+
+def _kind_of(held: bytes | None) -> str:
+    encoding = rec.body_of(held)[0] if held else rec.MSGPACK
+    return {rec.STR: "a text", rec.BYTES: "bytes"}.get(encoding, "another value")
+
+
+def _meets(held: bytes, condition: bytes) -> bool:
+    """Whether a held value is the expected one, or any is."""
+    if not condition:
+        return True
+    if condition[0]:
+        return rec.body_of(held) == condition
+    return rec.value_stamp_of(held) == condition[1:]

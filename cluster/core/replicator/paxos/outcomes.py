@@ -1,0 +1,183 @@
+"""Notes the outcomes of steps in their requests, and closes the steps.
+
+A step that was not proposed before its deadline was not done, and fails. The outcome of a step that
+was proposed is unknown, since it may still be chosen.
+
+If another coordinator could still have used its successor ballot for a key, the client is told so
+(`contended`). It may then send its requests for the key where other clients send theirs.
+"""
+
+from typing import Final
+
+from cluster.core.messages.operations import FailureCode
+from cluster.core.replicator.paxos.atomic import Act, AtomicStep, StepResult
+from cluster.core.replicator.paxos.open_steps import OpenSteps
+from cluster.core.replicator.paxos.proposal import Proposal
+from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.replication.reads import ReadCoordinator
+from cluster.core.replicator.replication.request import PendingRequest, RequestPart
+from cluster.core.replicator.replication.rounds import unanswered
+from cluster.core.replicator.replication.writes import WriteCoordinator
+from cluster.core.storage import claims
+from cluster.core.storage import record as rec
+from cluster.core.storage.memory.watermarks import is_watermark
+from cluster.core.values import Level
+
+_RETURN_A_RECORD: Final = frozenset((Act.TOUCH, Act.UPDATE, Act.INCREMENT, Act.COMMAND, Act.CLAIM))
+"""Steps that return a record to the client even if they have written: the new one, or answers."""
+
+_UNKNOWN: Final = "it may or may not have taken effect: read it back before you do it again"
+_NOT_BEGUN: Final = "others on the same key took all the time: nothing was done, try again later"
+
+
+class StepOutcomes:
+    """Ends steps with a result or a failure, or passes them on to the rules of other levels."""
+
+    def __init__(
+        self,
+        context: CoordinatorContext,
+        open_steps: OpenSteps,
+        reads: ReadCoordinator,
+        writes: WriteCoordinator,
+    ) -> None:
+        self._context: Final = context
+        self._open_steps: Final = open_steps
+        self._reads: Final = reads
+        self._writes: Final = writes
+
+    # ------------------------------------------------------------------ results
+
+    def report_results(self, proposal: Proposal) -> None:
+        """Give each step of a completed proposal its result, unless the step has timed out."""
+        if proposal.is_contended:
+            self._context.counters.register_contended += 1
+            for step in proposal.steps:
+                step.request.contended.append(step.index)
+        for step, result in proposal.results:
+            if step.open:
+                self._report_result(proposal, step, result)
+            if step.act is Act.CLAIM and proposal.ballot and not result.stamp:
+                # A later claim can only succeed under a ballot from this reading on.
+                self._context.clock.advance_to(claims.next_reading(proposal.ballot))
+
+    def _report_result(self, proposal: Proposal, step: AtomicStep, result: StepResult) -> None:
+        """End an open step in the way that its result asks for."""
+        if result.needs_recount:
+            self._recount(step)
+        elif result.is_unknown:
+            self._context.counters.register_unknown += 1
+            self.fail_as_unknown(proposal, step)
+        elif result.problem:
+            _note_owners(proposal, step.request)
+            self._fail(step, FailureCode.WRONG_VALUE, f"{result.problem}; nothing was changed")
+        else:
+            self._report_success(proposal, step, result)
+
+    def _report_success(self, proposal: Proposal, step: AtomicStep, result: StepResult) -> None:
+        """Note what a step has read and written. A write of level ALL waits for all owners."""
+        request = step.request
+        _note_record(step, result)
+        if result.stamp:
+            if request.level == Level.LINEARIZABLE:
+                request.stamp = result.stamp
+            if request.restamped is None:
+                request.restamped = {}
+            request.restamped[step.index] = result.stamp
+        _note_owners(proposal, request)
+        have_all_accepted = len(proposal.accepted) == len(proposal.owners)
+        if request.level == Level.ALL and result.stamp and not have_all_accepted:
+            self._bring_to_all(proposal, step)
+        else:
+            self._open_steps.close(step)
+
+    # ------------------------------------------------------------------ other levels
+
+    def read_normally(self, proposal: Proposal) -> None:
+        """Continue the reads of a proposal as at level QUORUM, since its key is no register."""
+        for step in proposal.steps:
+            if step.open:
+                self._reads.add(step.request, step.index)
+                self._open_steps.close(step)
+
+    def _recount(self, step: AtomicStep) -> None:
+        """Return a set or delete to the quorum rules, now that its register is chosen."""
+        assert step.act in (Act.SET, Act.DELETE), "other steps yield to a newer record"
+        stamp = step.tried[-1]
+        guess = rec.make(stamp, step.body, step.expiry_ms) if step.body else rec.tombstone(stamp)
+        self._writes.recount(step.request, step.index, guess)
+        self._open_steps.close(step)
+
+    def _bring_to_all(self, proposal: Proposal, step: AtomicStep) -> None:
+        """Push a chosen record of level ALL to all owners; the request waits until each has it."""
+        self._open_steps.release(step)
+        joint = proposal.joint and proposal.joint.at_level(Level.ALL)
+        self._writes.push(
+            proposal.owners,
+            [proposal.key],
+            [proposal.record],
+            step.request.deadline,
+            need=joint.need if joint else len(proposal.owners),
+            acked=proposal.accepted.values(),
+            parts=[RequestPart(step.request, 0, (step.index,))],
+            joint=joint,
+        )
+
+    # ------------------------------------------------------------------ failures
+
+    def fail_as_unknown(self, proposal: Proposal, step: AtomicStep) -> None:
+        """Fail a step of which the owners cannot tell whether it took effect."""
+        _note_owners(proposal, step.request)
+        self._fail(step, FailureCode.TIMEOUT, _UNKNOWN)
+
+    def time_out_waiting(self, step: AtomicStep) -> None:
+        """Fail a step whose deadline has passed in the queue of its key."""
+        if step.tried:  # an owner may have stored it as an ordinary write
+            self._fail(step, FailureCode.TIMEOUT, _UNKNOWN)
+        else:
+            self._fail(step, FailureCode.UNAVAILABLE, _NOT_BEGUN)
+
+    def time_out_proposed(self, proposal: Proposal, step: AtomicStep) -> None:
+        """Fail a step whose deadline has passed in a proposal, and name the missing owners."""
+        codes = proposal.refusal_codes
+        refused = {node: codes[node] for node in proposal.owners if node in codes}
+        missing = unanswered(proposal.awaited, refused)
+        text = f"{proposal.answers} of {len(proposal.owners)} owners answered in time{missing}; "
+        _note_owners(proposal, step.request)
+        if step.act is Act.GET:
+            self._fail(step, FailureCode.TIMEOUT, text + "try again")
+        elif proposal.may_have_happened(step):
+            self._fail(step, FailureCode.TIMEOUT, text + _UNKNOWN)
+        else:
+            self._fail(step, FailureCode.UNAVAILABLE, text + "nothing was done")
+
+    def _fail(self, step: AtomicStep, code: FailureCode, text: str) -> None:
+        """Close an open step with a failure of its key."""
+        request = step.request
+        request.fail((step.index,), code, f"{request.verb} at {request.level_name}: {text}")
+        self._open_steps.close(step)
+
+
+def _note_owners(proposal: Proposal, request: PendingRequest) -> None:
+    """Note in a request how many owners its proposal has, and how many have answered."""
+    request.asked = len(proposal.owners)
+    request.answered = max(request.answered, proposal.answers)
+
+
+def _note_record(step: AtomicStep, result: StepResult) -> None:
+    """Give the request of a step the record that its reply depends on."""
+    request = step.request
+    # A touch or expire of another level has read a record in its first stage.
+    was_read = request.writing and request.records[step.index] is not None
+    if was_read and _has_come_too_late(result):
+        was_read = False
+        (request.restamped or {}).pop(step.index, None)
+    needs_record = step.act in _RETURN_A_RECORD if result.stamp else not was_read
+    if needs_record:
+        is_absent = result.record is None or is_watermark(result.record)
+        request.records[step.index] = None if is_absent else result.record
+
+
+def _has_come_too_late(result: StepResult) -> bool:
+    """Whether the value that a touch or expire has read has ended without the new expiry."""
+    found = result.record
+    return not result.stamp and found is not None and not rec.flags_of(found) & rec.ENCODING_MASK

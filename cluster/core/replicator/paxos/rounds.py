@@ -1,0 +1,504 @@
+"""The messages of level LINEARIZABLE: which owners a coordinator asks, and their answers.
+
+Proposals share a round if they are about to ask the same kind of question, whichever nodes own
+their keys (`replication.shares`). A round is one message to each owner, and its resends. Proposals
+leave the round one by one: an answer that arrives later does not affect a proposal that has made
+progress (`PaxosRound.current`). In a mixed round they wait for each other as long as no owner is
+late, so that their next questions share messages, too.
+
+**Thrifty rounds.** A round that only looks, or asks owners to accept a few writes that needed no
+prepare, is sent to as many owners as are needed. The others are asked only if these disagree or
+take long. The chosen owners are always the same: the next ones after this node in the order of
+their ids. So messages for many keys share frames, and every node is asked as much as it asks. The
+other owners get chosen records a moment later (`late_accepts`). After a prepare every owner is
+asked to accept, since each has an open promise.
+
+A round of accepts stays open until all owners that were asked have answered, or until it would be
+resent.
+"""
+
+from bisect import bisect_left
+from collections.abc import Callable, Mapping, Sequence
+from math import inf
+from typing import Final
+
+import attrs
+
+from cluster.core.messages.operations import FailureCode, Origin
+from cluster.core.messages.paxos import (
+    RegisterAccept,
+    RegisterAccepted,
+    RegisterPrepare,
+    RegisterPromise,
+    RegisterRequest,
+)
+from cluster.core.owners.tally import QuorumAnswer, QuorumTally, counts
+from cluster.core.replicator.paxos.acceptor import Acceptor
+from cluster.core.replicator.paxos.atomic import Act
+from cluster.core.replicator.paxos.late_accepts import LateAccepts
+from cluster.core.replicator.paxos.proposal import Next, OwnerAnswer, Proposal
+from cluster.core.replicator.replication.context import CoordinatorContext, NodeReply
+from cluster.core.replicator.replication.quorum import Round
+from cluster.core.replicator.replication.reads import ReadCoordinator
+from cluster.core.replicator.replication.rounds import RoundHandler, Rounds
+from cluster.core.replicator.replication.writes import WriteCoordinator
+from cluster.core.reserved_keys import reserved_prefix
+from cluster.core.storage import record as rec
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.watermarks import is_watermark
+from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT
+from cluster.core.values import BootId, NodeId, Stamp, quorum
+
+SILENCE_MAX_S: Final = 0.05
+"""How long a proposal waits for silent owners, which may be unreachable, once the owners that
+answered disagree or one has refused it."""
+
+SPARED_BYTES_MAX: Final = 4_096
+SPARED_KEYS_MAX: Final = 8
+"""Larger records, and more keys at a time, are sent to all owners at once: they fill frames by
+themselves."""
+SPARED_HEAD_BYTES_MAX: Final = 32 * 1024
+"""The same for the head of an ordered database. It is written all the time, and owners that were
+spared get only the newest one."""
+
+
+@attrs.define(eq=False)
+class PaxosRound(Round):
+    """Proposals on their way to the owners of their keys.
+
+    `ballots`, `records` and `ancestries` are those of the proposals when they joined. A round of
+    accepts has records, any other has none.
+    """
+
+    accepts: bool
+    is_thrifty: bool
+    """Whether only as many owners are asked as are needed."""
+    asked: dict[NodeId, float] = attrs.field(factory=dict)
+    """Other owners, and when they were asked, in seconds on the node's clock."""
+    proposals: list[Proposal] = attrs.field(factory=list)
+    ballots: list[Stamp] = attrs.field(factory=list)
+    records: list[bytes] = attrs.field(factory=list)
+    ancestries: list[bytes] = attrs.field(factory=list)
+    held: list[bytes] = attrs.field(factory=list)
+    """The record that this node holds for each key; owners with the same record do not send it."""
+    answered: QuorumTally[None] = attrs.field(factory=QuorumTally)
+    """The owners that have answered, with or without a vote; proposals keep the contents."""
+    not_asked: Sequence[NodeId] = ()
+    """Owners that are asked only if the others are not enough."""
+    is_over: bool = False
+    """Whether no proposal waits for the round; it stays open for owners that have not answered."""
+    is_late: bool = False
+    """Whether an owner has been silent for so long that proposals no longer wait for each other."""
+    was_refused: bool = False
+    """Whether an owner has refused any of the records."""
+    asked_again: set[int] = attrs.field(factory=set)
+    """Positions that were missing in an answer, and were asked again in another round."""
+
+    def join(self, proposal: Proposal, size: int) -> None:
+        """Add a proposal in its present state."""
+        proposal.refusal_codes = self.refused
+        self.proposals.append(proposal)
+        self.keys.append(proposal.key)
+        self.ballots.append(proposal.ballot)
+        if self.accepts:
+            self.records.append(proposal.record)
+            self.ancestries.append(proposal.ancestry)
+        self.size_bytes += size
+        for step in proposal.steps:
+            if step.request.deadline != self.deadline:
+                self.deadline = max(self.deadline, step.request.deadline)
+
+    def current(self, node: NodeId | None = None) -> list[int]:
+        """Positions whose proposals still have the ballot that they joined with.
+
+        Args:
+            node: only those in the share of this owner; None: all.
+        """
+        proposals, ballots, accepts = self.proposals, self.ballots, self.accepts
+        return [
+            at
+            for at in (range(len(proposals)) if node is None else self.positions_of(node))
+            if proposals[at].ballot == ballots[at] and bool(proposals[at].record) == accepts
+        ]
+
+    @property
+    def is_too_early(self) -> bool:
+        """Whether the proposals of a mixed round still wait until each has a quorum of answers."""
+        if self.shares is None or self.is_late or self.refused:
+            return False
+        return not self.shares.is_covered(self.answered, quorum(len(self.owners_at(0))))
+
+    def awaits(self, node: NodeId) -> bool:
+        """Whether an answer of this owner would still matter."""
+        return not self.answered.has_vote(node)
+
+    def message(self, node: NodeId = "") -> RegisterRequest:
+        """The message with the keys that an owner gets."""
+        steps = [step for each in self.share(node, self.proposals) for step in each.steps]
+        chains = [request.chain for request in dict.fromkeys([step.request for step in steps])]
+        keys = self.share(node, self.keys)
+        if self.accepts:
+            records, ancestries = self.share(node, self.records), self.share(node, self.ancestries)
+            return RegisterAccept(self.round_id, self.deadline, keys, records, ancestries, chains)
+        versions = [rec.version(held) if held else b"" for held in self.share(node, self.held)]
+        settles = int(any(step.act is Act.SETTLE for step in steps))
+        ballots = self.share(node, self.ballots)
+        return RegisterPrepare(
+            self.round_id, self.deadline, keys, ballots, versions, chains, settles
+        )
+
+    def void(self, node: NodeId, boot: BootId) -> bool:
+        """Drop the answers that a node gave before this boot; True if there were any."""
+        voided = [at for at in self.current() if self.proposals[at].void(node, boot)]
+        if voided:
+            self.answered.pop(node, None)
+        return bool(voided)
+
+
+class PaxosRounds(RoundHandler[PaxosRound]):
+    """The rounds of level LINEARIZABLE of one node. Times are seconds on the node's clock."""
+
+    def __init__(
+        self,
+        context: CoordinatorContext,
+        rounds: Rounds,
+        acceptor: Acceptor,
+        reads: ReadCoordinator,
+        writes: WriteCoordinator,
+        wants: Callable[[Proposal, Next], None],
+    ) -> None:
+        """Start without rounds.
+
+        Args:
+            context: shared with the other parts of the coordinator.
+            rounds: of the node.
+            acceptor: of this node.
+            reads: knows when to ask further owners.
+            writes: brings chosen records to owners that lack them.
+            wants: called with what a proposal needs next, unless it has to wait.
+        """
+        super().__init__(context, rounds)
+        rounds.handle(PaxosRound, self)
+        self._acceptor: Final = acceptor
+        self._reads: Final = reads
+        self._latency: Final = rounds.peer_latency
+        self._wants: Final = wants
+        self.late_accepts: Final = LateAccepts(context, writes, rounds.__contains__)
+        rounds.peer_latency.behind = self.late_accepts.behind
+
+    # ------------------------------------------------------------------ asking
+
+    def ask(self, proposal: Proposal, *, mixes: bool = True) -> None:
+        """Add a proposal to a round, which is sent with the next `flush`.
+
+        Records without a value are kept in rounds of their own: a full owner accepts them, and
+        refuses all others. Without `mixes`, all keys of the round have the same owners.
+        """
+        owners, record = proposal.owners, proposal.record
+        ends = (
+            self._context.memory_limit is not None
+            and record
+            and not record[FLAGS_AT] & ENCODING_MASK
+        )
+        reserved = reserved_prefix(proposal.key)
+        bytes_max = SPARED_HEAD_BYTES_MAX if reserved else SPARED_BYTES_MAX
+        if record:
+            is_thrifty = not (proposal.told or ends or len(record) > bytes_max)
+        else:
+            is_thrifty = not proposal.ballot
+        joint = proposal.joint
+        route = self._context.routes.of_key(proposal.key)
+        mixes = mixes and route.mixes and joint is None and route.owners == owners
+        slot = mixes or owners, joint, bool(record), bool(ends), is_thrifty, reserved
+        size = len(proposal.key) + len(record)
+        round_ = self._rounds.gathering(PaxosRound, slot, size)
+        if round_ is None:
+            round_ = PaxosRound(
+                self._context.new_id(), owners, bool(record), is_thrifty, deadline=0.0
+            )
+            round_.joint = joint
+            self._rounds.gather(slot, round_)
+        round_.is_mixed |= owners != round_.owners
+        round_.join(proposal, size)
+
+    def start(self, round_: PaxosRound) -> None:
+        """Ask the owners, this node among them."""
+        context = self._context
+        context.counters.rounds += 1
+        if round_.is_mixed:
+            round_.spread([proposal.owners for proposal in round_.proposals])
+        need = quorum(len(round_.owners_at(0)))
+        if not round_.accepts:
+            round_.held = [held or b"" for held in context.table.read_many(round_.keys)]
+        round_.early_at = context.now + SILENCE_MAX_S
+        asked: Sequence[NodeId] = context.routes.reached(round_.owners)
+        if round_.is_thrifty and not (round_.accepts and len(round_.keys) > SPARED_KEYS_MAX):
+            asked, round_.not_asked = self._chosen_of(round_, asked, need)
+            if round_.not_asked:
+                round_.early_at = min(round_.early_at, self._reads.hedge_at())
+        self._rounds.open(round_)
+        if asked:
+            round_.asked = dict.fromkeys(asked, context.now)
+            self._rounds.send(round_, asked)
+        if context.settings.node_id in round_.owners:
+            self._ask_self(round_)
+        # While only this node has accepted, no proposal can have a quorum yet.
+        if not round_.accepts or need == 1 or len(round_.answered) != 1:
+            self._go_on(round_)
+
+    def _chosen_of(
+        self, round_: PaxosRound, others: Sequence[NodeId], need: int
+    ) -> tuple[Sequence[NodeId], Sequence[NodeId]]:
+        """The other owners to ask, and those to spare; see the module."""
+        context, latency, own = self._context, self._latency, self._context.settings.node_id
+        needed = need - (own in round_.owners)
+        if needed >= len(others) or not all(map(self.late_accepts.has_room, others)):
+            return others, ()
+        is_changing = (
+            context.routes.view is not None and context.routes.view.target_table is not None
+        )
+        if is_changing or any(map(context.routes.warming_of, others)):
+            return others, ()
+        following = sorted(others, key=lambda node: (node < own, node))
+        order = latency.order(following, 0)
+        spared = order[needed:] if round_.shares is None else round_.shares.spare(order, own, need)
+        asked = [node for node in order if node not in spared]
+        if latency.any_slow and (node := latency.to_try(spared, context.now)) is not None:
+            return [*asked, node], [each for each in spared if each != node]
+        return asked, spared
+
+    def _ask_self(self, round_: PaxosRound) -> None:
+        """Ask the local copies. Recovering ones store the records, and have no vote."""
+        context, acceptor = self._context, self._acceptor
+        node, boot = context.settings.node_id, context.settings.boot
+        keys = round_.share(node, round_.keys)
+        records = round_.share(node, round_.records) if round_.accepts else []
+        is_closed = context.routes.closed and context.routes.is_closed(keys)
+        if is_closed or context.is_above_ceiling(records):
+            return
+        own = QuorumAnswer(node, boot, context.own_uncounted(keys), None)
+        round_.answered.add(own)
+        if round_.accepts and not own.uncounted:
+            self._accept_own(round_, own, keys, records)
+            return
+        for proposal in [round_.proposals[at] for at in round_.current(node)]:
+            key, record = proposal.key, proposal.record
+            uncounted = own.uncounted and context.own_uncounted((key,))
+            if not counts(node, uncounted, round_.joint):
+                if record:
+                    context.table.apply(key, record)
+            elif not record:
+                at = proposal.ballot
+                told = acceptor.prepare(key, at) if at else acceptor.promise_and_record(key)
+                if told is None:
+                    context.counters.register_prepares_refused += 1
+                    round_.refused[node] = FailureCode.OVERLOADED
+                    continue
+                promised, held = told
+                ancestry, given_up = (
+                    acceptor.ancestry_of(key, held),
+                    context.table.retired_registers.of(key),
+                )
+                answer = OwnerAnswer(promised, held, ancestry, given_up)
+                proposal.on_answer(QuorumAnswer(node, boot, uncounted, answer))
+            elif context.memory_limit is not None and not context.memory_limit.has_room_for(
+                [key], [record], Origin.CLIENT
+            ):
+                round_.refused[node] = FailureCode.FULL
+            elif against := acceptor.accept(key, record, proposal.ancestry):
+                proposal.refuse(node, against)
+            else:
+                proposal.accepted.add(QuorumAnswer(node, boot, uncounted, None))
+
+    def _accept_own(
+        self, round_: PaxosRound, own: QuorumAnswer[None], keys: list[bytes], records: list[bytes]
+    ) -> None:
+        context, node = self._context, self._context.settings.node_id
+        memory_limit = context.memory_limit
+        if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.CLIENT):
+            round_.refused[node] = FailureCode.FULL
+        else:
+            higher = self._acceptor.accept_many(
+                keys, records, round_.share(node, round_.ancestries)
+            )
+            positions = round_.positions_of(node)
+            against = {positions[index]: ballot for index, ballot in higher}
+            self._count(round_, own, against)
+
+    def _count(
+        self, round_: PaxosRound, answer: QuorumAnswer[None], against: Mapping[int, Stamp]
+    ) -> None:
+        """Register that an owner has accepted all records but these."""
+        round_.was_refused |= bool(against)
+        node = answer.node
+        for at in round_.current(node):
+            if at in against:
+                round_.proposals[at].refuse(node, against[at])
+            else:
+                round_.proposals[at].accepted.add(answer)
+
+    def _go_on(self, round_: PaxosRound, *, is_all: bool = False) -> None:
+        """Advance each proposal of a round as far as the answers allow."""
+        others = self._context.routes.reached(round_.owners)
+        silent = [n for n in others if n not in round_.answered and n not in round_.refused]
+        waits, has_all = False, set(silent).isdisjoint
+        for at in () if round_.is_over else round_.current():
+            proposal = round_.proposals[at]
+            if proposal.listens:
+                is_heard = is_all or has_all(round_.owners_at(at))
+                wanted = proposal.next(self._context.wall_ms, is_all=is_heard)
+                if wanted is Next.WAIT:
+                    waits = True
+                    continue
+                if wanted is Next.ACCEPT and isinstance(self._context.table, EvictingTable):
+                    self._note_evicted(proposal, self._context.table)
+                self._wants(proposal, wanted)
+        if waits and silent and all(node in round_.not_asked for node in silent):
+            self._ask_remaining(round_)
+        if not waits:
+            round_.is_over = True
+            if not round_.accepts or all(node in round_.not_asked for node in silent):
+                self.expire(round_)
+
+    def _note_evicted(self, proposal: Proposal, table: EvictingTable) -> None:
+        """Log an eviction if a proposal ignores an owner's record only because of it."""
+        held = [told.record for told in proposal.held.values() if told.record]
+        if (
+            len(held) > 1
+            and is_watermark(newest := max(held))
+            and any(record[FLAGS_AT] & ENCODING_MASK for record in held)
+        ):
+            table.evictions.note(proposal.key, newest, self._context.now)
+
+    def _ask_remaining(self, round_: PaxosRound) -> None:
+        """Ask the spared owners, too: the others disagree or take long."""
+        self._rounds.send(round_, round_.not_asked)
+        round_.asked.update(dict.fromkeys(round_.not_asked, self._context.now))
+        round_.not_asked = ()
+        round_.early_at = self._context.now + SILENCE_MAX_S
+        self._rounds.look_again(round_)
+
+    # ------------------------------------------------------------------ answers
+
+    def refused(self, round_: PaxosRound) -> None:
+        """Continue with the other owners, since one refuses to answer."""
+        self._go_on(round_)
+
+    def on_answer(self, round_: PaxosRound, sender: NodeId, reply: NodeReply) -> bool:
+        """Pass an owner's answer to the proposals."""
+        if isinstance(reply, RegisterAccepted) and round_.accepts:
+            makes_sense = self._take_accepted(round_, sender, reply)
+        elif isinstance(reply, RegisterPromise) and not round_.accepts:
+            makes_sense = self._take_promise(round_, sender, reply)
+        else:
+            return False
+        if makes_sense:
+            if sender in round_.asked:
+                self._latency.answered(sender, self._context.now - round_.asked[sender])
+            if not round_.is_too_early:
+                self._go_on(round_)
+        return makes_sense
+
+    def _take_accepted(self, round_: PaxosRound, sender: NodeId, reply: RegisterAccepted) -> bool:
+        higher = reply.higher and round_.located(sender, reply.higher)
+        if higher is None:
+            return False
+        answer = QuorumAnswer(sender, reply.boot, reply.warming, None)
+        round_.answered.add(answer)
+        if not counts(sender, reply.warming, round_.joint):
+            self._context.counters.acks_warming += 1
+        elif higher or not round_.is_over:
+            self._count(round_, answer, dict(higher))
+        return True
+
+    def _take_promise(self, round_: PaxosRound, sender: NodeId, reply: RegisterPromise) -> bool:
+        if not counts(sender, reply.warming, round_.joint):
+            round_.refused[sender] = FailureCode.WARMING
+            return True
+        covered, positions = len(reply.records), round_.positions_of(sender)
+        if not 0 < covered <= len(positions):
+            return False
+        pairs = zip(reply.records, round_.share(sender, round_.held)[:covered], strict=True)
+        records = [held if record is None else record for record, held in pairs]
+        if not self._believes([record for record in records if record]):
+            return True
+        round_.answered.add(QuorumAnswer(sender, reply.boot, reply.warming, None))
+        for at in round_.current(sender):
+            index = bisect_left(positions, at)
+            if index < covered:
+                told = OwnerAnswer(reply.promised[index], records[index], reply.ancestries[index])
+                round_.proposals[at].on_answer(
+                    QuorumAnswer(sender, reply.boot, reply.warming, told)
+                )
+            elif at not in round_.asked_again:
+                round_.asked_again.add(at)
+                self.ask(round_.proposals[at])
+        return True
+
+    # ------------------------------------------------------------------ time and peers
+
+    def early(self, round_: PaxosRound) -> None:
+        """Ask the spared owners if there are any; otherwise continue without the silent ones."""
+        round_.early_at, round_.is_late = inf, True
+        if round_.not_asked:
+            self._note_missed(round_)
+            self._ask_remaining(round_)
+            if round_.shares is not None:
+                self._go_on(round_)
+        else:
+            self._go_on(round_, is_all=True)
+
+    def _note_missed(self, round_: PaxosRound) -> None:
+        """Register silent owners as slow, so that others are asked first from now on."""
+        for node, asked_at in round_.asked.items():
+            if node not in round_.answered:
+                self._latency.missed(node, self._context.now - asked_at)
+
+    def repeat(self, round_: PaxosRound) -> None:
+        """Resend the round if a proposal still waits for it; otherwise end it."""
+        if round_.shares is not None and not round_.is_over:
+            self._take_apart(round_)
+            return
+        proposals = [round_.proposals[at] for at in round_.current()]
+        if not any(each.listens and not each.is_chosen for each in proposals):
+            self.expire(round_)
+            return
+        round_.not_asked, round_.early_at = (), inf
+        super().repeat(round_)
+        own = self._context.settings.node_id
+        if own in round_.owners and round_.awaits(own):
+            self._ask_self(round_)
+        self._go_on(round_, is_all=True)
+
+    def _take_apart(self, round_: PaxosRound) -> None:
+        """End a mixed round; the proposals that still wait continue in rounds by owners.
+
+        An owner refuses or ignores its whole share, even if only one key is the cause.
+        """
+        round_.not_asked = ()
+        self._go_on(round_, is_all=True)
+        for proposal in [round_.proposals[at] for at in round_.current()]:
+            if proposal.listens and not proposal.is_chosen:
+                self.ask(proposal, mixes=False)
+        if round_.round_id in self._rounds:
+            self.expire(round_)
+
+    def restart(self, round_: PaxosRound) -> None:
+        """End the round. Its proposals make new attempts by themselves (see `Proposer.restart`)."""
+        self.expire(round_)
+
+    def expire(self, round_: PaxosRound) -> None:
+        """End the round. Owners that have not accepted a chosen record get it later."""
+        self._rounds.close(round_)
+        has_all = len(round_.answered) == len(round_.owners) and not round_.was_refused
+        if has_all or not round_.accepts:
+            return
+        for node in round_.owners:
+            lacking = [
+                each for at in round_.current(node) if (each := round_.proposals[at]).is_chosen
+            ]
+            if node in round_.answered:
+                lacking = [each for each in lacking if node in each.refused]
+            if lacking:
+                keys, records = [each.key for each in lacking], [each.record for each in lacking]
+                self.late_accepts.note(node, keys, records)

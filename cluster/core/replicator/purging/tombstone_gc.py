@@ -1,0 +1,469 @@
+"""Purges tombstones and expired records, once it is proven that this is safe.
+
+A replica that removes a tombstone too early gets the old value back from an owner that missed the
+delete. Age alone proves nothing. So a node purges a record only once it knows that no owner can
+hold an older record of the key:
+
+1. The record is past its age limit: a tombstone is older than `tombstone_ttl`; an expired record is
+past its expiry by more than clocks may differ.
+2. After that, the partition was compared with every other owner, and their leaves were equal (or
+the other owner lacked only records past their age limit, since it had purged them already). This
+node held the record when the comparison began: a record that arrives late, already past its age
+limit, voids earlier comparisons.
+3. Then it was compared with every other owner **again**, at least `MESSAGE_LIFETIME_MS` later. That
+is above the longest deadline: every message has expired that a node without the record sent before
+the first comparison. Waiting alone would not be enough: an owner that lacks a record past its age
+limit accepts an older value if one arrives in that time, and no node would notice. Leaves that
+differed in either comparison, or in one in between, are left alone.
+4. This node queues no hints for the partition. (A comparison does not report a partition as equal
+if either of the two nodes queues hints for it.)
+5. The partition is not about to get other owners. Proofs start again with every epoch of the ring.
+
+A partition's only owner has no other node to compare with. It waits for `MESSAGE_LIFETIME_MS` after
+a record has passed its age limit, or has arrived late: until then an older one may still be under
+way.
+
+A register (level LINEARIZABLE) is not removed then, but retired: see `retired_register_gc`.
+
+No message can arrive later: hints replay what an owner holds at that moment.
+
+Two comparisons are enough if at most one owner lacks a tombstone or expired record that was written
+at a quorum. That holds for up to four owners: by the second comparison, every owner that could send
+that one an older record has the newer one. With five owners, two may lack it. One of them may
+receive an older record between the two comparisons, and pass it on to the other before it is
+repaired itself. This case is not excluded.
+
+**Early purging.** The proof does not depend on the age limit. If all owners of a partition have a
+memory limit, they purge tombstones from `EARLY_AGE_MS` on, much as they purge expired records. They
+tell each other in comparisons, since an owner that keeps a tombstone would send it back for hours.
+
+The second comparison also serves as the first one for records that have passed their age limit by
+then. Work is done in slices. This module does not compare, and it reads no clock.
+
+The owners of a **busy** partition purge in step: only up to multiples of `BATCH_MS` on the wall
+clock. Otherwise one of them would always lack what another has yet to purge, in nearly every leaf,
+and retired registers are removed only from leaves that stay equal for a while.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+import attrs
+
+from cluster.core.replicator.purging.retired_register_gc import RetiredRegisterGc
+from cluster.core.ring.ring import RingView
+from cluster.core.storage.clock import is_ballot, reading_of
+from cluster.core.storage.memory.formerly_evicting_table import FormerlyEvictingTable
+from cluster.core.storage.merkle import LEAVES
+from cluster.core.storage.promises import Promises
+from cluster.core.storage.purge_cutoffs import EARLY_AGE_MS, MESSAGE_LIFETIME_MS
+from cluster.core.storage.record import (
+    EXPIRES,
+    EXPIRY_BYTES,
+    FLAGS_AT,
+    HEADER_BYTES,
+    TOMBSTONE,
+)
+from cluster.core.storage.sealing import aging_from_ms
+from cluster.core.storage.table import RecordTable
+from cluster.core.values import COUNTER_BITS, BootId, NodeId, hash_of
+
+BATCH_MS: Final = 2 * MESSAGE_LIFETIME_MS
+"""Leaves time for all owners to retire a batch of registers, and then to compare twice."""
+
+BUSY_MIN: Final = 64
+"""A partition is busy if a purge leaves so many tombstones and records with an expiry."""
+
+PURGED_MAX: Final = 500
+"""Most records to purge at a time. The rest of their partition follows in the next slice."""
+
+PURGE_COST: Final = 10
+"""How many records can be looked at in the time that it takes to purge one, 2.5 us."""
+
+GIVEN_UP_COST: Final = 5
+"""How many records can be looked at in the time to check and perhaps remove a retired register."""
+
+_EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
+_COUNTERS: Final = (1 << COUNTER_BITS) - 1
+
+
+@attrs.define
+class TombstoneGcCounters:
+    """Counts of events since the start; the names are those of the statistics.
+
+    Attributes:
+        tombstones_purged: tombstones purged.
+        gone_purged: expired records purged or retired.
+        purge_records_scanned: records scanned for purging.
+        purge_proofs_void: comparisons that allowed no purging because a late message had arrived.
+    """
+
+    tombstones_purged: int = 0
+    gone_purged: int = 0
+    purge_records_scanned: int = 0
+    purge_proofs_void: int = 0
+
+
+_NONE: Final = frozenset[int]()
+
+
+@attrs.frozen
+class _Comparison:
+    """One comparison: its earliest possible start, its end, and the leaves that differed."""
+
+    began_ms: int
+    ended_ms: int
+    except_leaves: frozenset[int]
+
+
+@attrs.frozen
+class _Proof:
+    """The comparisons with one other owner: the first one that counts, and the last one."""
+
+    first: _Comparison
+    last: _Comparison
+    except_leaves: frozenset[int]
+    """Leaves that differed in any comparison from the first one to the last one."""
+
+    def extended_by(self, last: _Comparison) -> "_Proof":
+        """Return this proof, extended by one more comparison."""
+        return _Proof(
+            self.first,
+            last,
+            self.except_leaves | last.except_leaves if last.except_leaves else self.except_leaves,
+        )
+
+
+class TombstoneGc:
+    """Purges the table of one node."""
+
+    def __init__(
+        self,
+        node_id: NodeId,
+        table: RecordTable,
+        promises: Promises,
+        *,
+        tombstone_ttl_ms: int,
+        offset_ms: int,
+        purges_early: bool = False,
+        settle_ms: int = MESSAGE_LIFETIME_MS,
+        is_hinted: Callable[[int], bool] = lambda _: False,
+        is_current: Callable[[NodeId, BootId], bool] = lambda _node, _boot: True,
+    ) -> None:
+        """Start without any comparisons.
+
+        Args:
+            node_id: this node.
+            table: its records.
+            promises: its promises.
+            tombstone_ttl_ms: least age of a tombstone before it is purged.
+            offset_ms: how far two clocks may differ.
+            purges_early: whether this node has a memory limit; see the module.
+            settle_ms: least time between the two comparisons.
+            is_hinted: whether this node queues hints for a partition.
+            is_current: whether no newer boot of a node is known.
+        """
+        self._node_id: Final = node_id
+        self._table: Final = table
+        self._promises: Final = promises
+        self._ttl_ms: Final = tombstone_ttl_ms
+        self._least_age_ms: Final = EARLY_AGE_MS if purges_early else tombstone_ttl_ms
+        """The age limit of tombstones if all other owners purge early."""
+        self._early_peers: Final[set[NodeId]] = set()
+        """The owners whose last comparison with this node has agreed on early purging."""
+        self._offset_ms: Final = offset_ms
+        self._settle_ms: Final = settle_ms
+        self._is_hinted: Final = is_hinted
+        self._view: RingView | None = None
+        self._since_ms = 0
+        """When this node adopted the current ring."""
+        self._wall_ms = 0
+        self._due_ms: dict[int, int] = {}
+        """By partition with tombstones or expiring records: a time no later than the first of them
+        passes its age limit. In a busy partition, the end of that batch."""
+        self._busy: Final[set[int]] = set()
+        self._proofs: dict[int, dict[NodeId, _Proof]] = {}
+        self._not_before_ms: dict[int, int] = {}
+        """By partition: when a record last arrived that was already past its age limit."""
+        self._rest: list[int] = []
+        """Partitions that this pass has not looked at yet."""
+        self._given_up_rest: list[int] = []
+        """Partitions with retired registers that this pass has not looked at yet."""
+        self._retired_gc: Final = RetiredRegisterGc(table, settle_ms, is_current)
+        self.counters: Final = TombstoneGcCounters()
+
+    @property
+    def idle(self) -> bool:
+        """Whether there are no tombstones, expiring records or retired registers."""
+        return not self._due_ms and not self._table.retired_registers.count
+
+    def waiting(self, wall_ms: int) -> frozenset[int]:
+        """Return the partitions that need comparisons before something in them can be purged."""
+        due = (partition for partition, due_ms in self._due_ms.items() if due_ms <= wall_ms)
+        return frozenset((*due, *self._table.retired_registers.partitions))
+
+    def set_view(self, view: RingView, wall_ms: int = 0) -> None:
+        """Adopt a ring. Its owners may be different, so earlier comparisons no longer count."""
+        is_same = self._view is not None and self._view.digest == view.digest
+        self._view = view
+        if is_same:
+            return  # a member has another address
+        self._since_ms = wall_ms
+        self._early_peers.clear()
+        for partition in [each for each in self._due_ms if self._node_id not in view.rows[each]]:
+            del self._due_ms[partition]
+            self._not_before_ms.pop(partition, None)
+        self._proofs.clear()
+        self._retired_gc.clear()
+        self._table.purge_cutoffs.clear()
+
+    def note_new_markers(self, wall_ms: int) -> None:
+        """Register the tombstones and expiring records that have arrived since the last call.
+
+        Call this soon after a record has arrived. A record that is past its age limit by then is
+        taken to have arrived late, and voids the comparisons of its partition.
+        """
+        if wall_ms < self._wall_ms:  # set back: start times cannot be compared any more
+            self._since_ms = wall_ms
+            self._proofs.clear()
+            self._retired_gc.clear()
+            self._table.purge_cutoffs.clear()
+        self._wall_ms = wall_ms
+        digests = self._table.digests
+        if digests.tombstones:
+            came = digests.tombstones.items()
+            self._note((p, (_number(hlc) >> COUNTER_BITS) + self._least_age_ms) for p, hlc in came)
+            digests.tombstones.clear()
+        if digests.expiries:
+            self._note((p, _number(at) + self._offset_ms) for p, at in digests.expiries.items())
+            digests.expiries.clear()
+
+    def compared(
+        self,
+        node_id: NodeId,
+        at_ms: int,
+        partitions: Sequence[int],
+        except_leaves: Sequence[int],
+        wall_ms: int,
+        boot: BootId = 0,
+        lacking_leaves: Sequence[int] | None = None,
+        *,
+        purges_early: bool = False,
+    ) -> None:
+        """Note that partitions were compared with another owner. Call `note_new_markers` before.
+
+        Args:
+            node_id: the other owner.
+            at_ms: wall clock of either node before the comparison began.
+            partitions: the partitions that were compared completely.
+            except_leaves: leaves of them (`partition * 256 + leaf`) that differed.
+            wall_ms: this node's wall clock.
+            boot: boot of the other owner.
+            lacking_leaves: leaves in which one of the two nodes lacked a register past its age
+                limit; None if the comparison did not look for that.
+            purges_early: whether both nodes purge early.
+        """
+        if purges_early:
+            self._early_peers.add(node_id)
+        else:
+            self._early_peers.discard(node_id)
+        if at_ms > wall_ms + self._offset_ms:
+            return
+        began_ms = at_ms - self._offset_ms  # by any clock
+        is_proof = began_ms >= self._since_ms  # else they compared under another ring
+        if is_proof and lacking_leaves is not None:
+            leaves = (*except_leaves, *lacking_leaves)
+            self._retired_gc.compared(node_id, boot, began_ms, wall_ms, partitions, leaves)
+        differed: dict[int, set[int]] = {}
+        for leaf in except_leaves:
+            differed.setdefault(leaf // LEAVES, set()).add(leaf)
+        for partition in filter(self._due_ms.__contains__, partitions if is_proof else ()):
+            if began_ms < self._due_ms[partition]:
+                continue
+            but = frozenset(differed[partition]) if partition in differed else _NONE
+            if began_ms > self._not_before_ms.get(partition, -1):
+                this = _Comparison(began_ms, wall_ms, but)
+                proofs = self._proofs.setdefault(partition, {})
+                proof = proofs.get(node_id)
+                proofs[node_id] = (
+                    _Proof(this, this, but) if proof is None else proof.extended_by(this)
+                )
+
+    def work(self, wall_ms: int, limit: int) -> bool:
+        """Purge what is proven to be safe, one slice at a time. Call `note_new_markers` before.
+
+        Args:
+            wall_ms: this node's wall clock.
+            limit: number of records to look at, 0.2 us each; purging one counts as `PURGE_COST`.
+                The rest of a partition follows in the next slice, if it is still proven then.
+
+        Returns:
+            Whether there is more to do at once. If not, a pass over all partitions is complete.
+        """
+        if self._view is None:
+            return False
+        if not self._rest and not self._given_up_rest:
+            self._rest = sorted(self._due_ms, reverse=True)
+            self._given_up_rest = sorted(self._table.retired_registers.partitions, reverse=True)
+        looked = 0
+        while self._given_up_rest and looked < limit:
+            partition = self._given_up_rest.pop()
+            others = self._others(partition)
+            if others is not None:
+                looked += GIVEN_UP_COST * self._retired_gc.work(partition, others, wall_ms)
+        while self._rest and looked < limit:
+            looked += self._try(self._rest.pop(), wall_ms, limit - looked)
+        return bool(self._rest or self._given_up_rest)
+
+    def _note(self, overs: Iterable[tuple[int, int]]) -> None:
+        for partition, over_ms in overs:
+            due_ms = self._end_of_batch_ms(partition, over_ms)
+            self._due_ms[partition] = min(due_ms, self._due_ms.get(partition, due_ms))
+            if over_ms <= self._wall_ms:
+                self._not_before_ms[partition] = self._wall_ms
+                if self._proofs.pop(partition, None) is not None:
+                    self.counters.purge_proofs_void += 1
+
+    def _end_of_batch_ms(self, partition: int, at_ms: int) -> int:
+        return at_ms + -at_ms % BATCH_MS if partition in self._busy else at_ms
+
+    def _try(self, partition: int, wall_ms: int, limit: int) -> int:
+        """Purge a partition if that is proven to be safe; return the work, in records looked at."""
+        due_ms, others = self._due_ms.get(partition), self._others(partition)
+        if due_ms is None or others is None or self._is_hinted(partition):
+            return 0
+        if not others:
+            began_ms = wall_ms - self._settle_ms
+            if began_ms < due_ms or began_ms < self._not_before_ms.get(partition, 0):
+                return 0
+            return self._scan(partition, began_ms, _NONE, limit)
+        known = self._proofs.get(partition, {})
+        proofs = [known[node] for node in others if node in known]
+        if len(proofs) < len(others):
+            return 0
+        settled_ms = max(each.first.ended_ms for each in proofs) + self._settle_ms
+        if any(each.last.began_ms < settled_ms for each in proofs):
+            return 0
+        began_ms = min(each.first.began_ms for each in proofs)
+        if began_ms < due_ms:
+            return 0
+        but = _NONE.union(*(each.except_leaves for each in proofs))
+        return self._scan(partition, began_ms, but, limit)
+
+    def _scan(self, partition: int, began_ms: int, but: frozenset[int], limit: int) -> int:
+        """Purge the records of a partition that were past their age limit at `began_ms`.
+
+        Returns:
+            The work, in records looked at; it stays near `limit`.
+        """
+        if partition in self._busy:
+            began_ms -= began_ms % BATCH_MS
+        records = self._table.partition(partition)
+        is_agreed = self._early_peers.issuperset(self._others(partition) or ())
+        age_ms = self._least_age_ms if is_agreed else self._ttl_ms
+        latest = (max(0, began_ms - age_ms) << COUNTER_BITS | _COUNTERS).to_bytes(8, "big")
+        expiry = max(0, began_ms - self._offset_ms).to_bytes(EXPIRY_BYTES, "big")
+        self._table.purge_cutoffs.note(partition, latest, expiry, but)
+        most = min(PURGED_MAX, limit // PURGE_COST + 1)
+        leaf_of = self._table.digests.leaf_of
+        over: list[tuple[bytes, bytes]] = []
+        kept: list[bytes] = []
+        looked = 0
+        for key, record in records.items():
+            looked += 1
+            if record[FLAGS_AT] >= TOMBSTONE:
+                is_over = reading_of(record) <= latest
+            elif record[FLAGS_AT] >= EXPIRES:
+                is_over = record[HEADER_BYTES:_EXPIRY_END] <= expiry
+                is_over = is_over and self._purgeable_at_ms(record) <= began_ms
+            else:
+                continue
+            is_apart = but and leaf_of(hash_of(key)) in but
+            if not is_over or is_apart or self._promises.open_promise(key):
+                kept.append(record)
+                continue
+            over.append((key, record))
+            if len(over) == most:
+                break
+        self.counters.purge_records_scanned += looked
+        self._purge(partition, over)
+        if len(over) == most:
+            self._rest.append(partition)
+        else:
+            kept += self._purge_watermarks(partition, latest, but)
+            self._on_scanned(partition, kept)
+        return looked + PURGE_COST * len(over)
+
+    def _purge_watermarks(self, partition: int, latest: bytes, but: frozenset[int]) -> list[bytes]:
+        """Purge the watermarks of a node that no longer evicts, as one tombstone in every leaf.
+
+        Returns:
+            That tombstone, if it has to be kept.
+        """
+        table = self._table
+        if not isinstance(table, FormerlyEvictingTable):
+            return []
+        record = table.tombstone_for_watermarks(partition)
+        if record and (but or reading_of(record) > latest):
+            return [record]
+        table.watermarks.drop(partition)
+        return []
+
+    def _on_scanned(self, partition: int, kept: list[bytes]) -> None:
+        """Note when the remaining records of a partition are due.
+
+        The last comparisons serve as the first ones for these records.
+        """
+        proofs = self._proofs.pop(partition, {})
+        self._busy.discard(partition)
+        if not kept:
+            del self._due_ms[partition]
+            return
+        if len(kept) >= BUSY_MIN and self._others(partition):
+            self._busy.add(partition)
+        first_ms = min(map(self._purgeable_at_ms, kept))
+        self._due_ms[partition] = due_ms = self._end_of_batch_ms(partition, first_ms)
+        lasts = ((node, proof.last) for node, proof in proofs.items())
+        rolled = {
+            node: _Proof(at, at, at.except_leaves) for node, at in lasts if at.began_ms >= due_ms
+        }
+        if rolled:
+            self._proofs[partition] = rolled
+
+    def _purge(self, partition: int, over: Sequence[tuple[bytes, bytes]]) -> None:
+        """Remove records of a partition; registers that have other owners are retired instead."""
+        others = self._others(partition) or []
+        given_up: list[bytes] = []
+        for key, record in over:
+            if record[FLAGS_AT] >= TOMBSTONE:
+                self.counters.tombstones_purged += 1
+            else:
+                self.counters.gone_purged += 1
+            if others and is_ballot(record):
+                self._promises.retire_register(key)
+                given_up.append(key)
+            else:
+                self._table.remove(key)
+        if given_up:
+            self._retired_gc.note_retired(partition, given_up, others, self._wall_ms)
+
+    def _others(self, partition: int) -> list[NodeId] | None:
+        """Return the other owners of a partition, without the placeholders of void members.
+
+        None if this node is no owner, or if the partition is about to get other owners.
+        """
+        assert self._view is not None, "no work is done without a ring"
+        owners = self._view.holders[partition]
+        if self._node_id not in owners or self._view.moves(partition):
+            return None
+        return [owner for owner in owners if owner != self._node_id]
+
+    def _purgeable_at_ms(self, record: bytes) -> int:
+        """Return when a tombstone or expiring record passes its age limit, at the earliest."""
+        if record[FLAGS_AT] >= TOMBSTONE:
+            return (_number(reading_of(record)) >> COUNTER_BITS) + self._least_age_ms
+        return aging_from_ms(record) + self._offset_ms
+
+
+def _number(big_endian: bytes) -> int:
+    return int.from_bytes(big_endian, "big")

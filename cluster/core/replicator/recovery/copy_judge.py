@@ -1,0 +1,181 @@
+"""Judges pulled copies: lets them vote or count as synced, and notes which writes may be lost.
+
+`voting_copies` has the rules for all nodes, and `disk_recovery` those for nodes with a journal.
+This module applies both. It runs next to the record table, where all boots are known.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from cluster.core.messages.copies import NO_COPY, DiskReport
+from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule
+from cluster.core.replicator.recovery.counters import RecoveryCounters
+from cluster.core.replicator.recovery.disk_recovery import DiskRecovery, present_owner
+from cluster.core.replicator.recovery.majority import (
+    PossibleLoss,
+    PresentOwner,
+    doubt_since_ms,
+    superseded_by,
+)
+from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.ring.ring import RingView
+from cluster.core.storage.clock import ballot
+from cluster.core.values import (
+    NodeId,
+)
+
+
+@attrs.frozen
+class CopyVerdict:
+    """The result for one pulled copy.
+
+    Attributes:
+        partition: the partition of the copy.
+        rule: the rule by which the copy has become complete; None if nothing has changed.
+        is_put_off: whether the copy waits for the clock or the disk, and has to be judged again.
+    """
+
+    partition: int
+    rule: VotingRule | None
+    is_put_off: bool = False
+
+
+class CopyJudge:
+    """The judge of the copies that one node has pulled.
+
+    Attributes:
+        loss: the writes that may be lost, until that is acknowledged; None if there are none.
+    """
+
+    def __init__(
+        self,
+        voting: VotingCopies,
+        coordinator: Coordinator,
+        disk: DiskRecovery | None,
+        counters: RecoveryCounters,
+    ) -> None:
+        self._voting: Final = voting
+        self._context: Final = coordinator.context
+        self._acceptor: Final = coordinator.acceptor
+        self._disk: Final = disk
+        self._counters: Final = counters
+        self._was_restored = False
+        self.loss: PossibleLoss | None = None
+
+    def note_restored(self) -> None:
+        """Note that this node has loaded records from a disk, which keeps no promises."""
+        self._was_restored = True
+
+    def acknowledge_loss(self) -> PossibleLoss | None:
+        """Return the possible loss so far, and stop reporting it."""
+        loss = self.loss
+        self.loss = None
+        return loss
+
+    def decide(
+        self, view: RingView, pulled: Sequence[tuple[int, Mapping[NodeId, PulledFrom]]]
+    ) -> list[CopyVerdict]:
+        """Complete each copy for which the answers of its sources are enough.
+
+        Answers of a node that has restarted since do not count.
+        """
+        assert self._voting.confirmed, "no copy votes in a ring that may be outdated"
+        is_current = self._context.routes.is_current
+        report = DiskReport() if self._disk is None else self._disk.report()
+        verdicts: list[CopyVerdict] = []
+        for partition, heard in pulled:
+            valid = {node: each for node, each in heard.items() if is_current(node, each.boot)}
+            if self._disk is None:
+                verdict = self._decide_in_memory(view, partition, valid)
+            else:
+                verdict = self._decide_with_disk(view, partition, valid, report)
+            verdicts.append(verdict)
+        return verdicts
+
+    def _decide_in_memory(
+        self, view: RingView, partition: int, heard: Mapping[NodeId, PulledFrom]
+    ) -> CopyVerdict:
+        """Judge one copy of a node without a journal."""
+        rule = self._voting.try_complete(partition, heard, self._context.routes.is_current)
+        if rule is VotingRule.LOSS:
+            this_node = PresentOwner(False, NO_COPY, DiskReport())
+            self._note_loss(view, partition, [*map(present_owner, heard.values()), this_node])
+        return CopyVerdict(partition, rule)
+
+    def _decide_with_disk(
+        self, view: RingView, partition: int, heard: Mapping[NodeId, PulledFrom], report: DiskReport
+    ) -> CopyVerdict:
+        """Judge one copy of a node with a journal, whose own state is in `report`."""
+        disk = self._disk
+        assert disk is not None, "the node has a journal"
+        present = disk.present(partition, heard, report)
+        if _has(disk.unsaved_votes, partition):
+            return CopyVerdict(partition, None, is_put_off=True)
+        if _has(self._voting.recovering_bits, partition) and not disk.may_vote(partition, present):
+            return CopyVerdict(partition, None, is_put_off=True)
+        rule = self._complete_on_disk(disk, partition, heard, present)
+        ceiling = max(each.disk.ceiling for each in present.values())
+        if rule is VotingRule.LOSS:
+            # New writes have to be stamped above the lost ones, which may yet come back.
+            self._context.clock.advance_to(ceiling)
+            self._note_loss(view, partition, [*present.values()])
+            disk.note_loss(partition)
+        lacked_voting_quorum = rule in {VotingRule.EVERYONE, VotingRule.LOSS}
+        has_records_from_disk = self._was_restored or ceiling != 0
+        if lacked_voting_quorum and has_records_from_disk:
+            self._refuse_earlier_ballots(partition)
+        return CopyVerdict(partition, rule, is_put_off=_has(disk.unsaved_votes, partition))
+
+    def _complete_on_disk(
+        self,
+        disk: DiskRecovery,
+        partition: int,
+        heard: Mapping[NodeId, PulledFrom],
+        present: Mapping[NodeId, PresentOwner],
+    ) -> VotingRule | None:
+        """Complete a copy by the usual rules or else by a majority, and have its new state saved.
+
+        Returns:
+            The rule that applied; None if none did.
+        """
+        voting = self._voting
+        was_recovering = _has(voting.recovering_bits, partition)
+        was_unpulled = _has(voting.copies.unpulled, partition)
+        rule = voting.try_complete(partition, heard, self._context.routes.is_current)
+        supersedes = [*superseded_by(present.values()).items()]
+        if _has(voting.recovering_bits, partition):
+            by_majority = disk.by_majority(partition, present)
+            if by_majority is not None:
+                rule, left_behind = by_majority
+                supersedes.extend(left_behind)
+                voting.set_votes(1 << partition, votes=True)
+                self._counters.copies_without_all_owners += 1
+        if was_recovering and not _has(voting.recovering_bits, partition):
+            disk.note_vote(partition, supersedes)  # this may suspend the vote until it is saved
+        if was_unpulled and not _has(voting.copies.unpulled, partition):
+            disk.copies.sync(partition)
+        return rule
+
+    def _note_loss(self, view: RingView, partition: int, present: Sequence[PresentOwner]) -> None:
+        """Add a partition to `loss`, with the span of time whose writes it may lack."""
+        since_ms = doubt_since_ms(present, len(view.holders[partition]))
+        now_ms = self._context.wall_ms
+        # The doubt is dated by other clocks or earlier boots, so it may seem to begin after now.
+        loss = PossibleLoss(1, min(since_ms, now_ms), max(since_ms, now_ms))
+        self.loss = loss if self.loss is None else self.loss + loss
+
+    def _refuse_earlier_ballots(self, partition: int) -> None:
+        """Promise a ballot with the current time for all registers of a partition.
+
+        A majority of its acceptors has forgotten its promises, but not its records. A proposal that
+        was prepared before might otherwise be accepted after another one that it does not know.
+        """
+        now = ballot(self._context.clock.read(self._context.wall_ms), 0)
+        self._acceptor.recover((), ((partition, now),))
+
+
+def _has(partitions: int, partition: int) -> bool:
+    """Whether a bitmap of partitions includes this one."""
+    return bool(partitions >> partition & 1)

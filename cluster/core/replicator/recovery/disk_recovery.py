@@ -1,0 +1,299 @@
+"""The part of recovery that only nodes with a journal have.
+
+It applies `loaded_copies` and `majority` to the node: it tells pulling owners and peers about the
+journal, fences absent owners, keeps copies without a vote until the ceilings have passed, and finds
+the copies to discard. `recovery` calls it, and changes the table. docs/protocol/full-stop.md has
+the rules.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from cluster.core.journal.ledger import CEILING_MS, JournalLedger
+from cluster.core.journal.saved_state import SavedCopies
+from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, DiskReport
+from cluster.core.messages.transfer import bitmap_of
+from cluster.core.owners.local_copies import bitmap
+from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
+from cluster.core.replicator.recovery.loaded_copies import LoadedCopies
+from cluster.core.replicator.recovery.majority import (
+    MustWait,
+    PresentOwner,
+    decide,
+    may_have_forgotten,
+    superseded_by,
+)
+from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.ring.ring import RingView
+from cluster.core.values import COUNTER_BITS, BootId, NodeId, fence_above, quorum
+
+CEILING_WAIT_MS: Final = CEILING_MS + 4_000
+"""Longest wait for a ceiling. One that is further ahead shows that the clock was set back."""
+
+SAVING_S: Final = 1.0
+"""Longest time for which a request for a page waits for the disk."""
+
+
+def present_owner(heard: PulledFrom) -> PresentOwner:
+    """Return a source as `majority` sees it; one without a journal has no more than its vote."""
+    if heard.copy is None or heard.disk is None:
+        copy = CopyState(heard.boot, is_whole=True) if heard.remembers else NO_COPY
+        copy = copy if heard.warming else CopyState(heard.boot, is_whole=True)
+        return PresentOwner(not heard.warming, copy, DiskReport())
+    return PresentOwner(not heard.warming, heard.copy, heard.disk)
+
+
+class DiskRecovery:
+    """The part of recovery that only nodes with a journal have. Sets of partitions are bitmaps.
+
+    Attributes:
+        copies: the lasting states of the copies.
+        fenced: the nodes that were fenced here and are not logged yet.
+    """
+
+    def __init__(
+        self, ledger: JournalLedger, voting: VotingCopies, coordinator: Coordinator
+    ) -> None:
+        self._context: Final = coordinator.context
+        self._own: Final = self._context.settings.node_id
+        self._ledger: Final = ledger
+        self._voting: Final = voting
+        self._coordinator: Final = coordinator
+        self._routes: Final = coordinator.routes
+        self.copies: Final = LoadedCopies(self._own, self._context.settings.boot)
+        self.fenced: Final[list[NodeId]] = []
+        self._ceiling = 0
+        """The ceiling that was loaded from the disk."""
+        self._lost = self._lost_before = 0
+        """Partitions that may have lost writes, and a clock reading above those; see `DiskNews`."""
+        self._lost_at: Final[dict[NodeId, tuple[BootId, int]]] = {}
+        """By current owner: its boot, and the `lost` that it has announced in this ring."""
+        self._heard_in: Final[dict[NodeId, BootId]] = {}
+        """By peer: the boot of its last announcement."""
+        self._saving_since: float | None = None
+        """Since when requests for pages wait for the known boots to be saved."""
+        self._unsaved_votes = 0
+        """Complete copies that get their votes once their states are on the disk."""
+        ledger.copies = self.copies.saved
+
+    # ------------------------------------------------------------------ start and ring
+
+    def load(self) -> None:
+        """Take over the states of the copies from the journal, once its ring was entered."""
+        found, boots = self._ledger.found, self._routes.known_boots
+        assert found is not None, "it has named the ring"
+        saved = SavedCopies()
+        if found.is_whole and found.state:
+            saved = SavedCopies.from_row(found.state[0])
+        elif found.is_whole and found.is_closed:  # written by a release that saves no states
+            saved = SavedCopies(((CopyState(found.boot, True), self._voting.copies.current),))
+        doubt_ms = saved.doubt_ms or (0 if found.is_closed else max(1, found.saved_ms))
+        self.copies.load(saved, doubt_ms)
+        self._ceiling = found.ceiling
+        if not doubt_ms:
+            self._voting.remembered = sum(bits for each, bits in saved.states if each.is_whole)
+        for node, fence in list(boots.fences.items()):
+            if fence > boots.latest(node):
+                self._coordinator.learn_boot(node, fence)
+
+    def enter_ring(self, view: RingView, before: RingView | None, dropped: Sequence[int]) -> None:
+        """Follow a ring; call it before the `dropped` copies are removed from the table."""
+        if before is not None and before.epoch != view.epoch:
+            self._lost = self._lost_before = self._unsaved_votes = 0
+            self._lost_at.clear()
+            # A finished change has brought the copies to the disks of the new owners, if this node
+            # was a source. If it has missed the change, it cannot know that.
+            was_source = before.is_changing and not (before.loss and self._own in before.removed)
+            is_known = view.table_number == before.table_number or (
+                was_source and view.table_number == before.epoch
+            )
+            # A member becomes void only when the other owners have everything on their disks.
+            self.note_dropped(dropped, sets_aside=not is_known and self._own not in view.void)
+        self.copies.enter_ring(view)
+
+    def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
+        """Tell the journal that copies are about to be dropped, and whether to keep its files."""
+        self._ledger.has_dropped |= bool(partitions)
+        if sets_aside and any(map(self._context.table.size_of, partitions)):
+            self._ledger.sets_aside = True
+
+    # ------------------------------------------------------------------ what others are told
+
+    def report(self) -> DiskReport:
+        """Return the state of the journal, for an owner that pulls from this node."""
+        routes, doubt_ms = self._routes, self.copies.doubt_ms
+        members = () if routes.view is None else routes.view.members
+        fences = dict(self._ledger.saved.state.fences)
+        absent = [
+            (node, routes.known_boots.latest(node), fences.get(node, 0))
+            for node in (each.id for each in members)
+            if node != self._own and not self._is_present(node)
+        ]
+        return DiskReport(doubt_ms, self._ceiling if doubt_ms else 0, absent)
+
+    def _is_present(self, node: NodeId) -> bool:
+        return self._routes.is_reachable(node) and node not in self._routes.fences
+
+    def may_give(self, partitions: Sequence[int]) -> bool:
+        """Whether the node may answer a request for a page now.
+
+        It saves the boot of the asking node first, so that a later fence is above that boot. A disk
+        that fails or hangs holds up no recovery. Loaded copies wait until the node is confirmed.
+        """
+        ledger, now = self._ledger, self._context.now
+        if ledger.saved.state.boots == ledger.known_boots.changes:
+            self._saving_since = None
+        elif self._saving_since is None:
+            self._saving_since = now
+        if (
+            not ledger.saved.failure
+            and self._saving_since is not None
+            and now < self._saving_since + SAVING_S
+        ):
+            return False
+        for node, boot in self._heard_in.items():
+            if not self._routes.is_current(node, boot):
+                self.copies.forget_peer(node)
+        return self._voting.confirmed or not any(self.copies.loaded >> p & 1 for p in partitions)
+
+    def is_held_back(self, partition: int) -> bool:
+        """Whether a copy may not be given to other owners yet; see `LoadedCopies.is_held_back`."""
+        return self.copies.is_held_back(partition, self._voting.lost_sources)
+
+    @property
+    def unsaved_for_target(self) -> int:
+        """The partitions of the target table that are not complete on the disk."""
+        view, saved = self._routes.view, self._ledger.saved.state.copies
+        if view is None or not view.is_changing:
+            return 0
+        return saved.unsynced if saved.epoch == view.epoch else self._voting.copies.target
+
+    def news(self) -> DiskNews:
+        """Return the announcement about the journal."""
+        saved = self._ledger.saved.state
+        supersedes = saved.copies.supersedes()
+        return DiskNews(
+            supersedes=[(*pair, bitmap_of(bits)) for pair, bits in supersedes.items()],
+            lacking=bitmap_of(self.copies.lacking),
+            lost=bitmap_of(self._lost),
+            lost_before=self._lost_before,
+            is_saving=self.copies.saved().supersedes() != supersedes,
+            has_saved=saved.boots >= 0,
+            holds_up_change=bool(self.unsaved_for_target) and not self._voting.unsynced,
+        )
+
+    # ------------------------------------------------------------------ what others announce
+
+    def hear(self, node: NodeId, boot: BootId, news: DiskNews | None) -> None:
+        """Take the announcement of a peer."""
+        self._heard_in[node] = boot
+        if news is not None and news.has_saved:
+            self._routes.known_boots.note_proven(node, boot)
+        # A node without a journal has no copy that outlasts its boot, and supersedes none.
+        lacking = bitmap_of(self._routes.warming_of(node))
+        self.copies.hear(node, news or DiskNews(lacking=lacking))
+
+    def outdated_for_target(self, node: NodeId, boot: BootId, news: DiskNews) -> int:
+        """Return the copies for the target that may have writes which a current owner has lost.
+
+        A copy that was reported as complete is spared unless that owner stays: the change may be
+        finished already, and then no other copy might be left.
+        """
+        view, copies = self._routes.view, self._voting.copies
+        assert view is not None, "the announcement is about its epoch"
+        lost = int.from_bytes(news.lost, "little") & copies.target & ~copies.current
+        known_boot, known = self._lost_at.get(node, (0, 0))
+        self._lost_at[node] = boot, lost
+        outdated = (
+            each
+            for each in bits_of(lost & ~known if boot == known_boot else lost)
+            if copies.unpulled >> each & 1 or node in view.owner_sets[view.groups[each]][1]
+        )
+        return bitmap(outdated, len(view.rows))
+
+    # ------------------------------------------------------------------ votes
+
+    def present(
+        self, partition: int, heard: Mapping[NodeId, PulledFrom], report: DiskReport
+    ) -> dict[NodeId, PresentOwner]:
+        """Return this node, whose `report` is given, and the owners that a copy was pulled from."""
+        present = {node: present_owner(each) for node, each in heard.items()}
+        present[self._own] = PresentOwner(False, self.copies.state_of(partition), report)
+        return present
+
+    def may_vote(self, partition: int, present: Mapping[NodeId, PresentOwner]) -> bool:
+        """Whether the clock and the disks let a copy get its vote, whatever the rule."""
+        if self._context.settings.clock_doubt():
+            return False  # fences, and the ballots that it would refuse, are readings of the clock
+        fence = superseded_by(present.values()).get(self._own)
+        if fence is not None and self.copies.superseded_at(fence) >> partition & 1:
+            return False  # it is discarded once that is announced
+        assert self._routes.view is not None, "partitions are of a ring"
+        owners = len(self._routes.view.holders[partition])
+        doubtful = [each for each in present.values() if may_have_forgotten(each)]
+        if len(doubtful) + owners - len(present) < quorum(owners):
+            return True
+        ceiling = max((each.disk.ceiling for each in doubtful), default=0)
+        ahead_ms = (ceiling >> COUNTER_BITS) - self._context.wall_ms
+        return owners == 1 or not 0 <= ahead_ms <= CEILING_WAIT_MS
+
+    def by_majority(
+        self, partition: int, present: Mapping[NodeId, PresentOwner]
+    ) -> tuple[VotingRule, Sequence[tuple[NodeId, BootId]]] | None:
+        """Decide about a copy without its absent owners, and fence these if that is needed.
+
+        Returns:
+            The rule by which it may vote, and the nodes that it supersedes then. None: it may not.
+        """
+        assert self._routes.view is not None, "partitions are of a ring"
+        if not self.copies.has_waited:
+            return None
+        there = {n: each for n, each in present.items() if n == self._own or self._is_present(n)}
+        absent = [node for node in self._routes.view.holders[partition] if node not in there]
+        verdict = decide(there, absent)
+        if not isinstance(verdict, MustWait):
+            return VotingRule.LOSS if verdict.is_lossy else VotingRule.EVERYONE, verdict.supersedes
+        for node, boot in verdict.to_fence:
+            if self._routes.fences.get(node, 0) <= boot:
+                self.fenced.append(node)
+                fence = fence_above(max(boot, self._context.clock.read(self._context.wall_ms)))
+                self._coordinator.learn_boot(node, fence)
+        return None
+
+    def note_vote(self, partition: int, supersedes: Sequence[tuple[NodeId, BootId]]) -> None:
+        """Note that a copy is complete.
+
+        If it leaves an absent owner behind, or was left behind itself, it votes once that is saved.
+        Otherwise another crash could forget it, after clients have relied on the copy.
+        """
+        before = self.copies.state_of(partition).supersedes
+        was_superseded = self.copies.vote(partition, supersedes)
+        added = set(self.copies.state_of(partition).supersedes).difference(before)
+        if was_superseded or not all(self._is_present(node) for node, _ in added):
+            self._unsaved_votes |= 1 << partition
+            self._voting.set_votes(1 << partition, votes=False)
+
+    @property
+    def unsaved_votes(self) -> int:
+        """Complete copies that wait for the disk before they vote."""
+        return self._unsaved_votes
+
+    def give_saved_votes(self) -> bool:
+        """Let the copies vote whose states are saved by now. Returns whether there are any."""
+        boot = self._context.settings.boot
+        saved = sum(
+            bits for each, bits in self._ledger.saved.state.copies.states if each.voted_in == boot
+        )
+        voting = self._unsaved_votes & saved
+        if voting:
+            self._unsaved_votes &= ~voting
+            self._voting.set_votes(voting, votes=True)
+        return bool(voting)
+
+    def note_loss(self, partition: int) -> None:
+        """Note that a copy has got its vote with a possible loss."""
+        if self._routes.view is not None and self._routes.view.is_changing:
+            self._lost |= 1 << partition
+            clock = self._context.clock
+            before = clock.read(self._context.wall_ms) - (clock.offset_max_ms << COUNTER_BITS)
+            self._lost_before = self._lost_before or before

@@ -1,0 +1,125 @@
+"""Decides whether a copy may vote that was pulled from a majority of its owners, not from all.
+
+Every write at `QUORUM` was acknowledged by a majority of the owners, so every majority of whole
+copies has it, unless one of them has forgotten it in a crash. If that may be, the absent owners may
+have writes that the others go on without. They are fenced first, so that they acknowledge nothing
+more, and so that they discard these writes when they return. docs/protocol/full-stop.md has the
+steps of `decide`, and `tests/core/replicator/recovery/full_stop_model.py` plays them.
+"""
+
+from collections.abc import Collection, Mapping
+
+import attrs
+
+from cluster.core.messages.copies import CopyState, DiskReport, highest_fences
+from cluster.core.values import BootId, NodeId, quorum
+
+
+@attrs.frozen
+class PresentOwner:
+    """An owner from which the whole partition was pulled, or this node.
+
+    Attributes:
+        votes: whether its copy has its vote.
+        copy: where the records of its copy come from.
+        disk: the state of its journal when the pull began.
+    """
+
+    votes: bool
+    copy: CopyState
+    disk: DiskReport
+
+
+@attrs.frozen
+class MayVote:
+    """The copy may vote.
+
+    Attributes:
+        is_lossy: whether acknowledged writes may be lost.
+        supersedes: the absent owners that it supersedes from now on, with their fences.
+    """
+
+    is_lossy: bool = False
+    supersedes: tuple[tuple[NodeId, BootId], ...] = ()
+
+
+@attrs.frozen
+class MustWait:
+    """The copy may not vote yet.
+
+    Attributes:
+        to_fence: absent owners that have to be fenced, each with its latest known boot.
+    """
+
+    to_fence: tuple[tuple[NodeId, BootId], ...] = ()
+
+
+@attrs.frozen
+class PossibleLoss:
+    """Acknowledged writes that may be lost. Times are milliseconds of the wall clock.
+
+    Attributes:
+        partitions: how many partitions of this node are affected.
+        from_ms: writes from before this time are there; 0: writes of any age may be lost.
+        until_ms: writes from after this time are there.
+    """
+
+    partitions: int
+    from_ms: int
+    until_ms: int
+
+    def __add__(self, other: "PossibleLoss") -> "PossibleLoss":
+        return PossibleLoss(
+            self.partitions + other.partitions,
+            min(self.from_ms, other.from_ms),
+            max(self.until_ms, other.until_ms),
+        )
+
+
+def decide(
+    present: Mapping[NodeId, PresentOwner], absent: Collection[NodeId]
+) -> MayVote | MustWait:
+    """Decide about one copy; `present` and `absent` together are the owners of its partition."""
+    needed = quorum(len(present) + len(absent))
+    superseded = superseded_by(present.values())
+    covered = {
+        node for node, each in present.items() if 0 < each.copy.voted_in < superseded.get(node, 0)
+    }
+    if sum(each.copy.is_whole or node in covered for node, each in present.items()) < needed:
+        return MustWait()
+    boots, fences = dict[NodeId, BootId](), dict[NodeId, BootId]()
+    for node in absent:
+        rows = [row for each in present.values() for row in each.disk.absent if row[0] == node]
+        if len(rows) < len(present):
+            return MustWait()  # one of the present owners reaches it
+        boots[node], fences[node] = max(row[1] for row in rows), min(row[2] for row in rows)
+    voters = [node for node in absent if superseded.get(node, 0) <= boots[node]]
+    forgetful = sum(may_have_forgotten(each) for n, each in present.items() if n not in covered)
+    if len(voters) + forgetful < needed:
+        return MayVote()
+    if sum(not each.votes for each in present.values()) < needed:
+        return MustWait()
+    if unfenced := tuple((node, boots[node]) for node in voters if fences[node] <= boots[node]):
+        return MustWait(unfenced)
+    return MayVote(is_lossy=True, supersedes=tuple((node, fences[node]) for node in voters))
+
+
+def superseded_by(owners: Collection[PresentOwner]) -> dict[NodeId, BootId]:
+    """Return the nodes that the copies of these owners supersede together, with their fences."""
+    return highest_fences(pair for each in owners for pair in each.copy.supersedes)
+
+
+def may_have_forgotten(owner: PresentOwner) -> bool:
+    """Whether an owner may lack a write that it has acknowledged."""
+    return not owner.votes and (not owner.copy.is_whole or bool(owner.disk.doubt_ms))
+
+
+def doubt_since_ms(present: Collection[PresentOwner], owners: int) -> int:
+    """Return since when a majority of the owners may lack writes; 0: they may lack all of them."""
+    since_ms = [
+        each.disk.doubt_ms if each.copy.is_whole else 0
+        for each in present
+        if may_have_forgotten(each)
+    ]
+    since_ms += [0] * (owners - len(present))
+    return sorted(since_ms)[: quorum(owners)][-1] if since_ms else 0

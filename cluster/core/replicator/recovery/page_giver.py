@@ -1,0 +1,78 @@
+"""Answers the requests of other owners for pages, as far as the journal of this node allows it.
+
+`source` makes the pages, and `disk_recovery` has the rules for copies that came from a disk.
+"""
+
+from itertools import takewhile
+from typing import Final
+
+import attrs
+
+from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.transfer import TransferRead, TransferReply
+from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.replicator.recovery.counters import RecoveryCounters
+from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
+from cluster.core.replicator.recovery.source import TransferSource
+from cluster.core.replicator.requests.coordinator import Coordinator
+
+
+class PageGiver:
+    """This node as a source for other owners."""
+
+    def __init__(
+        self,
+        voting: VotingCopies,
+        coordinator: Coordinator,
+        disk: DiskRecovery | None,
+        counters: RecoveryCounters,
+    ) -> None:
+        self._context: Final = coordinator.context
+        self._disk: Final = disk
+        self._counters: Final = counters
+        self._source: Final = TransferSource(
+            self._context.settings.boot,
+            self._context.table,
+            voting,
+            coordinator.routes.boots,
+            coordinator.acceptor.promised_in,
+            bytes_max=self._context.settings.reply_bytes_max,
+        )
+
+    def answer(self, request: TransferRead, *, same_ring: bool) -> TransferReply:
+        """Answer a request for a page. Learn the boot of the requesting node before."""
+        if self._disk is not None and same_ring and request.partitions:
+            reply = self._answer_with_disk(self._disk, request)
+        else:
+            reply = self._source.answer(request, same_ring=same_ring, is_idle=self._context.is_idle)
+        if reply.refused:
+            self._counters.transfer_refused += 1
+        else:
+            self._counters.transfer_pages_given += 1
+            self._counters.transfer_keys_given += len(reply.keys)
+            self._counters.transfer_partitions_same = self._source.same
+        return reply
+
+    def _answer_with_disk(self, disk: DiskRecovery, request: TransferRead) -> TransferReply:
+        """Make a page that also names the states of its copies and of the journal.
+
+        The page ends before the first loaded copy that may not be given yet. If the request begins
+        with such copies, the answer withholds them.
+        """
+        asked = request.partitions
+        if not disk.may_give(asked):
+            return self._source.refuse(request, FailureCode.WARMING)
+        if disk.copies.loaded:
+            held_back = list(takewhile(disk.is_held_back, asked))
+            if held_back and not request.may_withhold:
+                return self._source.refuse(request, FailureCode.WARMING)
+            if held_back:
+                return self._source.withhold(request, len(held_back))
+            given = list(takewhile(lambda each: not disk.is_held_back(each), asked))
+            request = attrs.evolve(request, partitions=given, roots=request.roots[: len(given)])
+        page = self._source.answer(request, same_ring=True, is_idle=self._context.is_idle)
+        if page.refused:
+            return page
+        # The page may also hold a part of the partition after the complete ones.
+        copies = [disk.copies.state_of(each).as_row() for each in asked[: page.done + 1]]
+        return attrs.evolve(page, copies=copies, disk=[disk.report()])

@@ -1,0 +1,150 @@
+"""Checks pulled pages and merges them into the record table.
+
+A page is checked as a whole before any of its records is stored. This module also looks up the
+digests of the local copies, which the next requests name.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.core.messages.transfer import TransferReply
+from cluster.core.replicator.paxos.acceptor import check_promise
+from cluster.core.replicator.recovery.counters import RecoveryCounters
+from cluster.core.replicator.recovery.source import ROOTS_LOOKED_MAX, root_of, sums_of, to_look_at
+from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.storage.clock import highest_reading
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.watermarks import highest_of
+from cluster.core.storage.record import check_many
+from cluster.core.values import (
+    CoreError,
+    NodeId,
+    check_key,
+    hash_of,
+    partition_of,
+    partition_shift,
+)
+
+
+class PageReceiver:
+    """The record table of this node as the destination of pulls."""
+
+    def __init__(self, coordinator: Coordinator, counters: RecoveryCounters) -> None:
+        self._coordinator: Final = coordinator
+        self._context: Final = coordinator.context
+        self._table: Final = coordinator.context.table
+        self._counters: Final = counters
+        self._epoch = 0
+        self._last_partition: Final[dict[NodeId, tuple[int, set[bytes]]]] = {}
+        """By owner: the partition in which its last page ended, and the keys that it sent of it."""
+
+    def start_over(self, epoch: int) -> None:
+        """Forget the partly received partitions, and accept only pages of this epoch."""
+        self._epoch = epoch
+        self.forget_parts()
+
+    def forget_parts(self) -> None:
+        """Forget the keys of partly received partitions, since no page will continue them."""
+        self._last_partition.clear()
+
+    def merge(self, sender: NodeId, page: TransferReply, epoch: int = 0) -> str:
+        """Merge a page that another owner sent.
+
+        This also takes over the boots that the owner knows, its promises, retired registers and
+        evictions, and how popular its keys are.
+
+        It does not check whether there is enough memory: see `storage.memory.limit`.
+
+        Args:
+            sender: the other owner.
+            page: its page.
+            epoch: epoch at which the page was requested; 0 stands for the current one.
+
+        Returns:
+            Why nothing was merged; empty if it was.
+        """
+        if epoch not in {0, self._epoch}:
+            return f"it was asked for at epoch {epoch}"
+        boots = [*page.boots, (sender, page.boot)]
+        if not self._coordinator.boot_gossip.learn_from(sender, boots):
+            return (
+                "it names a boot of another node that is further ahead of the own clock than is "
+                "believed: let that node be started again, or this one if its clock is wrong"
+            )
+        try:
+            stamps = _checked_stamps(page, self._table.partitions)
+        except CoreError as error:
+            self._counters.transfer_records_invalid += 1
+            return str(error)
+        if stamps:
+            refusal = self._context.clock.observe(highest_reading(stamps), self._context.wall_ms)
+            if refusal is not None:
+                self._counters.transfer_records_skewed += 1
+                return "a record is stamped further ahead of the own clock than --clock-offset-max"
+        self._store(sender, page)
+        return ""
+
+    def _store(self, sender: NodeId, page: TransferReply) -> None:
+        """Store the records, promises, retired registers and evictions of a checked page."""
+        lost = self._table.apply_many(page.keys, page.records)
+        self._coordinator.acceptor.recover(page.promised, page.promises)
+        for key, retired in page.given_up:
+            self._table.recover_retired(key, retired)
+        if isinstance(self._table, EvictingTable):
+            self._table.queue_markers(page.keys, page.records, lost)
+            self._table.popularity.learn(map(hash_of, page.keys), page.uses)
+            self._take_watermarks(self._table, sender, page)
+
+    def _take_watermarks(self, table: EvictingTable, sender: NodeId, page: TransferReply) -> None:
+        """Take over an owner's watermarks of the partitions that are complete with a page.
+
+        The table needs all keys that the owner has sent of such a partition, in earlier pages too.
+        """
+        shift = partition_shift(table.partitions)
+        sent: dict[int, set[bytes]] = {}
+        if sender in self._last_partition:
+            partition, keys = self._last_partition.pop(sender)
+            sent[partition] = keys
+        for key in page.keys:  # the keys of one partition are adjacent
+            partition = partition_of(key, shift)
+            sent.setdefault(partition, set()).add(key)
+            self._last_partition[sender] = (partition, sent[partition])
+        for partition, is_same, readings in page.watermarks:  # only 0.2.0 sets `is_same`
+            at_owner = table.partition(partition).keys() if is_same else sent.get(partition, ())
+            table.take_watermarks(partition, readings, at_owner)
+
+    def roots(self, partitions: Sequence[int]) -> list[tuple[int, int]]:
+        """Return the digests of local copies, for as many partitions as fit into one slice."""
+        found: list[tuple[int, int]] = []
+        looked = 0
+        for partition in partitions:
+            if looked > ROOTS_LOOKED_MAX:
+                break
+            looked += to_look_at(self._table, partition)
+            found.append((partition, root_of(self._table, partition)))
+        return found
+
+    def sums(self, roots: Sequence[tuple[int, int]]) -> list[tuple[int, bytes]]:
+        """Return the digests of the sixteenths of partitions whose digests were just looked up."""
+        found = [(partition, sums_of(self._table, partition)) for partition, _ in roots]
+        return [(partition, sums) for partition, sums in found if sums]
+
+
+def _checked_stamps(page: TransferReply, partitions: int) -> list[bytes]:
+    """Check the form of a page, and return all its parts that begin with a clock reading.
+
+    Raises:
+        CoreError: if a record, key, ballot or watermark is malformed.
+    """
+    check_many(page.records)
+    for key in page.keys:
+        check_key(key)
+    shift = partition_shift(partitions)
+    ballots = list(page.promises)
+    for key, stamp in (*page.promised, *page.given_up):
+        check_key(key)
+        ballots.append((partition_of(key, shift), stamp))
+    for partition, stamp in ballots:
+        check_promise(partition, stamp, partitions)
+    watermarks = [highest_of(readings) for _, _, readings in page.watermarks]
+    return [*page.records, *(stamp for _, stamp in ballots), *watermarks]

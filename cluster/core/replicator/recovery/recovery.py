@@ -1,0 +1,321 @@
+"""Recovery: how a node gets its copies, after a restart or for another ring, and drops them again.
+
+This is the part that runs next to the record table. `Recovery` follows the ring, drops the copies
+that no longer count, and passes each change of a copy on to the rest of the node. Its parts merge,
+judge and give pages, and exchange news with peers. `pulling`, elsewhere in the node, decides what
+to pull from which owner. `voting_copies` explains why all this is enough.
+
+Invariant: routes, replica, watermarks and announcements agree with `VotingCopies` about the
+partitions of this node. So each change of it is followed by `Recovery._publish_copies`.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from cluster.core.journal.ledger import JournalLedger
+from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
+from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
+from cluster.core.replicator.recovery.announcer import Announcer
+from cluster.core.replicator.recovery.copy_judge import CopyJudge, CopyVerdict
+from cluster.core.replicator.recovery.counters import RecoveryCounters
+from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
+from cluster.core.replicator.recovery.page_giver import PageGiver
+from cluster.core.replicator.recovery.page_receiver import PageReceiver
+from cluster.core.replicator.recovery.peer_news import PeerNews
+from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.reserved_keys import PREFIX
+from cluster.core.ring.ring import RingView
+from cluster.core.storage.clock import hlc_of, is_ballot
+from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.values import (
+    BootId,
+    NodeId,
+    partition_of,
+)
+
+
+@attrs.frozen
+class PullVerdict:
+    """The result for partitions that seemed to be completely pulled.
+
+    Attributes:
+        whole: partitions that need no more pulling: their copies vote, and are synced.
+        lost: partitions in which acknowledged writes may be lost.
+        boots: the boots that this node knows. Partitions that are not in `whole` have to be pulled
+            again from sources of which this names a newer boot.
+        put_off: partitions that wait for the clock or the disk, and have to be judged again.
+    """
+
+    whole: list[int]
+    lost: list[int]
+    boots: list[tuple[NodeId, BootId]]
+    put_off: list[int]
+
+
+class Recovery:
+    """The copies of one node. Sets of partitions are bitmaps.
+
+    Attributes:
+        disk: the rules for a node with a journal; None without one.
+        receiver: merges the pages that this node pulls.
+        judge: decides whether a pulled copy is complete, and keeps the possible loss.
+        giver: makes the pages that other owners pull.
+        announcer: tells peers about this node.
+        peer_news: keeps track of what peers tell about themselves.
+        attempt: how often copies were discarded; pulls from before that do not count.
+    """
+
+    def __init__(
+        self, voting: VotingCopies, coordinator: Coordinator, journal: JournalLedger | None = None
+    ) -> None:
+        self._voting: Final = voting
+        self._coordinator: Final = coordinator
+        self._table: Final = coordinator.context.table
+        self.counters: Final = RecoveryCounters()
+        self.disk: Final = None if journal is None else DiskRecovery(journal, voting, coordinator)
+        self.receiver: Final = PageReceiver(coordinator, self.counters)
+        self.judge: Final = CopyJudge(voting, coordinator, self.disk, self.counters)
+        self.giver: Final = PageGiver(voting, coordinator, self.disk, self.counters)
+        self.announcer: Final = Announcer(voting, coordinator, self.disk, self.counters)
+        self.peer_news: Final = PeerNews(coordinator, self.counters)
+        self.attempt = 0
+        self._view: RingView | None = None
+        self._is_founder = False
+        """Whether the current ring was bootstrapped in this boot of this node."""
+        self._restored = 0
+        """The recovering partitions, as a bitmap, whose copies were on the disk: they lack no more
+        than the last moments of the boot before."""
+        coordinator.routes.on_boot = self.announcer.note_change
+        if isinstance(self._table, EvictingTable):
+            self._table.watermarks.lacking = voting.recovering_bits
+
+    # ------------------------------------------------------------------ the ring and the disk
+
+    def enter_ring(
+        self, view: RingView, founding: Mapping[NodeId, BootId], *, confirmed: bool = True
+    ) -> None:
+        """Adopt a ring, and drop the copies that this node is not to hold in it."""
+        context = self._coordinator.context
+        before = self._view
+        self._view = view
+        if before is not None and view.table_number != before.table_number:
+            # This node cannot know which writes were overwritten at the former owners.
+            moved = bits_of(self._voting.copies.moving)
+            self._table.overwritten.begin_again(moved, context.clock.last)
+        dropped = self._voting.enter_ring(
+            view, context.settings.boot, founding, confirmed=confirmed
+        )
+        astray = self._follow_founding(founding, dropped)
+        if self.disk is not None:
+            self.disk.enter_ring(view, before, dropped)
+        self._drop(dropped)
+        if before is None or view.epoch != before.epoch:
+            self.receiver.start_over(view.epoch)
+            if isinstance(self._table, EvictingTable):
+                self._table.watermarks.lacking = self._voting.incomplete & ~self._restored
+        self.announcer.enter_ring(view)
+        self._discard_superseded()
+        self._publish_copies()
+        self._forward_stray_writes(view, astray)
+
+    def _follow_founding(
+        self, founding: Mapping[NodeId, BootId], dropped: Sequence[int]
+    ) -> list[tuple[bytes, bytes]]:
+        """Note whether this boot is among those that have bootstrapped the new ring.
+
+        Returns:
+            The keys and records of the `dropped` copies if the node leaves a ring that it has
+            bootstrapped for one that it has not, since the owners in that ring lack them.
+        """
+        settings = self._coordinator.context.settings
+        was_founder = self._is_founder
+        self._is_founder = founding.get(settings.node_id) == settings.boot
+        if was_founder and not self._is_founder:
+            return [item for each in dropped for item in self._table.partition(each).items()]
+        return []
+
+    def _drop(self, partitions: Sequence[int]) -> None:
+        """Remove the records and promises of copies that do not count in the new ring."""
+        if not partitions:
+            return
+        for partition in partitions:
+            self._table.drop(partition)
+            self._restored &= ~(1 << partition)
+        self._coordinator.acceptor.drop(frozenset(partitions))
+        self.counters.copies_dropped += len(partitions)
+
+    def _forward_stray_writes(self, view: RingView, astray: Sequence[tuple[bytes, bytes]]) -> None:
+        """Give the owners the records taken while this node ran as a separate cluster.
+
+        It had bootstrapped again by mistake. Registers are left out: there, they started from an
+        empty key.
+        """
+        context = self._coordinator.context
+        for key, record in astray:
+            if is_ballot(record):
+                continue
+            for node in view.rows[partition_of(key, view.shift)]:
+                if node == context.settings.node_id:
+                    self._table.apply(key, record)
+                else:
+                    context.missed(node, (key,), (record,))
+
+    def restored(self, *, is_whole: bool) -> None:
+        """Note that the table was restored from a disk, and that the ring is the one it belongs to.
+
+        Args:
+            is_whole: whether nothing on the disk was damaged.
+        """
+        self.judge.note_restored()
+        for partition in range(self._table.partitions):
+            # A turn of the journal may be later than its ring, and have parts of other copies.
+            if self._table.size_of(partition) and not self._voting.is_own(partition):
+                self._table.drop(partition)
+        if self.disk is not None:
+            self.disk.load()
+        self._restored = self._voting.recovering_bits if is_whole else 0
+        if isinstance(self._table, EvictingTable):
+            self._table.watermarks.lacking &= ~self._restored
+
+    def on_saved(self) -> None:
+        """Note that the journal has saved another state, for which votes may have waited."""
+        if self.disk is not None and self.disk.give_saved_votes():
+            self._publish_copies()
+        self.announcer.note_change()
+
+    # ------------------------------------------------------------------ pulls
+
+    def wanted(self) -> tuple[list[int], list[int], list[int]]:
+        """Return the partitions to pull.
+
+        Returns:
+            Those that this node is recovering, those for the target owners, and those of both that
+            it mostly holds already.
+        """
+        voting = self._voting
+        if not voting.confirmed:
+            return [], [], []
+        moves = voting.unsynced & ~voting.recovering_bits
+        held = (moves & ~voting.incomplete) | (self._restored & voting.recovering_bits)
+        return list(bits_of(voting.recovering_bits)), list(bits_of(moves)), list(bits_of(held))
+
+    def try_complete(
+        self, pulled: Sequence[tuple[int, Mapping[NodeId, PulledFrom]]]
+    ) -> PullVerdict:
+        """Let copies vote, or count as synced, if enough was pulled at this epoch.
+
+        Pages from a node that has restarted since do not count.
+        """
+        verdicts: list[CopyVerdict] = []
+        if self._view is not None and self._voting.confirmed:
+            verdicts = self.judge.decide(self._view, pulled)
+        if any(each.rule is not None for each in verdicts):
+            self._publish_copies()
+        still_wanted = self._voting.recovering_bits | self._voting.unsynced
+        if not still_wanted:
+            self.receiver.forget_parts()
+        return PullVerdict(
+            whole=[partition for partition, _ in pulled if not still_wanted >> partition & 1],
+            lost=[each.partition for each in verdicts if each.rule is VotingRule.LOSS],
+            boots=self._coordinator.routes.boots(),
+            put_off=[each.partition for each in verdicts if each.is_put_off],
+        )
+
+    # ------------------------------------------------------------------ what peers cause
+
+    def accept_writes(self, node: NodeId) -> None:
+        """Note that a node uses the current ring: see `VotingCopies.accept_writes`."""
+        if self._voting.refusing_bits and self._voting.accept_writes(node):
+            self._publish_copies()
+            self._coordinator.own_copies_opened()
+
+    def on_bits(self, sender: NodeId, boot: BootId, message: WarmBits) -> list[WarmBitsHeard]:
+        """Take a peer's announcement, and discard the records that the peer has gone on without.
+
+        The announcement names the partitions that the peer is recovering, and the boots it knows.
+
+        Returns:
+            The confirmation to send. There is none for a message that is malformed or from an
+            earlier boot of the peer, or if this node does not believe all of those boots.
+        """
+        heard = self.peer_news.hear(sender, boot, message)
+        if heard.is_new and self.disk is not None:
+            self._on_disk_news(self.disk, sender, boot, message)
+        return [WarmBitsHeard(message.version)] if heard.may_confirm else []
+
+    def _on_disk_news(
+        self, disk: DiskRecovery, sender: NodeId, boot: BootId, message: WarmBits
+    ) -> None:
+        """Discard copies that a peer supersedes, and target copies with writes that it has lost."""
+        news = next(iter(message.disk), None)
+        disk.hear(sender, boot, news)
+        self._discard_superseded()
+        view = self._view
+        is_about_change = view is not None and view.is_changing and message.epoch == view.epoch
+        if news is not None and news.lost and is_about_change:
+            outdated = disk.outdated_for_target(sender, boot, news)
+            if outdated:
+                self._discard(outdated, keep_from=news.lost_before)
+
+    def _discard_superseded(self) -> None:
+        """Discard the copies that peers have gone on without; the ring may come after the news."""
+        if self.disk is not None and self.disk.copies.loaded:
+            superseded = self.disk.copies.superseded & self._voting.recovering_bits
+            if superseded:
+                self._discard(superseded)
+
+    def _discard(self, partitions: int, *, keep_from: int | None = None) -> None:
+        """Remove the records of copies that do not vote, and pull these again from the start.
+
+        Reserved keys stay: this disk may be one of the majority that has acknowledged them, and no
+        other owner has gone on without such a record. The others do no harm when they come back.
+
+        Args:
+            partitions: the copies, as a bitmap.
+            keep_from: a clock reading from which on records are kept, and promises with them. None:
+                no others are kept.
+        """
+        assert self.disk is not None, "other nodes have no records from an earlier boot"
+        table = self._table
+        listed = list(bits_of(partitions))
+        # The journal sets its files aside if they may be the last ones with these records.
+        may_be_last = keep_from is None or bool(partitions & self.disk.copies.whole)
+        self.disk.note_dropped(listed, sets_aside=may_be_last)
+        for partition in listed:
+            records = table.partition(partition)
+            table.drop(partition)
+            kept = {
+                key: each
+                for key, each in records.items()
+                if key.startswith(PREFIX) or (keep_from is not None and hlc_of(each) >= keep_from)
+            }
+            table.apply_many(list(kept), list(kept.values()))
+        self.disk.copies.discard(partitions)
+        self._voting.pull_again(partitions)
+        self.counters.copies_superseded += len(listed)
+        self.attempt += 1
+        self._restored &= ~partitions
+        self.receiver.forget_parts()
+        if isinstance(self._table, EvictingTable):
+            self._table.watermarks.lacking |= partitions
+        self._publish_copies()
+
+    # ------------------------------------------------------------------ the invariant
+
+    def _publish_copies(self) -> None:
+        """Let the announcer, the table and the routes know the present state of the copies."""
+        voting = self._voting
+        self.announcer.note_change()
+        # A copy that has just got its vote cannot know which writes were overwritten before.
+        overwritten = self._table.overwritten
+        new_votes = overwritten.non_voting & ~voting.non_voting_bits
+        overwritten.non_voting = voting.non_voting_bits
+        overwritten.begin_again(bits_of(new_votes), self._coordinator.context.clock.last)
+        routes = self._coordinator.routes
+        self._coordinator.set_warming(routes.node_id, voting.recovering_bits)
+        routes.confirmed = voting.confirmed
+        routes.closed = voting.refusing_bits
+        if isinstance(self._table, EvictingTable):
+            self._table.watermarks.lacking &= voting.incomplete

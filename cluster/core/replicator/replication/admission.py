@@ -1,0 +1,236 @@
+"""Admission: the checks before a client's request begins, and the errors for those that fail them.
+
+A refused request has had no effect, and nothing of it was sent to other nodes. That is why room for
+a set is looked for first (`requests.room_elsewhere`). Once a write was sent, the refusal of an
+owner does not prove that nothing was done: another owner may have taken it.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final, TypeAlias
+
+from cluster.core.key_limits import REQUEST_KEYS_MAX
+from cluster.core.messages.operations import (
+    Atomic,
+    AtomicKind,
+    ClientRequest,
+    Delete,
+    Expire,
+    FailureCode,
+    FailureDetail,
+    Origin,
+    Refused,
+    Touch,
+    Write,
+)
+from cluster.core.owners.routes import Route, recovering
+from cluster.core.replicator.replication.context import CoordinatorContext, Settings
+from cluster.core.replicator.replication.request import GET, PendingRequest
+from cluster.core.reserved_keys import WHY_CLOSED, any_reserved, reserved_prefix
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
+from cluster.core.storage.integers import integer_of_body
+from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.values import KEY_BYTES_MAX, WALL_MS_MAX, Level
+
+RETRY_AFTER_MS: Final = 50
+"""How long a client should wait before it tries again after a temporary refusal, such as a limit
+that was reached."""
+
+
+TTL_MS_MAX: Final = 1000 * 3600 * 24 * 365 * 100
+"""A hundred years: longer than any cache, short enough for every clock."""
+
+TRIED_MAX: Final = 4
+"""Most stamps under which a client has tried a write before a coordinator continues it."""
+
+_FIXED_EXPIRIES: Final = range(rec.FIXED_EXPIRY + 1, rec.FIXED_EXPIRY + WALL_MS_MAX + 1)
+_KINDS: Final = frozenset(AtomicKind)
+_ENCODINGS: Final = frozenset(bytes((n,)) for n in range(rec.BYTES, rec.CUSTOM + 1))
+
+
+SeekRoom: TypeAlias = Callable[
+    [PendingRequest, Route, Sequence[int], int, Callable[[], None]], None
+]
+"""Takes over the keys for which the local copy has no room; see `RoomElsewhere.seek`."""
+
+
+def refusal(
+    context: CoordinatorContext, request: ClientRequest, *, is_ordered: bool = False
+) -> Refused | None:
+    """The refusal of a request that may not begin; None if it may.
+
+    `is_ordered` says that it comes from the node's own actor for ordered databases.
+    """
+    counters = context.counters
+    if request.deadline <= context.now:
+        counters.requests_expired += 1
+        text = "the deadline had passed when the request was read: nothing was done"
+        return Refused(
+            request.request_id, FailureCode.TIMEOUT, text, 0, FailureDetail.NOT_BEGUN.value
+        )
+    if context.routes.view is None:
+        counters.requests_unavailable += 1
+        text = (
+            f"{context.settings.node_id} has no ring yet; hypercache status says what it waits for"
+        )
+        return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
+    if doubt := context.settings.clock_doubt():
+        counters.requests_unavailable += 1
+        text = f"{context.settings.node_id} takes no requests: {doubt}; ask another node"
+        return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
+    if context.pending >= context.settings.requests_max:
+        counters.requests_overloaded += 1
+        text = f"{context.settings.node_id} has {context.pending} requests pending: try again later"
+        return Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
+    invalid = _invalid(request, context.settings)
+    if invalid is None and any_reserved(request.keys):
+        invalid = _invalid_reserved(request.keys, is_ordered=is_ordered)
+    if invalid is not None:
+        counters.requests_refused += 1
+        return Refused(request.request_id, *invalid)
+    return None
+
+
+def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:
+    """The error text for keys of which too few owners can be reached."""
+    nothing = "" if request.op == GET else "nothing was done, "
+    needed = f"{need} of {len(route.owners)} owners and {route.reachable} can be reached"
+    joint = route.joints[request.level]
+    if joint is not None:
+        needed = f"{joint.description()}, and too few of them can be reached"
+    if route.unreachable:
+        needed += f" (not {', '.join(route.unreachable)})"
+    return (
+        f"{request.verb} at {request.level_name} needs {needed}{recovering(route.warming)}: "
+        f"{nothing}try again later"
+    )
+
+
+def with_room(
+    memory_limit: MemoryLimit,
+    request: PendingRequest,
+    indices: Sequence[int],
+    records: Sequence[bytes | None],
+) -> Sequence[int]:
+    """The indices of the keys for whose records the local copy has room.
+
+    On a node that evicts, and for reserved keys, there is room for all or none.
+    """
+    keys = [request.keys[at] for at in indices]
+    some = [records[at] or b"" for at in indices]
+    if memory_limit.evicts or reserved_prefix(keys[0]):
+        return indices if memory_limit.has_room_for(keys, some, Origin.CLIENT) else ()
+    return [indices[position] for position in memory_limit.admit(keys, some)]
+
+
+def fail_as_full(
+    context: CoordinatorContext, request: PendingRequest, indices: Sequence[int]
+) -> None:
+    """Fail keys of a write for which this node has no memory."""
+    assert context.memory_limit is not None, "only a node with a limit is full"
+    why = f"{context.settings.node_id} {context.memory_limit.why_full()}"
+    request.fail(indices, FailureCode.FULL, f"{request.verb}: nothing was done, as {why}")
+
+
+def _invalid(request: ClientRequest, settings: Settings) -> tuple[FailureCode, str] | None:
+    """The error of a request that is invalid in itself; None if it is valid."""
+    keys = request.keys
+    if not Level.ONE <= request.level <= Level.LINEARIZABLE:
+        known = ", ".join(f"{level.value} {level.name}" for level in Level)
+        return FailureCode.INVALID, f"level {request.level} is not known: {known}"
+    if not 0 < len(keys) <= REQUEST_KEYS_MAX:
+        text = f"a request names 1 to {REQUEST_KEYS_MAX} keys, not {len(keys)}"
+        return FailureCode.INVALID, text
+    sizes = set(map(len, keys))
+    if 0 in sizes or max(sizes) > KEY_BYTES_MAX:
+        bad = 0 if 0 in sizes else max(sizes)
+        return FailureCode.INVALID, f"a key has 1 to {KEY_BYTES_MAX} bytes, not {bad}"
+    if isinstance(request, (Write, Delete)) and request.tried and not _is_tried(request):
+        return FailureCode.INVALID, f"a write was tried with 1 to {TRIED_MAX} stamps"
+    if type(request) is Write:
+        return _invalid_write(request, settings.value_max)
+    if isinstance(request, Atomic):
+        return _invalid_atomic(request, settings)
+    if isinstance(request, Touch) and not 0 < request.ttl_ms <= TTL_MS_MAX:
+        return FailureCode.INVALID, f"a ttl is 1 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
+    if isinstance(request, Expire) and not 0 <= request.ttl_ms <= TTL_MS_MAX:
+        return FailureCode.INVALID, f"a ttl is 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
+    return None
+
+
+def _invalid_reserved(keys: Sequence[bytes], *, is_ordered: bool) -> tuple[FailureCode, str] | None:
+    """The error of a request with reserved keys, or None."""
+    if not is_ordered:
+        return FailureCode.INVALID, WHY_CLOSED
+    if len(set(map(reserved_prefix, keys))) > 1:
+        return FailureCode.INVALID, "reserved keys, room keys and others need separate requests"
+    return None
+
+
+def _is_tried(request: Write | Delete) -> bool:
+    """Whether the `tried` stamps of a request can be those of a client."""
+    tried = stamps_in(request.tried)
+    is_whole = len(request.tried) % STAMP_BYTES == 0
+    return is_whole and len(tried) <= TRIED_MAX and not any(map(is_ballot, tried))
+
+
+def _invalid_write(request: Write, value_max: int) -> tuple[FailureCode, str] | None:
+    bodies = request.bodies
+    if len(bodies) != len(request.keys):
+        return FailureCode.INVALID, f"{len(bodies)} bodies for {len(request.keys)} keys"
+    if not 0 <= request.ttl_ms <= TTL_MS_MAX and request.ttl_ms not in _FIXED_EXPIRIES:
+        return FailureCode.INVALID, f"a ttl is 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
+    if len(set(request.keys)) != len(bodies):
+        return FailureCode.INVALID, "a key stands twice in one request"
+    return _invalid_bodies(bodies, value_max)
+
+
+def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCode, str] | None:
+    if not {body[:1] for body in bodies} <= _ENCODINGS:
+        return FailureCode.INVALID, "a body begins with its encoding, 1 to 4"
+    longest = max(map(len, bodies)) - 1
+    if longest > value_max:
+        text = f"a value has {longest} bytes, the limit is {value_max} (--value-max)"
+        return FailureCode.VALUE_TOO_LARGE, text
+    return None
+
+
+def _invalid_atomic(request: Atomic, settings: Settings) -> tuple[FailureCode, str] | None:
+    if request.level != Level.LINEARIZABLE:
+        return FailureCode.INVALID, "an atomic operation has level 4 LINEARIZABLE"
+    if len(set(request.keys)) != len(request.keys):
+        return FailureCode.INVALID, "a key stands twice in one request"
+    if not 0 <= request.ttl_ms <= TTL_MS_MAX and request.ttl_ms not in _FIXED_EXPIRIES:
+        return FailureCode.INVALID, f"a ttl is 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
+    if request.kind not in _KINDS:
+        return FailureCode.INVALID, f"{request.kind} is no kind of atomic operation"
+    needs_bodies = request.kind not in (AtomicKind.DELETE, AtomicKind.CLAIM)
+    if len(request.bodies) != (len(request.keys) if needs_bodies else 0):
+        return FailureCode.INVALID, f"{len(request.bodies)} bodies for {len(request.keys)} keys"
+    if request.kind == AtomicKind.COMMAND:
+        return _invalid_calls(request, settings)
+    if not all(map(_is_condition, request.conditions)):
+        return FailureCode.INVALID, "a condition is a zero byte and a stamp, a body, or nothing"
+    if request.kind == AtomicKind.INCREMENT and None in map(integer_of_body, request.bodies):
+        return FailureCode.INVALID, "an amount is an integer of 64 bits, as msgpack encodes it"
+    return _invalid_bodies(request.bodies, settings.value_max) if needs_bodies else None
+
+
+def _invalid_calls(request: Atomic, settings: Settings) -> tuple[FailureCode, str] | None:
+    """The error of invalid calls of commands, or None; calls may be larger than a value."""
+    commands = settings.commands
+    if commands is None:
+        return FailureCode.INVALID, f"{settings.node_id} executes no commands of Redis"
+    for body in request.bodies:
+        if why := commands.why_invalid(body):
+            return FailureCode.INVALID, why
+    if not all(map(_is_condition, request.conditions)):
+        return FailureCode.INVALID, "a condition is a zero byte and a stamp, a body, or nothing"
+    return _invalid_bodies(request.bodies, settings.value_max + commands.overhead_bytes)
+
+
+def _is_condition(condition: bytes) -> bool:
+    """Whether a condition is empty, a zero byte and a stamp, or a body."""
+    return not condition or (
+        condition[:1] in _ENCODINGS if condition[0] else len(condition) == STAMP_BYTES + 1
+    )

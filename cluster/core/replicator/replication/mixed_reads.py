@@ -1,0 +1,306 @@
+"""Mixed reads of the coordinator: one message to each node, for keys with different owners.
+
+`shares.MixedRead` chooses the owners and compares. This module sends, resends and hedges. It hands
+a key back to `reads`, for a round of its own owners, if its copies differ. So it does with all keys
+that lack an answer when an owner refuses or becomes unreachable.
+
+Requests are answered together when the round is complete. Once a hedge is due, each is answered as
+soon as its own keys are, so that slow owners delay only the keys that need them.
+"""
+
+from collections.abc import Callable, Sequence
+from math import inf
+from typing import Final
+
+import attrs
+
+from cluster.core.messages.operations import FailureCode, ReplicaRead, ReplicaReadReply
+from cluster.core.replicator.replication.context import CoordinatorContext, NodeReply
+from cluster.core.replicator.replication.hedging import Hedging
+from cluster.core.replicator.replication.quorum import ReadRound, RequestRound
+from cluster.core.replicator.replication.request import PendingRequest, RequestPart
+from cluster.core.replicator.replication.rounds import RequestHandler, Rounds, why_late
+from cluster.core.replicator.replication.shares import MixedRead
+from cluster.core.storage.memory.watermarks import without_watermarks
+from cluster.core.storage.record import version
+from cluster.core.values import BootId, NodeId
+
+
+@attrs.define(eq=False)
+class MixedReadRound(RequestRound):
+    """Keys with different owners, each of which is read from `need` of them."""
+
+    read: MixedRead
+    copies: list[bytes | None]
+    """The local copies; None also for keys that this node does not own."""
+    stamps_only: bool
+    """See `ReadRound`."""
+    waits: dict[NodeId, float] = attrs.field(factory=dict)
+    """Nodes whose answer is missing, each with the time of the question."""
+    boots: dict[NodeId, BootId] = attrs.field(factory=dict)
+    """The boots in which nodes have answered."""
+    hedges: list[NodeId] = attrs.field(factory=list)
+    """Nodes that were asked for more keys because others took long."""
+    is_late: bool = False
+    """Whether a hedge has been due."""
+    left: set[int] = attrs.field(factory=set)
+    """Positions of the keys that have their outcome, or are read again."""
+
+    def answered_at(self, position: int) -> int:
+        """How many owners of a key have answered."""
+        return self.read.votes[position]
+
+    def awaits(self, node: NodeId) -> bool:
+        """Whether this node has keys left to answer."""
+        return node in self.waits
+
+    def message(self, node: NodeId = "") -> ReplicaRead:
+        """The message for a node: the keys that it is asked for and has not answered."""
+        positions, copies = self.read.rest(node), self.copies
+        keys = [self.keys[position] for position in positions]
+        versions = [version(copy) if (copy := copies[at]) else b"" for at in positions]
+        after = self.read.covered.get(node, 0)
+        return ReplicaRead(
+            self.round_id, self.deadline, keys, versions, self.chains(positions), after, [],
+            self.stamps_only,
+        )  # fmt: skip
+
+    def void(self, node: NodeId, boot: BootId) -> bool:  # noqa: ARG002 - see the docstring
+        """Nothing: answers are merged as they arrive, and `MixedReads` checks the boots."""
+        return False
+
+
+class MixedReads(RequestHandler[MixedReadRound]):
+    """Mixed read rounds of one node.
+
+    Args:
+        context: shared with the other parts of the coordinator.
+        rounds: of the node.
+        hedging: shared with the other reads.
+        read_apart: reads keys of a request again, in rounds of their own owners.
+        write_final: continues the keys of a write that asked first.
+        settled: called with every request whose last part is closed.
+    """
+
+    def __init__(
+        self,
+        context: CoordinatorContext,
+        rounds: Rounds,
+        hedging: Hedging,
+        read_apart: Callable[[PendingRequest, Sequence[int]], None],
+        write_final: Callable[[PendingRequest, Sequence[int]], None],
+        settled: Callable[[PendingRequest], None],
+    ) -> None:
+        super().__init__(context, rounds, settled)
+        rounds.handle(MixedReadRound, self)
+        self._latency: Final = rounds.peer_latency
+        self._hedging: Final = hedging
+        self._read_apart: Final = read_apart
+        self._write_final: Final = write_final
+        self._turn = 0
+
+    def begin(self, gathered: ReadRound) -> None:
+        """Start a mixed round for the keys and requests that a round has gathered."""
+        keys = gathered.keys
+        read = MixedRead(self._context.routes.owners_of(keys), gathered.need)
+        round_ = MixedReadRound(
+            gathered.round_id, read.shares.nodes, gathered.need, read, [None] * len(keys),
+            gathered.stamps_only, keys=keys, parts=gathered.parts, deadline=gathered.deadline,
+        )  # fmt: skip
+        round_.shares = read.shares
+        self.start(round_)
+
+    def start(self, round_: MixedReadRound) -> None:
+        """Read the local copies, and ask as few other nodes as will do."""
+        context, read = self._context, round_.read
+        own = context.settings.node_id
+        if own in round_.owners:
+            self._read_own(round_)
+        if read.is_complete or (own in round_.owners and own not in round_.boots):
+            self._finish(round_)
+            return
+        self._turn += 1
+        order = self._order(round_)
+        chosen = read.choose(order)
+        if self._latency.any_slow:
+            spared = [node for node in order if node not in read.asked]
+            if (slow := self._latency.to_try(spared, context.now)) is not None:
+                context.counters.reads_timing += 1
+                read.add(slow)
+                chosen.append(slow)
+        self._ask(round_, chosen)
+        self._hedging.begun()
+        round_.early_at = self._hedging.due_at(context.now)
+        self._rounds.open(round_)
+
+    def _read_own(self, round_: MixedReadRound) -> None:
+        context, read, own = self._context, round_.read, self._context.settings.node_id
+        keys = round_.share(own, round_.keys)
+        if context.own_uncounted(keys):  # the ring has changed since the round was gathered
+            return
+        read.choose((own,))
+        copies = context.table.read_many(keys)
+        for position, copy in zip(read.asked[own], copies, strict=True):
+            round_.copies[position] = copy
+        promised = context.promises.with_open_promise(keys) if context.promises.open else ()
+        read.answer(own, copies, promised, context.old_peers.left_out(keys, context.now))
+        round_.boots[own] = context.settings.boot
+
+    def _order(self, round_: MixedReadRound) -> Sequence[NodeId]:
+        return self._latency.order(self._context.routes.reached(round_.owners), self._turn)
+
+    def _ask(self, round_: MixedReadRound, nodes: Sequence[NodeId]) -> None:
+        """Ask these nodes for their keys; one that owes an answer is asked when that arrives."""
+        for node in nodes:
+            if node not in round_.waits:
+                round_.waits[node] = self._context.now
+                self._context.send((node,), round_.message(node))
+
+    # ------------------------------------------------------------------ answers
+
+    def on_answer(self, round_: MixedReadRound, sender: NodeId, reply: NodeReply) -> bool:
+        """Count the answer of a node, and answer the requests that are complete."""
+        read, now = round_.read, self._context.now
+        if not isinstance(reply, ReplicaReadReply) or sender not in read.asked:
+            return False
+        if sender not in round_.waits or reply.after != read.covered.get(sender, 0):
+            self._context.counters.answers_late += 1
+            return True
+        rest = read.rest(sender)
+        if not reply.fits(len(rest)):
+            return False
+        found = [record for record in reply.records if record is not None]
+        is_same_boot = round_.boots.setdefault(sender, reply.boot) == reply.boot
+        if reply.warming or not is_same_boot or (found and not self._believes(found)):
+            self._finish(round_)
+            return True
+        took_s = now - round_.waits.pop(sender)
+        self._latency.answered(sender, took_s)
+        self._hedging.answered(took_s)
+        records = [round_.copies[position] for position in rest[: reply.covered]]
+        for index, record in zip(reply.indices, reply.records, strict=True):
+            records[index] = record
+        read.answer(sender, records, reply.promised, reply.left_out)
+        if read.is_complete:
+            self._context.counters.read_hedges_won += bool(round_.hedges and round_.waits)
+            self._finish(round_)
+            return True
+        if reply.covered < len(rest):
+            self._ask(round_, (sender,))
+        if round_.is_late:
+            self._answer_complete(round_)
+        return True
+
+    def refused(self, round_: MixedReadRound) -> None:
+        """End the round after a refusal, which may concern only some of the node's keys."""
+        self._finish(round_)
+
+    def _finish(self, round_: MixedReadRound) -> None:
+        """End a round; the keys that it has not settled are read again."""
+        self._rounds.close(round_)
+        for node, asked_at in round_.waits.items():
+            self._latency.note_unanswered(node, round_.round_id, asked_at, self._context.now)
+        self._let_go(round_, self._unsettled(round_), waiting=set())
+
+    def _answer_complete(self, round_: MixedReadRound) -> None:
+        """Go on with the keys that have enough answers, and answer requests that have no others."""
+        self._let_go(round_, self._unsettled(round_), waiting=round_.read.unanswered())
+
+    def _let_go(self, round_: MixedReadRound, unsettled: set[int], waiting: set[int]) -> None:
+        """Take all keys out of a round, except those that wait for answers.
+
+        The unsettled ones are read again. For the others, their requests get the records.
+        """
+        stay, found = waiting | round_.left, without_watermarks(round_.read.found)
+        for part in round_.parts:
+            request, again, asked = part.request, [], []
+            for position, index in enumerate(part.indices, part.start) if part.open else ():
+                if position in stay:
+                    continue
+                if position in unsettled:
+                    again.append(index)
+                    continue
+                if round_.stamps_only:
+                    asked.append(index)
+                    continue
+                request.records[index] = found[position]
+            if asked:
+                self._write_final(request, asked)
+            if again:
+                self._context.counters.reads_apart += len(again)
+                self._read_apart(request, again)
+        parts = round_.parts
+        if waiting:
+            round_.left = set(range(len(found))) - waiting
+            parts = [part for part in parts if waiting.isdisjoint(part.positions)]
+        self._settle(round_, parts=parts)
+
+    def _unsettled(self, round_: MixedReadRound) -> set[int]:
+        """The keys without an outcome, among them those of nodes that have restarted since."""
+        read, is_current = round_.read, self._context.routes.is_current
+        unsettled = read.unanswered() if round_.stamps_only else read.unsettled()
+        for node, boot in round_.boots.items():
+            if not is_current(node, boot):
+                self._context.counters.answers_void += 1
+                unsettled.update(round_.read.asked[node])
+        return unsettled
+
+    # ------------------------------------------------------------------ time and peers
+
+    def early(self, round_: MixedReadRound) -> None:
+        """Ask one more owner of the keys that lack an answer, if the hedge budget allows it."""
+        context, next_at = self._context, self._hedging.due_at(self._context.now)
+        if context.now > round_.early_at + self._hedging.delay_s:
+            round_.early_at = next_at  # this node itself was busy: take its mail first
+            return
+        round_.early_at, round_.is_late = inf, True
+        self._note_missed(round_)
+        self._answer_complete(round_)
+        if round_.need == len(round_.owners_at(0)):
+            return
+        if not self._hedging.take():
+            context.counters.read_hedges_refused += 1
+            return
+        more = round_.read.choose_more(self._order(round_))
+        if more:
+            context.counters.read_hedges += 1
+            round_.hedges += more
+            round_.early_at = next_at
+            self._ask(round_, more)
+
+    def _note_missed(self, round_: MixedReadRound) -> None:
+        for node, asked_at in round_.waits.items():
+            self._latency.missed(node, self._context.now - asked_at)
+
+    def repeat(self, round_: MixedReadRound) -> None:
+        """Resend to nodes that are slow, and ask one more owner of their keys."""
+        round_.is_late = True
+        if self._context.now <= round_.repeat_at + self._hedging.delay_s:
+            self._note_missed(round_)
+        self._answer_complete(round_)
+        if self._rounds.repeat(round_, list(round_.waits)) or not round_.waits:
+            self._ask(round_, round_.read.choose_more(self._order(round_)))
+
+    def peer_down(self, node: NodeId) -> None:
+        """End the rounds that wait for this peer."""
+        for round_ in self._rounds.of(MixedReadRound):
+            if node in round_.waits:
+                self._finish(round_)
+
+    def restart(self, round_: MixedReadRound) -> None:
+        """Ask the owners of the current ring instead."""
+        self._rounds.close(round_)
+        self._let_go(round_, unsettled=set(range(len(round_.keys))), waiting=set())
+
+    def expire(self, round_: MixedReadRound) -> None:
+        """Fail the keys of due requests that lack answers; see `RequestHandler`."""
+        self._answer_complete(round_)
+        super().expire(round_)
+
+    def _time_out(self, round_: MixedReadRound, part: RequestPart) -> None:
+        late = [at for at in part.positions if round_.read.votes[at] < round_.need]
+        text = f"{why_late(round_, part.request, late[0])}: try again"
+        part.request.fail([part.indices[at - part.start] for at in late], FailureCode.TIMEOUT, text)
+
+    def _end(self, round_: MixedReadRound) -> None:
+        self._rounds.close(round_)

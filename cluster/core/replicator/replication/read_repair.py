@@ -1,0 +1,162 @@
+"""Read repair: sends owners the records that a read found missing there, in batches.
+
+If the newest record is at a write quorum already, a read answers at once, and the owners that lack
+the record are noted here. For each peer there is a map of key to newest record: a key that a
+thousand reads find missing is repaired once. Repairs are sent after `FLUSH_S`, or as soon as a
+batch is full. Each peer gets one batch at a time, so that a slow peer is not flooded.
+
+All of it is bounded. Repairs that find no room are dropped and counted, and so are those for a peer
+that can no longer be reached: the next read, or the comparison of copies, finds them again. No
+guarantee depends on them: a record that one depends on is written back before the read answers.
+"""
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+import attrs
+
+from cluster.core.messages.operations import Origin
+from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.storage.clock import is_ballot
+from cluster.core.values import ITEM_BYTES, NodeId
+
+FLUSH_S: Final = 0.02
+"""How long a repair waits for others to the same peer."""
+
+BATCHES_MAX: Final = 10
+"""Most keys that wait for one peer, in batches."""
+
+BYTES_MAX: Final = 16 << 20
+"""Most bytes of keys and records that wait, for all peers together."""
+
+Bring = Callable[[NodeId, list[bytes], list[bytes]], int]
+"""Sends records to a peer until it has acked them, and returns the id of the round."""
+
+
+@attrs.define(eq=False)
+class _Queue:
+    """The repairs for one peer: the newest record by key, in the order in which keys were noted."""
+
+    records: dict[bytes, bytes] = attrs.field(factory=dict)
+    size_bytes: int = 0
+    round_id: int = 0
+    """The round of the batch that is under way; 0: none."""
+
+
+class ReadRepair:
+    """Background repairs of one node.
+
+    Args:
+        context: for clock, table, settings and counters.
+        bring: sends records to a peer until it has acked them, and returns the id of the round.
+        is_under_way: whether a round has not ended yet.
+    """
+
+    def __init__(
+        self, context: CoordinatorContext, bring: Bring, is_under_way: Callable[[int], bool]
+    ) -> None:
+        self._context: Final = context
+        self._bring: Final = bring
+        self._is_under_way: Final = is_under_way
+        self._queues: dict[NodeId, _Queue] = {}
+        self.size_bytes = 0
+        """Bytes of the keys and records that wait."""
+        self.wake_at: float | None = None
+        """When `tick` is needed next, in seconds on the node's clock; None: nothing waits."""
+
+    def __len__(self) -> int:
+        return sum(len(queue.records) for queue in self._queues.values())
+
+    def note(self, nodes: Iterable[NodeId], key: bytes, record: bytes) -> None:
+        """Note that these owners lack this record, which is at a write quorum."""
+        context = self._context
+        if not context.settings.read_repair:
+            return
+        for node in nodes:
+            if node == context.settings.node_id:
+                self._repair_own(key, record)
+            elif context.routes.is_reachable(node):
+                self._add(node, key, record)
+            else:
+                context.counters.read_repairs_dropped += 1
+
+    def _repair_own(self, key: bytes, record: bytes) -> None:
+        context = self._context
+        is_full = context.memory_limit is not None and not context.memory_limit.has_room_for(
+            [key], [record], Origin.REPAIR
+        )
+        if is_full or (context.routes.closed and context.routes.is_closed([key])):
+            context.counters.read_repairs_dropped += 1
+        else:
+            if is_ballot(record):
+                context.registers.check_replaced([key], [record])
+            context.counters.read_repairs += not context.table.apply_many([key], [record])
+
+    def _add(self, node: NodeId, key: bytes, record: bytes) -> None:
+        context = self._context
+        queue = self._queues.get(node)
+        if queue is None:
+            queue = self._queues[node] = _Queue()
+        known = queue.records.get(key)
+        if known is not None:
+            context.counters.read_repairs_coalesced += 1
+            if known >= record:
+                return
+        grows = len(record) - len(known) if known else len(key) + len(record) + ITEM_BYTES
+        is_full = len(queue.records) >= BATCHES_MAX * context.settings.repair_keys
+        if self.size_bytes + grows > BYTES_MAX or (is_full and not known):
+            context.counters.read_repairs_dropped += 1
+            return
+        queue.records[key] = record
+        self._grow(queue, grows)
+        if len(queue.records) >= context.settings.repair_keys and not self._is_busy(queue):
+            self._flush(node, queue)
+        elif self.wake_at is None:
+            self.wake_at = context.now + FLUSH_S
+
+    def tick(self) -> None:
+        """Send the repairs that have waited long enough."""
+        if self.wake_at is None or self._context.now < self.wake_at:
+            return
+        for node, queue in self._queues.items():
+            if queue.records and not self._is_busy(queue):
+                self._flush(node, queue)
+        waits = any(queue.records for queue in self._queues.values())
+        self.wake_at = self._context.now + FLUSH_S if waits else None
+
+    def forget(self, node: NodeId) -> None:
+        """Drop the repairs for a peer that can no longer be reached."""
+        queue = self._queues.pop(node, None)
+        if queue is not None:
+            self._context.counters.read_repairs_dropped += len(queue.records)
+            self._grow(queue, -queue.size_bytes)
+
+    def ring_changed(self) -> None:
+        """Drop all repairs: the peers may no longer own the keys. Later reads find them again."""
+        for node in list(self._queues):
+            self.forget(node)
+
+    def _is_busy(self, queue: _Queue) -> bool:
+        return self._is_under_way(queue.round_id)
+
+    def _flush(self, node: NodeId, queue: _Queue) -> None:
+        """Send one batch: at most `repair_keys` keys, and no more bytes than a round may have."""
+        settings = self._context.settings
+        keys: list[bytes] = []
+        size = 0
+        for key, record in queue.records.items():
+            more = len(key) + len(record) + ITEM_BYTES
+            if keys and size + more > settings.round_bytes_max:
+                break
+            keys.append(key)
+            size += more
+            if len(keys) >= settings.repair_keys:
+                break
+        records = [queue.records.pop(key) for key in keys]
+        self._grow(queue, -size)
+        self._context.counters.read_repairs += len(keys)
+        queue.round_id = self._bring(node, keys, records)
+
+    def _grow(self, queue: _Queue, by_bytes: int) -> None:
+        queue.size_bytes += by_bytes
+        self.size_bytes += by_bytes

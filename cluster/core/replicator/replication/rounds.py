@@ -1,0 +1,406 @@
+"""The rounds of one node: sends messages to owners, resends them and takes the answers.
+
+A round gathers requests until `flush` starts it. From then on it is open, and is checked when a
+resend is due or its deadline has passed. An answer counts while the round is open and no newer boot
+of the answering node is known. A handler for each kind of round decides what to ask and when the
+answers are enough: `writes`, `reads`, `paxos.rounds`.
+
+A round is one entry in one dict, its timer one entry in one heap. Nothing else exists per request.
+"""
+
+import heapq
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from itertools import islice
+from math import inf
+from typing import Any, Final, Generic, TypeVar, cast
+
+from cluster.core.backoff import ExponentialBackoff
+from cluster.core.key_limits import ROUND_KEYS_MAX
+from cluster.core.messages.operations import FailureCode
+from cluster.core.owners.peer_latency import PeerLatency
+from cluster.core.replicator.replication.context import CoordinatorContext, NodeReply
+from cluster.core.replicator.replication.quorum import RequestRound, Round
+from cluster.core.replicator.replication.request import PendingRequest, RequestPart
+from cluster.core.replicator.replication.resend_timeouts import ResendTimeouts
+from cluster.core.storage.clock import highest_reading
+from cluster.core.storage.record import check_many
+from cluster.core.values import BootId, CoreError, NodeId
+
+SPREADING: Final = ExponentialBackoff(0.01, 0.16)
+"""Pauses before a resend to an owner that refused because its ring is different: one of the two
+nodes learns the other's ring in a moment."""
+
+USUAL_BYTES: Final = 1 << 20
+TRAVEL_BYTES_PER_S: Final = 16 << 20
+"""A larger round gets time for its further bytes. A resend would only queue up behind them."""
+
+RESEND_MAX_S: Final = 1.6
+"""Longest pause between two resends."""
+
+ANSWER_MAX_S: Final = 5.0
+"""Longest time to wait for the answer of a slow peer before a resend."""
+
+RESTART_SLICE: Final = 100
+"""Rounds that begin again between two messages after a ring change: 1 to 2 ms of work. There may be
+one round for each of tens of thousands of requests."""
+
+
+RoundT = TypeVar("RoundT", bound=Round)
+RequestRoundT = TypeVar("RequestRoundT", bound=RequestRound)
+
+
+class Rounds:
+    """Every round of one node that gathers or is open."""
+
+    def __init__(self, context: CoordinatorContext) -> None:
+        self._context: Final = context
+        self._first_s: Final = context.settings.resend_first_s
+        self._handlers: dict[type[Round], RoundHandler[Any]] = {}
+        self._open: dict[int, Round] = {}
+        self._outdated: dict[int, Round] = {}
+        """Rounds of an earlier ring that are still to begin again. Answers to them do not count."""
+        self._heap: list[tuple[float, int]] = []
+        """When to check which round. An entry may outlive its round: it is skipped when its time
+        comes, which is cheaper than removing it from the middle."""
+        self._gathering: dict[Hashable, Round] = {}
+        """Rounds that still take requests, by what the requests of one round have in common."""
+        self.gathered: list[Round] = []
+        """All rounds that wait for `flush`, oldest first."""
+        self.peer_latency: Final = PeerLatency()
+        self._resend_timeouts: Final = ResendTimeouts(self._first_s, ANSWER_MAX_S)
+        self._slow_s: Final = self._first_s / 4
+        """Answers within this time are not measured while no resend timeout is raised."""
+
+    def handle(self, kind: type[RoundT], handler: "RoundHandler[RoundT]") -> None:
+        """Set the handler for a kind of round."""
+        self._handlers[kind] = handler
+
+    # ------------------------------------------------------------------ gathering
+
+    def gathering(self, kind: type[RoundT], slot: Hashable, more_bytes: int) -> RoundT | None:
+        """The gathering round of this slot, if it has room for this many more bytes; else None."""
+        # The key implies the kind; isinstance() with an abstract class would take longest here.
+        round_ = cast("RoundT | None", self._gathering.get((kind, slot)))
+        if round_ is None or len(round_.keys) >= ROUND_KEYS_MAX:
+            return None
+        fits = round_.size_bytes + more_bytes <= self._context.settings.round_bytes_max
+        return round_ if fits else None
+
+    def gather(self, slot: Hashable, round_: RoundT) -> RoundT:
+        """Add a new round, which takes requests until the next `flush`."""
+        self._gathering[type(round_), slot] = round_
+        self.gathered.append(round_)
+        return round_
+
+    def flush(self) -> None:
+        """Start every gathered round."""
+        gathered, self.gathered = self.gathered, []
+        self._gathering.clear()
+        for round_ in gathered:
+            self._handlers[type(round_)].start(round_)
+
+    # ------------------------------------------------------------------ open rounds
+
+    def __contains__(self, round_id: int) -> bool:
+        return round_id in self._open
+
+    def of(self, kind: type[RoundT]) -> list[RoundT]:
+        """The open rounds of a kind, oldest first."""
+        return [round_ for round_ in self._open.values() if isinstance(round_, kind)]
+
+    def open(self, round_: Round) -> None:
+        """Begin to take answers to a round, and to resend it when they are late."""
+        self._open[round_.round_id] = round_
+        round_.opened_at = self._context.now
+        round_.repeat_at = self._context.now + self._first_s
+        self.look_again(round_)
+
+    def close(self, round_: Round) -> None:
+        """End a round: answers that still arrive are late."""
+        if self._open.pop(round_.round_id, None) is None and self._outdated:
+            self._outdated.pop(round_.round_id, None)
+
+    def send(self, round_: Round, nodes: Sequence[NodeId]) -> None:
+        """Send these owners their first message of a round."""
+        if round_.shares is None:
+            self._context.send(nodes, round_.message())
+            return
+        for node in nodes:
+            self._context.send((node,), round_.message(node))
+
+    def ask_again(self, round_: Round, nodes: Iterable[NodeId]) -> None:
+        """Resend to those of these nodes that are owners and have not answered."""
+        context = self._context
+        for node in nodes:
+            if node in round_.owners and round_.awaits(node):
+                context.counters.resends += 1
+                context.unresponsive[node] = None
+                context.send((node,), round_.question(node, context.now))
+
+    def repeat(self, round_: Round, nodes: Iterable[NodeId]) -> bool:
+        """Resend to those of these nodes that take longer than usual, or have turned it away.
+
+        Returns:
+            Whether there were any.
+        """
+        now, known = self._context.now, self._resend_timeouts
+        turned_away, round_.turned_away = round_.turned_away, ()
+        late = []
+        for node in filter(round_.awaits, nodes):
+            is_overdue = now >= round_.opened_at + known.wait_s(node) + _travel_s(round_)
+            if is_overdue:  # a quick refusal must not raise the timeout of other rounds
+                known.asked_again(node, now)
+            if is_overdue or node in turned_away:
+                round_.is_repeated = True
+                late.append(node)
+        self.ask_again(round_, late)
+        return bool(late)
+
+    def on_reply(self, sender: NodeId, reply: NodeReply) -> None:
+        """Take the answer of an owner, if it still matters and is valid."""
+        context, counters = self._context, self._context.counters
+        round_ = self._open.get(reply.round_id)
+        if round_ is not None and not round_.is_repeated:
+            took_s = self._context.now - round_.opened_at
+            if took_s > self._slow_s or self._resend_timeouts.any:
+                self._resend_timeouts.answered(sender, max(0.0, took_s - _travel_s(round_)))
+        if round_ is None:
+            counters.answers_late += 1
+            self.peer_latency.answered_late(sender, reply.round_id, context.now)
+        elif sender not in round_.owners:
+            counters.answers_invalid += 1
+        elif reply.refused:
+            counters.answers_refused += 1
+            round_.refused[sender] = reply.refused
+            self._handlers[type(round_)].refused(round_)
+            if reply.refused == FailureCode.NOT_OWNER:
+                self._resend_soon(round_)
+            else:
+                context.calm.note_refusal(sender, context.now)
+            if reply.refused in (FailureCode.OVERLOADED, FailureCode.NOT_OWNER):
+                round_.turned_away += (sender,)
+        elif not context.routes.is_current(sender, reply.boot):
+            counters.answers_void += 1
+        elif not self._handlers[type(round_)].on_answer(round_, sender, reply):
+            counters.answers_invalid += 1
+
+    def _resend_soon(self, round_: Round) -> None:
+        at = self._context.now + SPREADING.pause_s(round_.attempt)
+        if at < round_.repeat_at:
+            round_.repeat_at = at
+            self.look_again(round_)
+
+    def ring_matches(self, node: NodeId) -> None:
+        """Resend to a node the messages that it refused while its ring was different."""
+        for round_ in list(self._open.values()):
+            if round_.refused.get(node) == FailureCode.NOT_OWNER:
+                del round_.refused[node]
+                self.ask_again(round_, (node,))
+
+    def restart(self) -> None:
+        """Begin all rounds again under another ring: answers from the earlier ring no longer count.
+
+        Rounds that requests wait for begin again in slices, the first slice at once (see `tick`).
+        """
+        for round_ in list(self._open.values()):
+            if not isinstance(round_, RequestRound):
+                self._handlers[type(round_)].restart(round_)
+        self._outdated.update(self._open)
+        self._open = {}
+        self._restart_some()
+
+    def _restart_some(self) -> None:
+        for round_ in list(islice(self._outdated.values(), RESTART_SLICE)):
+            self._outdated.pop(round_.round_id, None)
+            self._handlers[type(round_)].restart(round_)
+
+    # ------------------------------------------------------------------ time and peers
+
+    def look_again(self, round_: Round) -> None:
+        """Schedule the next check of a round: at its next resend, its deadline or `early_at`."""
+        at = min(round_.repeat_at, round_.deadline, round_.early_at)
+        heapq.heappush(self._heap, (at, round_.round_id))
+
+    def tick(self) -> None:
+        """Resend unanswered messages, and end rounds that are past their deadline."""
+        if self._outdated:
+            self._restart_some()
+        now, due = self._context.now, dict[int, None]()
+        while self._heap and self._heap[0][0] <= now:
+            due[heapq.heappop(self._heap)[1]] = None
+        for round_id in due:
+            if round_id in self._open:
+                self._look(self._open[round_id], now)
+
+    def _look(self, round_: Round, now: float) -> None:
+        handler = self._handlers[type(round_)]
+        if now >= round_.deadline:
+            handler.expire(round_)
+            if round_.round_id not in self._open:
+                return
+        if now >= round_.repeat_at:
+            round_.attempt += 1
+            handler.repeat(round_)
+            # Pauses double with the age of the round, however many early resends there were.
+            round_.repeat_at = now + min(self._first_s + now - round_.opened_at, RESEND_MAX_S)
+        elif now >= round_.early_at:
+            handler.early(round_)
+        self.look_again(round_)
+
+    @property
+    def wake_at(self) -> float | None:
+        """When `tick` is needed next; None if nothing waits."""
+        if self._outdated:
+            return self._context.now
+        heap = self._heap
+        while heap and heap[0][1] not in self._open:
+            heapq.heappop(heap)
+        return heap[0][0] if heap else None
+
+    def peer_up(self, node: NodeId) -> None:
+        """Resend unanswered messages to a peer that is reachable again."""
+        for round_ in list(self._open.values()):
+            self.ask_again(round_, (node,))
+
+    def void(self, node: NodeId, boot: BootId) -> None:
+        """Drop the answers of a node's older boots, since a newer one is known."""
+        for round_ in self.gathered:  # proposals bring the votes of earlier rounds along
+            self._context.counters.answers_void += round_.void(node, boot)
+        for round_ in list(self._open.values()):
+            if round_.void(node, boot):
+                self._context.counters.answers_void += 1
+                if self._context.routes.is_reachable(node):
+                    self.ask_again(round_, (node,))
+
+
+def _travel_s(round_: Round) -> float:
+    return max(0, round_.size_bytes - USUAL_BYTES) / TRAVEL_BYTES_PER_S
+
+
+class RoundHandler(ABC, Generic[RoundT]):
+    """Decides for one kind of round what to ask, and when the answers are enough."""
+
+    def __init__(self, context: CoordinatorContext, rounds: Rounds) -> None:
+        self._context: Final = context
+        self._rounds: Final = rounds
+
+    @abstractmethod
+    def start(self, round_: RoundT) -> None:
+        """Start a round: use the local copy, and ask other owners."""
+
+    @abstractmethod
+    def on_answer(self, round_: RoundT, sender: NodeId, reply: NodeReply) -> bool:
+        """Count the answer of an owner; False if it is invalid."""
+
+    @abstractmethod
+    def refused(self, round_: RoundT) -> None:
+        """React to the refusal of an owner; `Round.refused` has the reason."""
+
+    def _believes(self, records: Sequence[bytes]) -> bool:
+        """Whether records of an owner may be answered and written; if not, that is counted."""
+        context = self._context
+        try:
+            check_many(records)
+        except CoreError:
+            context.counters.answers_invalid += 1
+            return False
+        if records and context.clock.observe(highest_reading(records), context.wall_ms) is not None:
+            context.counters.stamps_skewed += 1
+            return False
+        return True
+
+    @abstractmethod
+    def restart(self, round_: RoundT) -> None:
+        """End a round, and begin its work again under the current ring."""
+
+    def repeat(self, round_: RoundT) -> None:
+        """Resend to owners that have not answered for long."""
+        self._rounds.repeat(round_, self._context.routes.reached(round_.owners))
+
+    def early(self, round_: RoundT) -> None:
+        """Do what is due at `early_at`, and set the next such time."""
+        round_.early_at = inf
+
+    @abstractmethod
+    def expire(self, round_: RoundT) -> None:
+        """Close a round whose deadline has passed, or set a later deadline."""
+
+
+class RequestHandler(RoundHandler[RequestRoundT]):
+    """A handler of rounds that requests wait for."""
+
+    def __init__(
+        self, context: CoordinatorContext, rounds: Rounds, settled: Callable[[PendingRequest], None]
+    ) -> None:
+        """Create the handler; `settled` is called with every request whose last part is closed."""
+        super().__init__(context, rounds)
+        self._settled: Final = settled
+
+    def expire(self, round_: RequestRoundT) -> None:
+        """Fail the requests that are past their deadline; end the round if no others are left."""
+        due = [part for part in round_.parts if part.request.deadline <= self._context.now]
+        self._settle(round_, self._time_out, due)
+        left = [part.request.deadline for part in round_.parts if part.open]
+        if left:
+            round_.deadline = min(left)
+        else:
+            self._end(round_)
+
+    def _settle(
+        self,
+        round_: RequestRoundT,
+        tell: Callable[[RequestRoundT, RequestPart], None] | None = None,
+        parts: Iterable[RequestPart] | None = None,
+    ) -> None:
+        """Close the parts of requests that wait for a round.
+
+        Args:
+            round_: the round.
+            tell: sets the outcome of a request's keys; None: the request has it already.
+            parts: the parts to close; None: all.
+        """
+        asked = len(round_.owners_at(0))
+        for part in round_.parts if parts is None else parts:
+            request = part.request
+            if part.open:
+                if tell is not None:
+                    tell(round_, part)
+                part.open = False
+                request.asked = asked
+                request.answered = max(request.answered, round_.answered_at(part.start))
+                request.open_parts -= 1
+                if request.open_parts == 0:
+                    self._settled(request)
+
+    @abstractmethod
+    def _time_out(self, round_: RequestRoundT, part: RequestPart) -> None:
+        """Fail the keys of a request that too few owners answered in time."""
+
+    @abstractmethod
+    def _end(self, round_: RequestRoundT) -> None:
+        """Close a round that no request waits for."""
+
+
+def why_late(round_: RequestRound, request: PendingRequest, position: int = 0) -> str:
+    """The error text for keys, like that at a position, that too few owners answered in time."""
+    answered = round_.answered_at(position)
+    needed = f"{answered} of {round_.need} needed owners answered in time"
+    if round_.joint is not None:
+        needed = f"it needs {round_.joint.description()}, and {answered} answered in time"
+    silent = [node for node in round_.owners_at(position) if round_.awaits(node)]
+    owners = unanswered(silent, round_.refused)
+    return f"{request.op} at {request.level_name}: {needed}{owners}"
+
+
+def unanswered(awaited: Iterable[NodeId], refused: Mapping[NodeId, int]) -> str:
+    """The part of an error text that names the owners that refused, or did not answer."""
+    silent = ", ".join(node for node in awaited if node not in refused)
+    return (f" ({silent} did not answer)" if silent else "") + refusals(refused)
+
+
+def refusals(refused: Mapping[NodeId, int]) -> str:
+    """The part of an error text that lists the owners that refused; empty if none did."""
+    known = {code.value: code.name for code in FailureCode}
+    told = [f"{node} refused: {known.get(code, code)}" for node, code in sorted(refused.items())]
+    return f" ({', '.join(told)})" if told else ""

@@ -1,0 +1,245 @@
+"""Backlog: client writes that wait at their coordinator until eviction has freed memory.
+
+A node that evicts frees memory while clients write. Clients that write faster than that are slowed
+down. A write that would bring the local copies close to `--memory-max` does not begin, and is sent
+to no other node, until enough was evicted. `MemoryLimit.wanted` tells the evictor how much memory
+the waiting writes need.
+
+Clients take turns, so that one that writes much keeps no other waiting. The writes of each client
+begin in their order, except for those at level LINEARIZABLE. These have queues of their own, and
+begin only while a little more memory is free: evicted registers free no memory for minutes
+(`eviction.registers`), and other writes must not wait for that. When the turn of a large write
+comes, the others wait with it, so that small ones do not overtake it for ever. Requests that do not
+make the node larger never wait: reads, deletes, and overwrites with a value of the same size. Nor
+do writes of reserved keys.
+
+A write whose deadline is near is refused as `FULL`, and nothing was done. Two kinds of writes do
+not wait, but begin at once and fail if the node has no memory for them (`MemoryLimit`): those that
+arrive when too much waits already, and those that would fill the node by themselves.
+"""
+
+import heapq
+from collections import deque
+from collections.abc import Callable
+from itertools import count
+from typing import Final
+
+import attrs
+
+from cluster.core.messages.operations import (
+    Atomic,
+    AtomicKind,
+    ClientRequest,
+    FailureCode,
+    Refused,
+    Write,
+)
+from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.replication.request import PendingRequest
+from cluster.core.replicator.requests.reply_cache import SessionReplies
+from cluster.core.reserved_keys import PREFIX
+from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.record import ENCODING_MASK, EXPIRY_BYTES, FLAGS_AT, HEADER_BYTES
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
+from cluster.core.values import Level
+
+COUNT_MAX: Final = 2_000
+BYTES_MAX: Final = 16 << 20
+VALUES_MAX: Final = 3
+"""Most writes that may wait, and most bytes in them, or values of the largest size if more."""
+
+FILLS_SHARE: Final = 2
+"""A write that takes more than 1/`FILLS_SHARE` of the limit by itself does not wait."""
+
+SPARED_SHARE: Final = 40
+"""1/`SPARED_SHARE` of the limit is left to writes at other levels than LINEARIZABLE."""
+
+LEAD_S: Final = 0.1
+"""How long before its deadline a waiting write is refused, so that its client gets the answer."""
+
+LEAD_SHARE: Final = 10
+"""If a write has little time left, it is refused 1/`LEAD_SHARE` of that time before its
+deadline.
+"""
+
+
+_HEAD_BYTES: Final = HEADER_BYTES + EXPIRY_BYTES - 1
+"""Header of a record with a time to live, without the encoding, which is part of the request's
+body."""
+
+
+@attrs.frozen(eq=False)
+class _Waiting:
+    session: SessionReplies
+    request: Write | Atomic
+    since: float
+    grows: int
+    """By how many bytes the write makes the local copies larger."""
+    size: int
+
+
+class Backlog:
+    """The waiting writes of one node. Times are seconds on its clock."""
+
+    def __init__(
+        self,
+        context: CoordinatorContext,
+        begin: Callable[[SessionReplies, ClientRequest, float], None],
+        refuse: Callable[[SessionReplies, Refused], None],
+    ) -> None:
+        """Use the node's state to decide which writes wait.
+
+        Args:
+            context: clock, table, routes and memory limit.
+            begin: begins a write, given the time at which it came.
+            refuse: tells a client why its write was not begun.
+        """
+        self._context: Final = context
+        self._begin: Final = begin
+        self._refuse: Final = refuse
+        self._numbers: Final = count()
+        self._waiting: dict[int, _Waiting] = {}
+        self._queues: dict[tuple[int, bool], deque[int]] = {}
+        """Queues of waiting writes, by session and whether they are at level LINEARIZABLE. Each has
+        the numbers of its writes. The first queue has the next turn."""
+        self._ends: list[tuple[float, int]] = []
+        """A heap of the times until which writes may wait, each with the number of its write. Here
+        and in the queues a number may outlive its write, and is skipped when it comes first."""
+        self._bytes = 0
+        self._begun = 0
+        """Most bytes that the writes take that were begun and are not in the table yet."""
+        self._asking: dict[PendingRequest, int] = {}
+        """Sets that ask their owners first, with the bytes that stay reserved for each."""
+        self._asking_bytes = 0
+        self.delayed = 0
+        """Writes that had to wait, since the start."""
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def queue_if_full(self, session: SessionReplies, request: ClientRequest) -> bool:
+        """Whether a request has to wait; if so, it is in the backlog now."""
+        context, memory_limit = self._context, self._context.memory_limit
+        if (
+            memory_limit is None
+            or not memory_limit.evicts
+            or not isinstance(request, (Write, Atomic))
+            or request.keys[0].startswith(PREFIX)
+        ):
+            return False
+        is_strict = request.level == Level.LINEARIZABLE
+        begins_max = _begins_max(memory_limit, is_strict=is_strict)
+        size = sum(map(len, request.bodies)) + sum(map(len, request.keys))
+        most = size + (RECORD_OVERHEAD_BYTES + _HEAD_BYTES) * len(request.keys)
+        if not self._waiting and memory_limit.taken_bytes + self._begun + most <= begins_max:
+            self._begun += most
+            return False
+        grows = self._growth(request)
+        if grows <= 0 or grows > memory_limit.begins_max // FILLS_SHARE:
+            return False
+        if not self._waiting and memory_limit.taken_bytes + self._begun + grows <= begins_max:
+            self._begun += grows
+            return False
+        bytes_max = max(BYTES_MAX, VALUES_MAX * context.settings.value_max)
+        if len(self._waiting) >= COUNT_MAX or self._bytes + size > bytes_max:
+            return False
+        lead_s = min(LEAD_S, (request.deadline - context.now) / LEAD_SHARE)
+        number = next(self._numbers)
+        self._waiting[number] = _Waiting(session, request, context.now, grows, size)
+        self._queues.setdefault((session.session_id, is_strict), deque()).append(number)
+        heapq.heappush(self._ends, (request.deadline - lead_s, number))
+        self._bytes += size
+        context.pending += 1
+        memory_limit.wanted += grows
+        self.delayed += 1
+        return True
+
+    def flush(self) -> None:
+        """Begin the writes for which there is enough memory by now."""
+        memory_limit = self._context.memory_limit
+        passed: dict[tuple[int, bool], deque[int]] = {}
+        while self._queues and memory_limit is not None:
+            whose, queue = next(iter(self._queues.items()))
+            first = self._waiting.get(queue[0])
+            if first is not None:
+                _, is_strict = whose
+                begins_max = _begins_max(memory_limit, is_strict=is_strict)
+                if memory_limit.taken_bytes + self._begun + first.grows > begins_max:
+                    if not is_strict:
+                        break
+                    passed[whose] = self._queues.pop(whose)
+                    continue
+                self._begun += first.grows
+                self._take(queue[0], memory_limit)
+                self._begin(first.session, first.request, first.since)
+            queue.popleft()
+            del self._queues[whose]
+            if queue:
+                self._queues[whose] = queue
+        if passed:
+            self._queues = passed | self._queues
+
+    def reserve(self, pending: PendingRequest, request: Write) -> None:
+        """Keep the memory for a set that reaches the table only after a round trip."""
+        if self._context.memory_limit is not None and self._context.memory_limit.evicts:
+            self._asking[pending] = grows = max(0, self._growth(request))
+            self._asking_bytes += grows
+
+    def release(self, pending: PendingRequest) -> None:
+        """Give back the memory that was kept for a write, if there was any."""
+        grows = self._asking.pop(pending, 0)
+        self._asking_bytes -= grows
+        self._begun = max(0, self._begun - grows)
+
+    def started(self) -> None:
+        """Note that the writes that were begun are in the table, unless they ask first."""
+        self._begun = self._asking_bytes
+
+    @property
+    def wake_at(self) -> float | None:
+        """When `tick` is needed; None if nothing waits."""
+        while self._ends and self._ends[0][1] not in self._waiting:
+            heapq.heappop(self._ends)
+        return self._ends[0][0] if self._ends else None
+
+    def tick(self) -> None:
+        """Refuse the writes that have waited for as long as they may."""
+        context, memory_limit = self._context, self._context.memory_limit
+        while (
+            memory_limit is not None
+            and (wake_at := self.wake_at) is not None
+            and wake_at <= context.now
+        ):
+            each = self._take(self._ends[0][1], memory_limit)
+            memory_limit.refusals.value += 1
+            why = memory_limit.why_full(each.grows)
+            text = f"nothing was done, as {context.settings.node_id} {why}"
+            self._refuse(each.session, Refused(each.request.request_id, FailureCode.FULL, text))
+
+    def _take(self, number: int, memory_limit: MemoryLimit) -> _Waiting:
+        """Remove a write from the backlog."""
+        each = self._waiting.pop(number)
+        self._bytes -= each.size
+        self._context.pending -= 1
+        memory_limit.wanted -= each.grows
+        return each
+
+    def _growth(self, request: Write | Atomic) -> int:
+        """By how many bytes a write makes the local copies larger."""
+        context, grows = self._context, 0
+        head = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
+        counts = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
+        held = RecordTable.get_many(context.table, request.keys)
+        markers_count = context.table.counted_marker_bytes > 0
+        for key, body, before in zip(request.keys, request.bodies, held, strict=False):
+            if before is None or not (before[FLAGS_AT] & ENCODING_MASK or markers_count):
+                if context.routes.of_key(key).local:
+                    grows += RECORD_OVERHEAD_BYTES + len(key) + head + len(body)
+            elif not counts:  # an existing counter grows by a few bytes at most
+                grows += head + len(body) - len(before)
+        return grows
+
+
+def _begins_max(memory_limit: MemoryLimit, *, is_strict: bool) -> int:
+    """Up to how many bytes in the table writes may begin."""
+    return memory_limit.begins_max - (memory_limit.bytes_max // SPARED_SHARE if is_strict else 0)

@@ -1,0 +1,73 @@
+"""Boot gossip: decides which boots of other nodes to believe when a peer names them.
+
+Answers, pages and reports of recovering partitions carry the boots that their sender knows, so that
+answers from earlier boots no longer count (`voting_copies` has the argument). A known boot is never
+forgotten, and all messages that its node sends in a lower one are void. So a single boot far ahead,
+made up or due to a wrong clock, would exclude the node everywhere if each node adopted it and
+passed it on.
+
+Therefore a second-hand boot is believed only up to `BOOT_SLACK_MS` and the clock offset ahead of
+this node's clock, or of the boot that its journal names. The boot that a node reports of itself
+needs no such check: the node runs in it, and its connection is rejected if a later boot of it was
+met before. **A message that names a boot which is not believed does not count either**: an answer
+is ignored, a page is not merged, and a report of recovering partitions is not confirmed, so that
+its sender names the boot again. It would be wrong to count the answer and ignore the boot: the boot
+may void another ack of the same round, and no guarantee may depend on clocks. So messages that name
+this boot do not count until the named node itself has reported it or a later one, or the clock has
+come near it.
+
+The boot of a node that is neither known nor a ring member is believed only while fewer than
+`MEMBERS_MAX` nodes are known.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from cluster.core.membership.peer_directory import BOOT_SLACK_MS
+from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.values import COUNTER_BITS, BootId, NodeId, is_fence
+
+
+class BootGossip:
+    """Judges boots that peers name, and takes over those that are believed."""
+
+    def __init__(
+        self, context: CoordinatorContext, learn: Callable[[NodeId, BootId], None]
+    ) -> None:
+        """Use `learn` to take over a boot that is believed."""
+        self._context: Final = context
+        self._learn: Final = learn
+        self.on_fenced: Callable[[NodeId, BootId], None] = lambda *_: None
+        """Called with a peer that names a fence or later boot of this node, and with that."""
+
+    def learn_from(self, sender: NodeId, boots: Sequence[tuple[NodeId, BootId]]) -> bool:
+        """Take over the boots that a peer names, as far as they are believed.
+
+        Returns:
+            Whether all were; if not, the message that named them must not count.
+        """
+        is_all, known_boot = True, self._context.routes.known_boot
+        for node, boot in boots:
+            if boot <= known_boot(node):
+                continue
+            is_later = node == self._context.settings.node_id and boot > self._context.settings.boot
+            if is_later and (is_fence(boot) or self._context.routes.view is not None):
+                self.on_fenced(sender, boot)
+            if self._is_believed(sender, node, boot):
+                self._learn(node, boot)
+            else:
+                self._context.counters.boots_refused += 1
+                is_all = False
+        return is_all
+
+    def _is_believed(self, sender: NodeId, node: NodeId, boot: BootId) -> bool:
+        context, routes = self._context, self._context.routes
+        if node in {sender, routes.node_id}:
+            return True
+        reached = max(context.clock.read(context.wall_ms), routes.known_boots.latest(node))
+        if (boot - reached) >> COUNTER_BITS > context.clock.offset_max_ms + BOOT_SLACK_MS:
+            return False
+        view = routes.view
+        is_member = view is not None and view.member(node) is not None
+        return is_member or bool(routes.known_boot(node)) or routes.names < MEMBERS_MAX

@@ -1,0 +1,220 @@
+"""The direct path: what an owner checks for clients that count the answers themselves.
+
+Such a client is a coordinator without copies, and no node has reason to trust it. The replica that
+serves peers serves it, too (`replica`). These checks are added for clients:
+
+* A client writes only what clients write: values and tombstones, at the ordinary levels, for keys
+  that this node owns.
+* Its stamps carry its own id (`clock.client_boot`), so that they never equal those of others.
+* Its stamps are recent. They may be ahead by only half as much as a peer's clock, as in the headers
+  of clients. A stamp older than `AGE_MAX_MS` was delayed on its way, and might restore a value
+  whose delete was purged since. Or the clock of the client stood still.
+* Where clients have to wait for memory, the write is refused. The node that the client then asks to
+  coordinate lets it wait.
+* While any owner of a key recovers, the write is refused, too: its stamp should not be guessed.
+
+A client that cannot complete a write hands it over to a coordinator, with the stamps that it has
+tried. The coordinator continues with the latest of them (`may_continue`), so that it stays one
+and the same write for every node that has seen it.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.core.key_limits import REQUEST_KEYS_MAX
+from cluster.core.messages.operations import (
+    DirectMissed,
+    DirectRequest,
+    DirectWrite,
+    FailureCode,
+    ReplicaReply,
+    ReplicaWriteReply,
+)
+from cluster.core.replicator.replication.admission import TTL_MS_MAX
+from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.requests.replica import Replica
+from cluster.core.reserved_keys import PREFIX, any_reserved
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import (
+    READING_BYTES,
+    boot_of,
+    client_boot,
+    client_boot_bytes,
+    hlc_of,
+    is_ballot,
+)
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.core.values import COUNTER_BITS, KEY_BYTES_MAX, CoreError, Stamp
+
+AGE_MAX_MS: Final = 10_000
+"""Greatest age of a client's stamp when an owner reads it."""
+
+_WITHOUT_END: Final = frozenset((rec.BYTES, rec.STR, rec.MSGPACK, rec.CUSTOM, rec.TOMBSTONE))
+"""Flags of records that do not expire."""
+
+BEGUN_MAX_MS: Final = 60_000
+"""Greatest age of a write that a coordinator continues: as old as a deadline may be."""
+
+
+class DirectOwner:
+    """Serves the clients of one node that use the direct path."""
+
+    def __init__(self, context: CoordinatorContext, replica: Replica) -> None:
+        self._context: Final = context
+        self._replica: Final = replica
+        self._age_max_ms: Final = min(AGE_MAX_MS, replica.age_max_ms)
+
+    def serve(
+        self, session_id: int, message: DirectRequest, *, same_ring: bool
+    ) -> ReplicaReply | None:
+        """Execute a request that a client sends to this owner.
+
+        Args:
+            session_id: the client's session.
+            message: its request.
+            same_ring: whether its frame named the ring that this node has.
+
+        Returns:
+            The reply, or None if there is none.
+        """
+        if isinstance(message, DirectMissed):
+            self.report_missed(message, same_ring=same_ring)
+            return None
+        context, counters, replica = self._context, self._context.counters, self._replica
+        refused = replica.refusal(same_ring=same_ring) or self._bad_keys(message.keys)
+        reply: ReplicaReply | None
+        if isinstance(message, DirectWrite):
+            counters.direct_writes += 1
+            reply = self._write(session_id, message, refused)
+        else:
+            if message.is_at_one:
+                counters.direct_reads_at_one += 1
+            else:
+                counters.direct_reads += 1
+            reply = replica.look_up(message.request_id, message.deadline, message.keys, refused)
+            if message.known and reply is not None:
+                reply.records = rec.without_known(reply.records, message.known)
+        if reply is not None:
+            if reply.refused:
+                counters.direct_refused += 1
+            reply.boots = context.routes.boots_unlike(message.heard, context.settings.boot)
+        return reply
+
+    def _write(
+        self, session_id: int, message: DirectWrite, refused: int
+    ) -> ReplicaWriteReply | None:
+        context, replica, keys, records = (
+            self._context,
+            self._replica,
+            message.keys,
+            message.records,
+        )
+        replica.counters.replica_writes += 1
+        if message.deadline <= context.now:
+            replica.counters.replica_expired += 1
+            return None
+        refused = refused or self._bad_records(session_id, keys, records)
+        if not refused and (replica.is_write_refused(keys) or context.routes.any_warming(keys)):
+            refused = FailureCode.WARMING
+        if refused:
+            return ReplicaWriteReply(message.request_id, context.settings.boot, [], refused)
+        return replica.write_checked(message.request_id, keys, records)
+
+    def report_missed(self, message: DirectMissed, *, same_ring: bool) -> None:
+        """Report owners that missed local records, as if this node had coordinated the write.
+
+        Coordinators that own no copy ask for this, too.
+        """
+        context = self._context
+        if not same_ring or self._bad_keys(message.keys):
+            return
+        for key, record in zip(message.keys, context.table.get_many(message.keys), strict=True):
+            if record is not None:
+                owners = context.routes.of_key(key).owners
+                for node in set(message.nodes).intersection(owners) - {context.settings.node_id}:
+                    context.missed(node, [key], [record])
+
+    # ------------------------------------------------------------------ what is refused
+
+    def _bad_keys(self, keys: Sequence[bytes]) -> int:
+        """The `FailureCode` for invalid keys of a client, or 0."""
+        if len(keys) == 1:
+            are_valid = 0 < len(keys[0]) <= KEY_BYTES_MAX and not keys[0].startswith(PREFIX)
+        else:
+            are_valid = _are_valid(keys)
+        if not are_valid:  # the coordinator that the client asks next says why
+            return FailureCode.INVALID
+        routes = self._context.routes
+        for group in routes.groups_of(keys):
+            if not routes.route(group).local:
+                return FailureCode.NOT_OWNER
+        return 0
+
+    def _bad_records(self, session_id: int, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
+        """The `FailureCode` for records of a client that may not be merged, or 0."""
+        context = self._context
+        if len(records) != len(keys):
+            return FailureCode.INVALID
+        try:
+            lowest, highest = rec.check_many(records, context.settings.value_max)
+        except CoreError:
+            return FailureCode.INVALID
+        boot, wall_ms = client_boot_bytes(session_id), context.wall_ms
+        latest_ms = wall_ms + context.clock.offset_max_ms // 2
+        for each in _stamps_of(records, lowest, highest):
+            if each[READING_BYTES:] != boot or is_ballot(each):
+                return FailureCode.INVALID
+            if not wall_ms - self._age_max_ms <= hlc_of(each) >> COUNTER_BITS <= latest_ms:
+                return FailureCode.CLOCK_SKEW
+        flags = set(map(rec.flags_of, records))
+        if not flags <= _WITHOUT_END:
+            has_marker = rec.EXPIRES in flags
+            if has_marker or max(map(rec.expiry_of, records)) > latest_ms + TTL_MS_MAX:
+                return FailureCode.INVALID
+        context.clock.observe(hlc_of(highest), wall_ms)  # not too far ahead, as checked above
+        return self._no_room(keys, records)
+
+    def _no_room(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
+        """`FULL` if client writes would have to wait for memory here, else 0."""
+        memory_limit = self._context.memory_limit
+        if memory_limit is None or not memory_limit.evicts:
+            return 0
+        most = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
+        if (
+            memory_limit.taken_bytes + most <= memory_limit.begins_max
+            or self._context.table.growth(keys, records) <= 0
+        ):
+            return 0
+        return FailureCode.FULL
+
+
+def _are_valid(keys: Sequence[bytes]) -> bool:
+    """Whether a client may name these keys in one request."""
+    if not 0 < len(keys) <= REQUEST_KEYS_MAX or len(set(keys)) < len(keys):
+        return False
+    return all(keys) and max(map(len, keys)) <= KEY_BYTES_MAX and not any_reserved(keys)
+
+
+def _stamps_of(records: Sequence[bytes], lowest: bytes, highest: bytes) -> set[Stamp]:
+    """The distinct stamps of records. Records sort by stamp, and those of a batch share one."""
+    stamp = rec.stamp_of(lowest)
+    is_shared = lowest is highest or stamp == rec.stamp_of(highest)
+    return {stamp} if is_shared else set(map(rec.stamp_of, records))
+
+
+def may_continue(context: CoordinatorContext, session_id: int, tried: Stamp) -> bool:
+    """Whether a coordinator can continue a write under the last stamp that its client has tried.
+
+    If not, the outcome is unknown. An owner with another clock may have taken that stamp, so a new
+    one could make the write take effect twice.
+    """
+    reading, offset_max_ms = hlc_of(tried), context.clock.offset_max_ms
+    ahead_ms = (reading >> COUNTER_BITS) - context.wall_ms
+    is_recent = -BEGUN_MAX_MS <= ahead_ms <= offset_max_ms + offset_max_ms // 2
+    set_back_ms = (context.clock.last >> COUNTER_BITS) - context.wall_ms
+    if set_back_ms > offset_max_ms:  # the client counts on from the last reading of the nodes
+        is_recent = -BEGUN_MAX_MS <= ahead_ms <= set_back_ms + BEGUN_MAX_MS
+    if boot_of(tried) != client_boot(session_id) or not is_recent:
+        return False
+    context.clock.observe_client(reading, context.wall_ms)
+    return True

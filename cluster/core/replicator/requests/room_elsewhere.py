@@ -1,0 +1,143 @@
+"""Lets a write go on without the local copy, if that is full and enough other owners have room.
+
+`StoreFull` promises that nothing was done, so a full coordinator cannot simply try the write. It
+first asks the other owners for their highest stamp, and how much room they have. Nodes that evict
+make room instead (`backlog`).
+"""
+
+from collections.abc import Callable, Sequence
+
+import attrs
+
+from cluster.core.messages.operations import FailureCode, ReplicaRead, ReplicaReadReply
+from cluster.core.owners.routes import Route
+from cluster.core.owners.tally import QuorumAnswer, QuorumTally
+from cluster.core.replicator.replication.admission import fail_as_full
+from cluster.core.replicator.replication.context import CoordinatorContext, NodeReply
+from cluster.core.replicator.replication.quorum import RequestRound
+from cluster.core.replicator.replication.request import PendingRequest, RequestPart
+from cluster.core.replicator.replication.rounds import RequestHandler, Rounds
+from cluster.core.reserved_keys import any_reserved
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.core.values import BootId, NodeId
+
+
+@attrs.define(eq=False)
+class RoomRound(RequestRound):
+    """The question whether other owners have `size_bytes` left for some keys of one request."""
+
+    write: Callable[[], None]
+    """Begins the write."""
+    answers: QuorumTally[None] = attrs.field(factory=QuorumTally)
+    """The owners that have room."""
+
+    def awaits(self, node: NodeId) -> bool:
+        """Whether this owner has neither answered nor refused."""
+        return node not in self.answers and node not in self.refused
+
+    def message(self, _node: NodeId = "") -> ReplicaRead:
+        """The question, which is the same for all owners."""
+        chains = self.chains()
+        return ReplicaRead(self.round_id, self.deadline, self.keys, [], chains, stamps_only=True)
+
+    def answered_at(self, _position: int) -> int:
+        """How many owners have room."""
+        return len(self.answers)
+
+    def void(self, node: NodeId, boot: BootId) -> bool:
+        """Drop the answer of a boot older than `boot`; True if there was one."""
+        return self.answers.void(node, boot)
+
+
+class RoomElsewhere(RequestHandler[RoomRound]):
+    """The writes of one coordinator for which its own copies have no room."""
+
+    def __init__(
+        self, context: CoordinatorContext, rounds: Rounds, settled: Callable[[PendingRequest], None]
+    ) -> None:
+        super().__init__(context, rounds, settled)
+        rounds.handle(RoomRound, self)
+
+    def seek(
+        self,
+        request: PendingRequest,
+        route: Route,
+        indices: Sequence[int],
+        record_bytes: int,
+        write: Callable[[], None],
+    ) -> None:
+        """Begin a write once enough other owners have room, or else fail its keys as `FULL`.
+
+        Args:
+            request: waits for the answers.
+            route: of the keys.
+            indices: of the keys in the request.
+            record_bytes: the size of all their records.
+            write: begins the write. By then the clock has observed the stamps of those owners.
+        """
+        context = self._context
+        keys = [request.keys[index] for index in indices]
+        assert context.memory_limit is not None, "only a node with a limit is full"
+        if context.memory_limit.evicts or any_reserved(keys):
+            fail_as_full(context, request, indices)
+            return
+        round_ = RoomRound(context.new_id(), route.owners, route.needed[request.level], write)
+        round_.joint = route.joints[request.level]
+        size = record_bytes + sum(map(len, keys)) + RECORD_OVERHEAD_BYTES * len(keys)
+        round_.join(request, indices, size)
+        self._rounds.gather(round_.round_id, round_)
+
+    def start(self, round_: RoomRound) -> None:
+        """Ask the other owners, behind the writes that may take their last room."""
+        context = self._context
+        context.counters.rounds += 1
+        self._rounds.open(round_)
+        if self._can_succeed(round_):
+            context.send_held()
+            self._rounds.send(round_, context.routes.reached(round_.owners))
+        else:
+            self._give_up(round_)
+
+    def on_answer(self, round_: RoomRound, sender: NodeId, reply: NodeReply) -> bool:
+        """Count an owner that has room; False if its answer is invalid."""
+        if not isinstance(reply, ReplicaReadReply) or not reply.fits(len(round_.keys)):
+            return False
+        if reply.room_bytes < round_.size_bytes:
+            round_.refused[sender] = FailureCode.FULL
+        elif self._believes(list(filter(None, reply.records))):
+            round_.answers.add(QuorumAnswer(sender, reply.boot, reply.warming, None))
+        if round_.answers.is_quorum(round_.need, round_.joint):
+            self._end(round_)
+            round_.write()
+            self._settle(round_)
+        else:
+            self.refused(round_)
+        return True
+
+    def refused(self, round_: RoomRound) -> None:
+        """Fail the keys if too few owners are left."""
+        if not self._can_succeed(round_):
+            self._give_up(round_)
+
+    def repeat(self, round_: RoomRound) -> None:
+        """Ask silent owners again, unless they have become unreachable."""
+        super().repeat(round_)
+        self.refused(round_)
+
+    def restart(self, round_: RoomRound) -> None:
+        """Fail the keys, since they may have other owners now."""
+        self._give_up(round_)
+
+    def _can_succeed(self, round_: RoomRound) -> bool:
+        awaited = filter(round_.awaits, self._context.routes.reached(round_.owners))
+        return round_.answers.is_quorum(round_.need, round_.joint, [*round_.answers, *awaited])
+
+    def _give_up(self, round_: RoomRound) -> None:
+        self._end(round_)
+        self._settle(round_, self._time_out)
+
+    def _time_out(self, _round: RoomRound, part: RequestPart) -> None:
+        fail_as_full(self._context, part.request, part.indices)
+
+    def _end(self, round_: RoomRound) -> None:
+        self._rounds.close(round_)

@@ -1,0 +1,67 @@
+"""Completes guesses that their owners cannot decide, once a later write has overtaken them.
+
+One owner has held a guess, one has refused it, and the third has died. Then the guess may have been
+read, and must not be restamped. Or it may be below a complete write, and must not be acknowledged.
+
+So the coordinator reads the key. A record above all that the answering quorum had is one that no
+client saw before the write began. If the guess was never read, the write has its place just before
+that record. If it was read, it has a place already. In both cases it is done.
+"""
+
+from typing import Final
+
+from cluster.core.rare_branches import Rare, reach
+from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.replication.quorum import WriteRound, locate
+from cluster.core.replicator.replication.reads import ReadCoordinator
+from cluster.core.replicator.replication.request import GET, PendingRequest
+from cluster.core.replicator.replication.writes import WriteCoordinator
+from cluster.core.storage.clock import hlc_of, is_ballot, just_below
+from cluster.core.values import Level
+
+_ROOM: Final = (1 << 48) - 59
+"""A prime below the distance between the stamps of two clock readings."""
+
+
+class UndecidedGuesses:
+    """The reads that one node makes for its undecided guesses."""
+
+    def __init__(
+        self, context: CoordinatorContext, reads: ReadCoordinator, writes: WriteCoordinator
+    ) -> None:
+        self._context: Final = context
+        self._reads: Final = reads
+        self._writes: Final = writes
+        self.reading: Final[dict[PendingRequest, tuple[WriteRound, dict[int, int]]]] = {}
+        """The reads under way: the round of each, and by position the reading to exceed."""
+
+    def read(self, round_: WriteRound) -> None:
+        """Read the keys of a round that a quorum has answered without a decision."""
+        context, readings = self._context, round_.undecided_readings()
+        if not readings:
+            return
+        reach(Rare.GUESS_UNDECIDED)
+        keys = [round_.keys[position] for position in readings]
+        read = PendingRequest(
+            GET, 0, context.new_id(), Level.QUORUM, round_.deadline, context.now, keys
+        )
+        self._reads.submit(read, context.routes.groups_of(keys))
+        if read.open_parts:
+            self.reading[read] = round_, readings
+
+    def on_read(self, read: PendingRequest) -> None:
+        """Complete the guesses that a read shows to be overtaken."""
+        round_, readings = self.reading.pop(read)
+        overtaken = []
+        for at, (position, reading) in enumerate(readings.items()):
+            found, (part, index) = read.records[at], locate(round_, position)
+            if found is None or at in (read.failures or ()) or is_ballot(found):
+                continue
+            # A new expiry keeps the reading of its value, and so overtakes nothing.
+            if hlc_of(found) > reading and part.open and round_.is_open_at(position):
+                reach(Rare.GUESS_OVERTAKEN)
+                # The writer's session must not accept a record from before that place.
+                part.request.restamp((index,), just_below(found, round_.records[position], _ROOM))
+                overtaken.append(position)
+        if overtaken:
+            self._writes.release(round_, overtaken)

@@ -1,1 +1,0 @@
-"""Moves whole partitions between owners, so that a node can recover its copies after a restart."""

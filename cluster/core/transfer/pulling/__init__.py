@@ -1,1 +1,0 @@
-"""The rebalancer's side of a transfer: which partitions to pull, from which owner, and how fast."""

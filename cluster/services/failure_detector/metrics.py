@@ -1,0 +1,84 @@
+"""Metrics of the failure detector."""
+
+from functools import partial
+from typing import Final
+
+from cluster.core.failure_detector.detector import Swim
+from cluster.core.failure_detector.members import Members, ObservedState
+from cluster.core.telemetry.metrics import Registry
+
+_COUNTERS: Final = {
+    "probes_answered": ("heartbeat_successes", "Probes that were answered."),
+    "probes_failed": ("heartbeat_failures", "Probes that were not answered in time."),
+    "probes_void": (
+        "heartbeats_void",
+        "Failed probes that do not count: pause of this node, restart or refutation.",
+    ),
+    "probes_indirect": (
+        "heartbeats_indirect",
+        "Failed probes of members that other nodes could reach: the link is broken.",
+    ),
+    "suspicions": ("suspicions", "Members that this node suspected."),
+    "refutations": ("refutations", "Suspicions of this node that it refuted."),
+    "news_refused": (
+        "gossip_refused",
+        "Gossip that cannot be true. Does not rise in a healthy cluster.",
+    ),
+    "news_unknown": ("gossip_unknown", "Gossip about members that this node does not know yet."),
+    "messages_sent": (
+        "gossip_sent_messages",
+        "Messages sent to other failure detectors; about 2 a second when idle.",
+    ),
+    "messages_received": (
+        "gossip_received_messages",
+        "Messages received from other failure detectors.",
+    ),
+    "bytes_sent": (
+        "gossip_sent_bytes",
+        "Upper bound of the bytes sent to other failure detectors; about 75 a second when idle.",
+    ),
+}
+
+
+class DetectorMetrics:
+    """Publishes the counters of the core, and how many members are in each state."""
+
+    def __init__(self, registry: Registry) -> None:
+        self._registry: Final = registry
+        self._transitions: Final = registry.counter(
+            "hypercache_dist_member_transitions_total",
+            "Peers that became alive or unreachable; unless membership is static, also suspect,"
+            " dead or left.",
+            ("state",),
+        )
+        self.probe_times: Final = registry.histogram(
+            "hypercache_dist_probe_seconds", "How long members took to answer a probe."
+        ).labels()
+
+    def follow(self, swim: Swim) -> None:
+        """Publish the figures of this core from now on."""
+        members, registry = swim.members, self._registry
+        registry.follow(swim.counters, _COUNTERS)
+        registry.gauge(
+            "hypercache_dist_local_health",
+            "How unhealthy this node finds itself, from 0 (healthy) to 8. The higher, the later"
+            " it suspects others.",
+        ).follow(lambda: members.health.score)
+        registry.gauge(
+            "hypercache_dist_membership_version",
+            "Rises with each change of what this node knows about members.",
+        ).follow(lambda: members.version)
+        seen = registry.gauge(
+            "hypercache_dist_members", "Other members as this node sees them.", ("state",)
+        )
+        for standing in ObservedState:
+            seen.follow(partial(_count, members, standing), standing.value)
+
+    def changed(self, standing: ObservedState) -> None:
+        """Count a change of state; `peers` counts whether members are reachable."""
+        if standing not in (ObservedState.ALIVE, ObservedState.UNREACHABLE):
+            self._transitions.labels(standing.value).value += 1
+
+
+def _count(members: Members, standing: ObservedState) -> int:
+    return sum(each.observed_state is standing for each in members.known.values())

@@ -1,0 +1,67 @@
+"""Metrics of the hint queue: hints held, their age, and how many were replayed or dropped."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from cluster.core.hint_queue.handoff import HintCounts, HintedHandoff
+from cluster.core.telemetry.metrics import Registry
+
+_P: Final = "hypercache_dist_"
+_BY_LABEL: Final = {
+    "queued": ("hints_queued", "Keys that a peer missed and that had no hint yet.", "node"),
+    "replayed": ("hints_replayed", "Hints that their peer has acknowledged.", "node"),
+    "failed": (
+        "hint_batches_failed",
+        (
+            "Batches of hints that a peer refused or did not acknowledge. They are sent again, "
+            "unless it refused them for good."
+        ),
+        "node",
+    ),
+    "dropped": (
+        "hints_dropped",
+        "Hints dropped; comparisons of copies repair what they were for.",
+        "reason",
+    ),
+}
+"""Metric, help text and label for each field of `HintCounts` that counts by a label."""
+
+
+class HintMetrics:
+    """Adds up counts from the core's outputs; gauges read the queue of the current incarnation."""
+
+    def __init__(self, registry: Registry, hints: HintedHandoff, now: Callable[[], float]) -> None:
+        self._hints: Final = hints
+        self._by_label: Final = {
+            field: registry.counter(f"{_P}{name}_total", text, (label,))
+            for field, (name, text, label) in _BY_LABEL.items()
+        }
+        self._marked: Final = registry.counter(
+            f"{_P}hint_partitions_marked_total",
+            "Partitions marked for comparison because their hints were dropped.",
+        ).labels()
+        self._held: Final = registry.gauge(f"{_P}hints", "Hints that wait for a peer.", ("node",))
+        for name, text, read in (
+            ("hints_bytes", "Estimated memory of all hints.", lambda: float(hints.size_bytes)),
+            (
+                "hints_oldest_age_seconds",
+                "Upper bound of the age of the oldest hint.",
+                lambda: hints.oldest_age_s(now()),
+            ),
+            (
+                "hints_drain_seconds",
+                "Estimated time until all reachable peers have their hints; 0: unknown or none.",
+                hints.eta_s,
+            ),
+        ):
+            registry.gauge(_P + name, text).follow(read)
+
+    def count(self, counts: HintCounts) -> None:
+        """Add the counts of one output."""
+        for field, family in self._by_label.items():
+            for label, count in getattr(counts, field).items():
+                family.labels(label).value += count
+        self._marked.value += counts.marked
+        for node in counts.queued:
+            self._held.follow(partial(self._hints.count_of, node), node)

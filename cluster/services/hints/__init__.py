@@ -1,1 +1,0 @@
-"""The actor that keeps hints for peers that missed writes."""

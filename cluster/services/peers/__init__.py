@@ -1,0 +1,1 @@
+"""The actors that connect to other nodes: `peers`, a link for each peer, and `seed_names`."""

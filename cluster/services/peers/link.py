@@ -1,0 +1,395 @@
+"""The link to one peer: dials, makes the handshake, and is the only writer of the connection.
+
+Its mailbox is the outbox: every drained batch leaves in as few frames as its bytes allow. The
+link's task sends them by `Connection.send`, which is trio-websocket on the real network. Only a
+frame of requests or answers is written at once, if the connection is idle. Messages between members
+overtake data in the next frame.
+
+The connection carries only frames of this node; a reader waits on it only to notice its end. While
+there is no connection, messages are dropped and counted: their senders resend them, or give up at
+their deadlines.
+
+The link dials for ever, with backoff; `peers` decides when it is no longer wanted. A node that
+refuses this one does so for a lasting reason, so it is dialled more and more rarely. `peers` gets
+the reason of each failure immediately. The log gets one line once the link has failed for a while.
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import Any, Final
+
+import attrs
+
+from actors import Behaviour, Context, Outcome, Ref
+from cluster.core.backoff import RetryDelays
+from cluster.core.messages.channels import Published, PublishedReply
+from cluster.core.messages.operations import (
+    ReplicaRead,
+    ReplicaReadReply,
+    ReplicaWrite,
+    ReplicaWriteReply,
+)
+from cluster.core.messages.ordered import OrderedPart
+from cluster.core.messages.paxos import (
+    RegisterAccept,
+    RegisterAccepted,
+    RegisterPrepare,
+    RegisterPromise,
+)
+from cluster.core.ring.roots import Introduction
+from cluster.core.storage.promises import AWAITED
+from cluster.errors import ClusterError, HandshakeRefused
+from cluster.net.compressed_connection import compressed
+from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError, OutdatedBootError
+from cluster.net.handshake import dial_handshake
+from cluster.net.interface import Connection
+from cluster.services.asking import ask
+from cluster.services.messages.link import (
+    DialNow,
+    GetIntroduction,
+    LinkDown,
+    LinkFails,
+    LinkIsSelf,
+    LinkUp,
+    NodeIdTaken,
+    Outgoing,
+)
+from cluster.services.node_context import NodeContext
+from cluster.services.peers.outbox import Outbox
+from cluster.services.peers.traffic import Traffic
+from cluster.wire.codec import Codec
+from cluster.wire.credentials import Credential
+from cluster.wire.handshake import Hello, Welcome
+
+DIAL_TIMEOUT_S: Final = 3.0
+REDIAL_FIRST_S: Final = 0.05
+REDIAL_MAX_S: Final = 1.0
+"""Longest pause before dialling a node that did not answer; `ring_keeper` relies on it."""
+REDIAL_REFUSED_MAX_S: Final = 30.0
+"""Longest pause before dialling a node that refuses this one."""
+
+TELL_AFTER_S: Final = 5.0
+"""How long an address must fail to answer before that is logged: nodes that start together do not
+answer each other at first."""
+
+BUGGIFIED_CLOSE_RATE: Final = 0.01
+"""Part of the frames after which a link closes, when buggify closes links for no reason."""
+
+BUGGIFIED_REDIAL_S: Final = 1.0
+"""Extra pause before dialling, when buggify lets links redial late."""
+
+
+@attrs.frozen
+class LinkOptions:
+    """Options that all links of a node share."""
+
+    node: NodeContext
+    hello: Hello
+    credential: Credential | None
+    codec: Codec
+    traffic: Traffic
+    on_outdated: Callable[[int, str], None]
+    """Called when this node has to exit: with its later boot that a peer knows, and a text that
+    names the peer. Or with 0 and the reason, if another node has the same id and keeps it."""
+
+
+@attrs.frozen
+class _Dial:
+    """It is time to dial."""
+
+
+@attrs.frozen
+class _Connected:
+    connection: Connection
+    welcome: Welcome
+
+
+@attrs.frozen
+class _Ended:
+    outcome: Outcome[None]
+
+
+@attrs.frozen
+class _GoOn:
+    """There is more to write."""
+
+
+_GO_ON: Final = _GoOn()
+_WITH_RECORDS: Final = frozenset((ReplicaWrite, RegisterAccept, ReplicaReadReply, RegisterPromise))
+_REQUESTS_AND_ANSWERS: Final = _WITH_RECORDS | {
+    ReplicaWriteReply, ReplicaRead, RegisterPrepare, RegisterAccepted, OrderedPart, Published,
+    PublishedReply,
+}  # fmt: skip
+
+
+def _are_requests_or_answers(messages: list[Any]) -> bool:
+    """Whether all messages are of the kinds that clients wait for; hints and repairs are not."""
+    for each in messages:
+        kind = type(each)
+        if kind not in _REQUESTS_AND_ANSWERS:
+            return False
+        if kind is ReplicaWrite and each.origin not in AWAITED:
+            return False
+    return True
+
+
+def weigh(message: Any) -> int:
+    """Return how many bytes a message holds while it waits for its link; small ones count as 0."""
+    if not isinstance(message, Outgoing):
+        return 0
+    total = 0
+    for each in message.messages:
+        if type(each) in _WITH_RECORDS:
+            total += sum(map(len, filter(None, each.records)))
+        elif type(each) is OrderedPart:
+            total += len(each.data)
+        elif type(each) is Published:
+            total += sum(map(len, each.contents))
+    return total
+
+
+class Link(Behaviour[Any]):
+    """The actor that dials one peer, and writes to that connection; see the module."""
+
+    never_waits = True
+
+    def __init__(self, address: str, peers: Ref[Any], options: LinkOptions) -> None:
+        self._address: Final = address
+        self._peers: Final = peers
+        self._options: Final = options
+        self._connection: Connection | None = None
+        self._backoff: RetryDelays | None = None
+        self._backoff_refused: RetryDelays | None = None
+        self._reason = ""
+        """Why the link fails; empty while it is up."""
+        self._failing_since = 0.0
+        self._is_told = False
+        """Whether it is logged that the link fails."""
+        self._dials = False
+        self._outbox = Outbox(options.codec, options.traffic, self._tell_dropped)
+
+    async def started(self, ctx: Context[Any]) -> None:
+        """Dial at once; a connection of an earlier incarnation ended with it."""
+        if ctx.incarnation > 1:
+            self._tell_peers(ctx, LinkDown(self._address, "the link crashed"))
+        self._backoff = RetryDelays(REDIAL_FIRST_S, REDIAL_MAX_S, ctx.rng)
+        self._backoff_refused = RetryDelays(REDIAL_FIRST_S, REDIAL_REFUSED_MAX_S, ctx.rng)
+        ctx.set_timer("dial", 0.0, _Dial())
+
+    def receive(self, ctx: Context[Any], message: Any) -> None:
+        """Encode messages that are to be sent, or follow the connection."""
+        if isinstance(message, Outgoing):
+            if self._connection is None:
+                self._options.traffic.dropped.value += len(message.messages)
+                return
+            self._outbox.put(
+                message.header,
+                self._without_repeats(message.messages) if message.has_parts else message.messages,
+                ctx.now(),
+                urgent=message.urgent,
+                heartbeat=message.heartbeat,
+                at_once=_are_requests_or_answers(message.messages),
+            )
+        elif isinstance(message, _Dial):
+            self._dials = True
+            ctx.start_task(self._converse, ctx, then=_Ended, name="converse")
+        elif isinstance(message, DialNow):
+            if not self._dials:
+                ctx.set_timer("dial", 0.0, _Dial())
+        elif isinstance(message, _Connected):
+            self._on_connected(ctx, message)
+        elif isinstance(message, _Ended):
+            self._on_ended(ctx, message)
+
+    def _without_repeats(self, parts: list[OrderedPart]) -> list[OrderedPart]:
+        """Leave out large messages whose last copy still waits: copies would pile up for ever."""
+        lasts = (each for each in parts if 0 < each.index == each.count - 1)
+        repeats = {(each.database, each.checksum) for each in lasts if self._outbox.has(each)}
+        return [each for each in parts if (each.database, each.checksum) not in repeats]
+
+    def _tell_dropped(self, message: Any, error: ValueError) -> None:
+        name = type(message).__name__
+        self._options.node.log(
+            "error", f"a {name} for {self._address} is dropped: {error}", peer=self._address
+        )
+
+    def settled(self, ctx: Context[Any]) -> Awaitable[None] | None:
+        """Write waiting messages, those between members first; immediately, if possible."""
+        connection = self._connection
+        if connection is None:
+            self._outbox.clear()
+            return None
+        environment = self._options.node.environment
+        if environment.is_buggified:
+            if environment.buggify("link_closes_after_frame", BUGGIFIED_CLOSE_RATE):
+                return self._write_and_close(connection)
+            if environment.buggify("link_one_message_per_frame"):
+                return self._outbox.write(connection, one_by_one=True)
+        return None if self._outbox.write_now(connection) else self._write_slice(ctx, connection)
+
+    async def _write_slice(self, ctx: Context[Any], connection: Connection) -> None:
+        """Write one slice, then process new mail before the next slice."""
+        await self._outbox.write_slice(connection)
+        if self._outbox:
+            ctx.ref.tell_control(_GO_ON)
+
+    async def _write_and_close(self, connection: Connection) -> None:
+        await self._outbox.write(connection)
+        await connection.aclose("closed at a whim")
+
+    # ------------------------------------------------------------------ the connection
+
+    async def _converse(self, ctx: Context[Any]) -> None:
+        """Dial, make the handshake, and wait for the end of the connection."""
+        try:
+            await self._hold(ctx)
+        except DuplicateNodeIdError as refusal:
+            if refusal.namesake:
+                await self._ask_duplicate(refusal)
+            raise
+
+    async def _ask_duplicate(self, refusal: DuplicateNodeIdError) -> None:
+        """Ask the other node with this id which of the two has to exit.
+
+        This also tells it that this node exists.
+
+        Raises:
+            HandshakeRefused: the other node is running; `DuplicateNodeIdError` with `taken` if it
+                keeps the id.
+        """
+        options = self._options
+        dial = options.node.environment.transport.dial
+        try:
+            async with dial(refusal.namesake, timeout_s=DIAL_TIMEOUT_S) as connection:
+                await self._greet(connection, Introduction(is_to_seed=True))  # as a peer names it
+        except DialledSelfError:
+            return  # the peer gave this node's own address: its refusal stands
+        except HandshakeRefused as answer:
+            raise answer from refusal
+        except ClusterError:
+            return  # the other node has exited
+
+    async def _greet(self, connection: Connection, introduction: Introduction) -> Welcome:
+        options = self._options
+        hello = options.hello.introduced(introduction)
+        return await dial_handshake(
+            connection, hello, options.codec, DIAL_TIMEOUT_S, options.credential
+        )
+
+    async def _hold(self, ctx: Context[Any]) -> None:
+        options = self._options
+        transport = options.node.environment.transport
+        async with transport.dial(self._address, timeout_s=DIAL_TIMEOUT_S) as connection:
+            question = GetIntroduction(self._address)
+            introduction = await ask(options.node, "peers", question, DIAL_TIMEOUT_S)
+            sent_at = options.node.environment.now()
+            welcome = await self._greet(connection, introduction)
+            options.node.environment.on_reading(welcome.node_id, welcome.wall_ms, sent_at)
+            limit = options.codec.limits.frame_bytes_max
+            carrier = compressed(connection, welcome.compression, limit)
+            ctx.ref.tell_control(_Connected(carrier, welcome))
+            while True:
+                await connection.receive()
+                options.node.log(
+                    "warning",
+                    f"{self._address} sent a frame on our link: ignored",
+                    peer=self._address,
+                )
+
+    def _on_connected(self, ctx: Context[Any], message: _Connected) -> None:
+        for backoff in (self._backoff, self._backoff_refused):
+            assert backoff is not None, "set when the actor started"
+            backoff.reset()
+        if self._is_told:
+            self._options.node.log(
+                "info", f"{self._address} answers, and accepts this node", peer=self._address
+            )
+        self._reason, self._is_told = "", False
+        self._connection = message.connection
+        welcome = message.welcome
+        self._outbox = Outbox(self._codec_for(welcome), self._options.traffic, self._tell_dropped)
+        up = LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, tuple(welcome.roots))
+        self._tell_peers(ctx, up)
+
+    def _codec_for(self, peer: Welcome) -> Codec:
+        """Return a codec within the peer's limit: for a larger frame, it would close the link."""
+        codec = self._options.codec
+        if peer.frame_max >= codec.limits.frame_bytes_max:
+            return codec
+        text = (
+            f"{peer.node_id} takes frames of only {peer.frame_max} bytes, and gets no larger "
+            "messages: give all nodes the same --value-max and --frame-max"
+        )
+        self._options.node.log("warning", text, peer=self._address)
+        return Codec(codec.name, attrs.evolve(codec.limits, frame_bytes_max=peer.frame_max))
+
+    def _tell_peers(
+        self, ctx: Context[Any], message: LinkUp | LinkDown | LinkFails | LinkIsSelf | NodeIdTaken
+    ) -> None:
+        """Send a notice on the control lane: there are few, and none may be lost."""
+        self._peers.tell_control(message, cause=ctx.message_id)
+
+    def _on_ended(self, ctx: Context[Any], message: _Ended) -> None:
+        error = message.outcome.error
+        was_up, self._connection = self._connection is not None, None
+        self._dials = False
+        self._outbox.clear()
+        if isinstance(error, DialledSelfError):
+            self._tell_peers(ctx, LinkIsSelf(self._address))
+            return
+        reason = str(error)
+        if error is not None and not isinstance(error, ClusterError):
+            reason = self._on_mistake(error)
+        if was_up:
+            self._tell_peers(ctx, LinkDown(self._address, reason))
+        is_refused = isinstance(error, HandshakeRefused)
+        if isinstance(error, DuplicateNodeIdError):
+            self._on_duplicate_id(ctx, error)
+        self._note(ctx, reason, is_refused=is_refused)
+        self._dial_later(ctx, self._backoff_refused if is_refused else self._backoff)
+
+    def _on_mistake(self, error: Exception) -> str:
+        """Log an unforeseen error once, and return its text.
+
+        An error of the resolver or a lack of threads must not end the node.
+        """
+        reason = f"cannot connect to {self._address}: {type(error).__name__}: {error}"
+        if not self._is_told:
+            self._is_told = True
+            node = self._options.node
+            node.log("error", reason, peer=self._address)
+            node.happened("link", node.node_id, reason)
+        return reason
+
+    def _on_duplicate_id(self, ctx: Context[Any], error: DuplicateNodeIdError) -> None:
+        if error.taken:
+            is_outdated = isinstance(error.__cause__, OutdatedBootError)
+            self._tell_peers(ctx, NodeIdTaken(str(error), is_outdated))
+        elif isinstance(error, OutdatedBootError):
+            self._options.on_outdated(error.known_boot, str(error))
+
+    def _dial_later(self, ctx: Context[Any], backoff: RetryDelays | None) -> None:
+        assert backoff is not None, "set when the actor started"
+        delay_s = backoff.next_delay()
+        if self._options.node.environment.buggify("link_redials_late"):
+            delay_s += BUGGIFIED_REDIAL_S
+        ctx.set_timer("dial", delay_s, _Dial())
+
+    def _note(self, ctx: Context[Any], reason: str, *, is_refused: bool) -> None:
+        """Send `peers` the reason of a failure, and log it once.
+
+        A refusal is logged immediately, since it will not end by itself.
+        """
+        if not self._reason:
+            self._failing_since = ctx.now()
+        if reason != self._reason:
+            self._reason = reason
+            self._tell_peers(ctx, LinkFails(self._address, reason))
+        if self._is_told:
+            return
+        if is_refused:
+            self._is_told = True
+            self._options.node.log("warning", reason, peer=self._address)
+        elif ctx.now() - self._failing_since >= TELL_AFTER_S:
+            self._is_told = True
+            text = f"no node answers at {self._address}: {reason}; this node keeps trying"
+            self._options.node.log("warning", text, peer=self._address)

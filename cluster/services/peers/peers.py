@@ -1,0 +1,474 @@
+"""The peers: which nodes are known, one link actor for each, and which of them are reachable.
+
+A shell around `core.membership.peer_directory`, the list of known nodes. It starts and stops
+links, tells other actors what the core reports (`PeerUp`, `PeerDown`, `MemberMet`), and passes on
+messages between members.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import attrs
+
+from actors import Behaviour, ChildSpec, Context, MailboxSpec, Overflow, Ref
+from cluster.core.backoff import ExponentialBackoff
+from cluster.core.membership.peer_directory import MemberEntry, MembershipOutput, PeerDirectory
+from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
+from cluster.core.ring.roots import Introduction, Roots, merged
+from cluster.services.decisions import record_decision
+from cluster.services.messages.failure_detector import ForgetMember, LinkTo, MemberVerdict
+from cluster.services.messages.front_door import Bound, PeerConnection, RootsChanged
+from cluster.services.messages.link import (
+    DialNow,
+    GetIntroduction,
+    LinkDown,
+    LinkFails,
+    LinkIsSelf,
+    LinkUp,
+    NodeIdTaken,
+    Outgoing,
+)
+from cluster.services.messages.peers import (
+    GetMembers,
+    GetUnreachable,
+    MembersChanged,
+    MembersHeard,
+    MemberStatus,
+    PeerDown,
+    PeersReset,
+    PeerUp,
+    SendTo,
+    UnreachableAddress,
+)
+from cluster.services.messages.republish import Republish
+from cluster.services.messages.ring_keeper import MemberMet, RingChanged
+from cluster.services.messages.seed_names import SeedStandsFor
+from cluster.services.node_context import NodeContext
+from cluster.services.peers.dial_failures import DialFailures
+from cluster.services.peers.link import Link, LinkOptions, weigh
+from cluster.wire.client_messages import FrameHeader
+from cluster.wire.messages import MembersUpdate
+
+OUTBOX_MESSAGES: Final = 4096
+OUTBOX_BYTES: Final = 64 << 20
+"""How much may wait for one peer; further messages are refused and counted."""
+
+INTRODUCE_INTERVAL_S: Final = 1.0
+"""How often a node without a ring introduces itself again: earlier introductions may be lost, or
+forgotten by a ring keeper that crashed."""
+
+SEEK_AGAIN: Final = ExponentialBackoff(1.0, 15.0)
+"""Pauses after which a node that has moved dials its seeds again, until it finds all members."""
+
+MINUTE_S: Final = 60.0
+"""How often to forget gone members, dial misleading addresses, and log counts of repeated lines."""
+
+SUBSCRIBERS: Final = (
+    *("replicator", "front_door", "rebalancer", "ring_keeper"),
+    *("hint_queue", "anti_entropy", "ordered"),
+)
+"""The actors that get `PeerUp` and `PeerDown`."""
+
+NO_BOOT: Final = 0
+"""The boot of a member that is known only from the ring: any real boot is newer."""
+
+
+@attrs.frozen
+class _IntroduceAgain:
+    """Time to introduce this node again, if it still has no ring."""
+
+
+@attrs.frozen
+class _SeekAgain:
+    """Time to dial the seeds again, which was done so many times before."""
+
+    before: int
+
+
+@attrs.frozen
+class _Minute:
+    """Time for what is done every `MINUTE_S`."""
+
+
+class Peers(Behaviour[Any]):
+    """The actor that knows the peers, and keeps a link to each; see the module."""
+
+    def __init__(
+        self,
+        node: NodeContext,
+        own: Callable[[str], MemberEntry],
+        seeds: Sequence[str],
+        link_options: Callable[[str], LinkOptions],
+        *,
+        clock_offset_max_ms: int,
+        log_held: Callable[[], None] = lambda: None,
+        roots: Roots = (),
+    ) -> None:
+        """Start without peers.
+
+        Args:
+            node: the node whose peers these are.
+            own: makes this node's member entry from the address at which others dial it.
+            seeds: addresses at which to look for the cluster.
+            link_options: makes the options of all links from that address.
+            clock_offset_max_ms: how far clocks of other nodes may be ahead.
+            log_held: called every minute, to log lines that were held back.
+            roots: those from the node's disk.
+        """
+        self._node: Final = node
+        self._make_own: Final = own
+        self._seeds: Final = seeds
+        self._make_options: Final = link_options
+        self._clock_offset_max_ms: Final = clock_offset_max_ms
+        self._log_held: Final = log_held
+        self._roots = merged(roots, (node.boot,))
+        registry = node.registry
+        self._transitions: Final = registry.counter(
+            "hypercache_dist_member_transitions_total",
+            "Peers that became alive or unreachable; unless membership is static, also suspect,"
+            " dead or left.",
+            ("state",),
+        )
+        registry.counter(
+            "hypercache_dist_introductions_refused_total",
+            "Descriptions of members that were malformed, from the future, or too many.",
+        ).follow(lambda: 0 if self._members is None else self._members.refused)
+        self._members: PeerDirectory | None = None
+        self._options: LinkOptions | None = None
+        self._view: RingView | None = None
+        self._links: dict[str, Ref[Any]] = {}
+        self._connected: dict[str, None] = {}
+        self._up: dict[str, PeerUp] = {}
+        self._header = FrameHeader(0, 0, 0)
+        self._links_made = 0
+        self._behind: dict[str, Sequence[str]] = {}
+        """The addresses behind the names of seeds; they may be known before this node listens."""
+        self._dial_failures: Final = DialFailures(node.log)
+        self._linked: dict[str, tuple[int, Ref[Any] | None, int]] = {}
+        self._supports: dict[str, tuple[bool, bool, bool, int, bool]] = {}
+        """By connected peer: what its release supports, as the last fields of `PeerUp`."""
+
+    async def started(self, ctx: Context[Any]) -> None:
+        """Publish that no peer is reachable yet, and ask for the current ring and connections."""
+        self._publish(ctx, PeersReset())
+        self._node.actor("ring_keeper").tell_control(Republish(ctx.ref))
+        self._node.actor("front_door").tell_control(Republish(ctx.ref))
+        self._tell_detector(ctx, PeersReset())
+        ctx.set_timer("introduce", INTRODUCE_INTERVAL_S, _IntroduceAgain())
+
+    async def receive(self, ctx: Context[Any], message: Any) -> None:
+        """Pass a message to the core, and carry out its output."""
+        if isinstance(message, (Bound, SeedStandsFor)):
+            await self._locate(ctx, message)
+        elif isinstance(message, RingChanged):
+            self._view = message.view
+            self._header = FrameHeader(0, message.view.epoch, message.view.digest)
+            await self._meet_ring(ctx)
+        elif isinstance(message, _IntroduceAgain):
+            self._introduce_again(ctx)
+        elif isinstance(message, SendTo):
+            self._send(ctx, message.node_id, message.message)
+        elif isinstance(message, Republish):
+            self._tell_again(ctx, message.to)
+        elif isinstance(message, GetIntroduction):
+            ctx.reply(self._introduction(message.address))
+        elif isinstance(message, (GetMembers, GetUnreachable)):
+            ctx.reply(self._statuses() if isinstance(message, GetMembers) else self._all_silent())
+        elif self._members is not None:
+            await self._on_event(ctx, self._members, message)
+
+    def _tell_again(self, ctx: Context[Any], to: Ref[Any]) -> None:
+        for up in self._up.values():
+            to.tell_control(up, cause=ctx.message_id)
+        self._tell_members(ctx)
+        if to == self._node.actor("front_door"):
+            self._tell_roots(ctx)
+
+    def _introduction(self, address: str) -> Introduction:
+        if self._members is None:
+            return Introduction(self._roots)
+        return self._members.introduction(address, self._roots)
+
+    def _merge_roots(self, ctx: Context[Any], others: Roots) -> None:
+        roots = merged(self._roots, others)
+        if roots != self._roots:
+            self._roots = roots
+            self._tell_roots(ctx)
+
+    def _tell_roots(self, ctx: Context[Any]) -> None:
+        """Send the roots to the front door for handshakes, and to the replicator for its disk."""
+        if self._members is not None:
+            changed = RootsChanged(self._members.address, self._roots)
+            for actor in self._node.present("front_door", "replicator"):
+                actor.tell_control(changed, cause=ctx.message_id)
+
+    async def _locate(self, ctx: Context[Any], message: Bound | SeedStandsFor) -> None:
+        """Learn the address of this node, or those of seeds."""
+        if isinstance(message, SeedStandsFor):
+            self._behind[message.seed] = message.addresses
+            is_one = list(message.addresses) == [message.seed]
+            if self._members is not None and not (is_one and self._view is not None):
+                await self._do(ctx, self._members.resolve_seed(message.seed, message.addresses))
+        elif self._members is None:
+            await self._begin(ctx, message.address)
+
+    async def _begin(self, ctx: Context[Any], address: str) -> None:
+        self._options = self._make_options(address)
+        own = self._make_own(address)
+        self._members = PeerDirectory(own, self._seeds, self._clock_offset_max_ms)
+        self._tell_roots(ctx)
+        for seed, addresses in self._behind.items():
+            await self._do(ctx, self._members.resolve_seed(seed, addresses))
+        await self._do(ctx, self._members.start())
+        ctx.set_timer("minute", MINUTE_S, _Minute())
+        await self._meet_ring(ctx)
+        self._tell_detector(ctx, Republish(ctx.ref))  # earlier verdicts could not be kept
+
+    async def _on_event(self, ctx: Context[Any], members: PeerDirectory, message: Any) -> None:
+        if isinstance(message, (LinkUp, LinkDown, LinkIsSelf, LinkFails)):
+            await self._on_link(ctx, members, message)
+        elif isinstance(message, MemberVerdict):
+            await self._do(
+                ctx,
+                members.set_verdict(message.node_id, message.boot, message.state, message.counter),
+            )
+        elif isinstance(message, RootsChanged):
+            self._merge_roots(ctx, message.roots)
+        elif isinstance(message, NodeIdTaken):
+            self._on_name_taken(message)
+        elif isinstance(message, _SeekAgain):
+            await self._seek_again(ctx, members, message.before + 1)
+        elif isinstance(message, _Minute):
+            self._log_held()
+            await self._forget_gone(ctx, members)
+            await self._do(ctx, members.dial_misleading())
+        elif isinstance(message, MembersHeard):
+            self._introduce(ctx, members, message)
+            await self._hear(ctx, members, message.sender, message.members)
+        elif isinstance(message, PeerConnection):
+            await self._on_session(ctx, members, message)
+
+    async def _on_session(
+        self, ctx: Context[Any], members: PeerDirectory, message: PeerConnection
+    ) -> None:
+        if not message.up:
+            await self._do(ctx, members.session_ended(message.node_id, message.boot))
+            return
+        self._supports[message.node_id] = (
+            message.changes_ring,
+            message.keeps_hints,
+            message.has_ordered,
+            message.tag_max,
+            message.knows_void,
+        )
+        await self._do(ctx, members.accepted(message.node_id, message.boot, message.address))
+        if message.address in self._dial_failures and message.address in self._links:
+            self._links[message.address].tell_control(DialNow(), cause=ctx.message_id)
+
+    async def _on_link(
+        self,
+        ctx: Context[Any],
+        members: PeerDirectory,
+        message: LinkUp | LinkDown | LinkIsSelf | LinkFails,
+    ) -> None:
+        address = message.address
+        if isinstance(message, LinkUp):
+            await self._on_link_up(ctx, members, message)
+        elif isinstance(message, LinkDown):
+            self._connected.pop(address, None)
+            self._node.log("info", f"link to {address} is down: {message.reason}", peer=address)
+            await self._do(ctx, members.unlinked(address))
+        elif isinstance(message, LinkIsSelf):
+            self._dial_failures.leads_to_self(address, members.members_at(address))
+            await self._do(ctx, members.note_own_address(address))
+        elif address in self._links:
+            self._dial_failures.fails(address, message.reason)
+
+    async def _on_link_up(self, ctx: Context[Any], members: PeerDirectory, message: LinkUp) -> None:
+        if self._links.get(message.address) != message.link:
+            return
+        self._connected[message.address] = None
+        self._merge_roots(ctx, (*message.roots, message.boot))
+        self._dial_failures.succeeded(message.address)
+        self._node.log(
+            "info", f"link to {message.node_id} at {message.address} is up", peer=message.node_id
+        )
+        output = members.linked(message.address, message.node_id, message.boot)
+        await self._do(ctx, output)
+        ctx.tell(message.link, self._outgoing(MembersUpdate(members.entries())))
+
+    async def _forget_gone(self, ctx: Context[Any], members: PeerDirectory) -> None:
+        ctx.set_timer("minute", MINUTE_S, _Minute())
+        if self._view is None:
+            return
+        owners = frozenset(each.id for each in self._view.everyone())
+        gone, output = members.forget_gone(owners, ctx.now())
+        for node in gone:
+            self._linked.pop(node, None)
+            self._supports.pop(node, None)
+            text = (
+                f"{node} was unreachable for long and owned nothing, so it was removed from "
+                "the members"
+            )
+            self._node.log("info", text, peer=node)
+            self._tell_detector(ctx, ForgetMember(node))
+        await self._do(ctx, output)
+
+    def _on_name_taken(self, message: NodeIdTaken) -> None:
+        """Exit if this node has no ring or is outdated; else log that another node has its id."""
+        assert self._options is not None, "a link told it"
+        if self._view is None or message.is_outdated:
+            self._options.on_outdated(0, message.reason)
+        else:
+            text = f"another node uses the id of this one: {message.reason}"
+            self._node.log("error", text)
+
+    async def _hear(
+        self,
+        ctx: Context[Any],
+        members: PeerDirectory,
+        sender: str,
+        entries: Sequence[MemberEntry],
+    ) -> None:
+        await self._do(ctx, members.introduced(sender, entries, self._node.environment.wall_ms()))
+
+    def _introduce(self, ctx: Context[Any], members: PeerDirectory, message: MembersHeard) -> None:
+        for entry in message.members:
+            if entry.id == message.sender:
+                there = frozenset(each.id for each in message.members)
+                here = there.union(each.id for each in members.entries())
+                met = MemberMet(entry, message.header.epoch, message.header.digest, there, here)
+                ctx.tell(self._node.actor("ring_keeper"), met)
+
+    def _introduce_again(self, ctx: Context[Any]) -> None:
+        """Send the known members to all peers at intervals, until the cluster has a ring."""
+        if self._view is not None:
+            return
+        if self._members is not None:
+            update = MembersUpdate(self._members.entries())
+            for address in self._connected:
+                ctx.tell(self._links[address], self._outgoing(update))
+            self._dial_failures.check(self._members, ctx.now())
+        ctx.set_timer("introduce", INTRODUCE_INTERVAL_S, _IntroduceAgain())
+
+    async def _meet_ring(self, ctx: Context[Any]) -> None:
+        """Add every node that the ring names, even if none has introduced it."""
+        if self._view is not None and self._members is not None:
+            named = [
+                MemberEntry(each.id, each.address, NO_BOOT, each.zone, each.weight)
+                for each in self._view.everyone()
+            ]
+            await self._hear(ctx, self._members, "", named)
+            self._tell_members(ctx)
+            if self._members.members_at(UNKNOWN_ADDRESS):
+                ctx.set_timer("seek", SEEK_AGAIN.pause_s(0), _SeekAgain(0))
+
+    async def _seek_again(self, ctx: Context[Any], members: PeerDirectory, count: int) -> None:
+        if members.members_at(UNKNOWN_ADDRESS):
+            ctx.set_timer("seek", SEEK_AGAIN.pause_s(count), _SeekAgain(count))
+            await self._do(ctx, members.dial_seeds_again())
+
+    async def _do(self, ctx: Context[Any], output: MembershipOutput) -> None:
+        for address in output.hang_up:
+            self._connected.pop(address, None)
+            self._dial_failures.succeeded(address)
+            link = self._links.pop(address)
+            await ctx.stop_child(link)
+        for address in output.dial:
+            self._links[address] = self._start_link(ctx, address)
+        for node, boot in output.down:
+            del self._up[node]
+            self._node.log("warning", f"{node} cannot be reached", peer=node)
+            record_decision(self._node.trace, ctx, "cannot reach", [node])
+            self._transitions.labels("unreachable").value += 1
+            why = "its link is down, or it does not answer"
+            has_left = any(each.id == node and each.state == "left" for each in self._statuses())
+            self._publish(ctx, PeerDown(node, boot, why, has_left))
+        for node, boot, address in output.up:
+            self._up[node] = PeerUp(node, boot, self._links[address], *self._supports[node])
+            self._node.log("info", f"{node} can be reached", peer=node)
+            if self._view is not None:  # else this node starts, and meets all others
+                record_decision(self._node.trace, ctx, "reaches", [node])
+            self._transitions.labels("alive").value += 1
+            self._publish(ctx, self._up[node])
+        if output.up or output.down or self._view is None:
+            self._tell_members(ctx)
+        if output.news and self._members is not None:
+            update = MembersUpdate(self._members.take_news(has_ring=self._view is not None))
+            for link in self._links.values():
+                ctx.tell(link, self._outgoing(update))
+        if self._members is not None:
+            self._tell_links(ctx, self._members)
+
+    def _tell_members(self, ctx: Context[Any]) -> None:
+        for port in self._node.present("resp", "http"):
+            changed = MembersChanged(self._statuses(), tuple(self._up.values()))
+            port.tell_control(changed, cause=ctx.message_id)
+
+    def _tell_links(self, ctx: Context[Any], members: PeerDirectory) -> None:
+        """Send changes of members and links to the failure detector."""
+        for node, (boot, way) in members.links().items():
+            link, link_boot = (None, 0) if way is None else (self._links[way[0]], way[1])
+            if self._linked.get(node) != (boot, link, link_boot):
+                self._linked[node] = (boot, link, link_boot)
+                self._tell_detector(ctx, LinkTo(node, boot, link, link_boot))
+
+    def _tell_detector(
+        self, ctx: Context[Any], message: LinkTo | ForgetMember | PeersReset | Republish
+    ) -> None:
+        for detector in self._node.present("failure_detector"):
+            detector.tell_control(message, cause=ctx.message_id)
+
+    def _start_link(self, ctx: Context[Any], address: str) -> Ref[Any]:
+        assert self._options is not None, "nobody is dialled before the node listens"
+        options = self._options
+        self._links_made += 1
+        return ctx.start_child(
+            ChildSpec(
+                f"link-{self._links_made}",
+                lambda: Link(address, ctx.ref, options),
+                mailbox=MailboxSpec(
+                    capacity=OUTBOX_MESSAGES,
+                    overflow=Overflow.REJECT,
+                    weigh=weigh,
+                    weight_max=OUTBOX_BYTES,
+                ),
+            )
+        )
+
+    def _publish(self, ctx: Context[Any], message: PeerUp | PeerDown | PeersReset) -> None:
+        """Send a notice to all subscribers on the control lane: in order, and never lost."""
+        for subscriber in self._node.present(*SUBSCRIBERS):
+            subscriber.tell_control(message, cause=ctx.message_id)
+
+    def _send(self, ctx: Context[Any], node: str, message: Any) -> None:
+        up = self._up.get(node)
+        if up is not None:
+            ctx.tell(up.link, self._outgoing(message))
+
+    def _outgoing(self, message: Any) -> Outgoing:
+        return Outgoing(self._header, [message], urgent=True)
+
+    def _all_silent(self) -> tuple[UnreachableAddress, ...]:
+        if self._members is None:
+            return ()
+        return self._dial_failures.rows(self._members, has_ring=self._view is not None)
+
+    def _statuses(self) -> tuple[MemberStatus, ...]:
+        if self._members is None:
+            return ()
+        return tuple(
+            MemberStatus(
+                id=status.entry.id,
+                address=status.entry.address,
+                state=status.state,
+                boot=status.entry.boot,
+                zone=status.entry.zone,
+                weight=status.entry.weight,
+                warming=0,
+                counter=status.counter,
+                is_owner=self._view is None or self._view.member(status.entry.id) is not None,
+            )
+            for status in self._members.statuses()
+        )

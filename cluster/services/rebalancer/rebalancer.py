@@ -1,0 +1,296 @@
+"""The rebalancer: pulls the copies that this node should have and lacks.
+
+These are copies that it lost in a restart, and copies for the target of a ring change. A shell
+around `core.rebalancer`: it requests pages from other owners and passes each page to the
+replicator. It continues when the page is merged, so that client requests are processed between two
+pages. It reports completely pulled partitions to the replicator, which decides whether they vote.
+All its state is known to the replicator: after a crash it asks again which partitions to pull.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import attrs
+
+from actors import Behaviour, Context, Ref
+from cluster.core.backoff import ExponentialBackoff
+from cluster.core.rebalancer.pace import MovePace
+from cluster.core.rebalancer.pulls import SOURCES_MAX, Pulls
+from cluster.core.rebalancer.wanted import Pulled
+from cluster.services.decisions import DecisionSums, SumsDue, record_decision
+from cluster.services.messages.link import Outgoing
+from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.messages.rebalancer import (
+    LookUpRoots,
+    MergePage,
+    PageMerged,
+    PartitionsJudged,
+    PartitionsPulled,
+    PullPartitions,
+    RootsFound,
+    SubscribeToPulls,
+    TransferHeard,
+)
+from cluster.services.messages.republish import Republish
+from cluster.services.node_context import NodeContext
+from cluster.wire.client_messages import FrameHeader
+
+BUGGIFIED_PAGE_BYTES: Final = 64
+"""Size of a page when buggify makes pages as short as possible."""
+
+JUDGED_AT_ONCE: Final = 128
+"""Partitions that the replicator judges in one step, which takes it some 4 ms."""
+
+NAMED_MAX: Final = 5
+"""Most partitions that a log line lists."""
+
+TELL_LOSS: Final = ExponentialBackoff(5.0, 300.0)
+"""How long possible losses are collected for one log line, while copies are still being pulled."""
+
+_COUNTERS: Final = {
+    "keys": ("transfer_keys", "Records pulled from other owners."),
+    "bytes": ("transfer_bytes", "Bytes of keys and records pulled from other owners."),
+    "pages": ("transfer_pages", "Pages pulled from other owners."),
+    "retries": ("transfer_retries", "Pages requested again because no answer came."),
+    "failures": ("transfer_failures", "Pages that were refused, malformed or could not be merged."),
+    "throttled": (
+        "transfer_throttled",
+        "Pages delayed in favour of clients or by --rebalance-rate.",
+    ),
+}
+
+
+@attrs.frozen
+class RebalancerOptions:
+    """The rebalancer's options.
+
+    Attributes:
+        page_bytes: most bytes of a page.
+        sources_max: how many owners are sent requests at once.
+        bytes_per_s: most bytes per second to pull for the target ring, while client requests come
+            first. 0: only client requests limit it; None: nothing does.
+        moves: whether to pull partitions for the target ring.
+    """
+
+    page_bytes: int
+    sources_max: int = SOURCES_MAX
+    bytes_per_s: int | None = 0
+    moves: bool = True
+
+
+class _Wake:
+    """A request or a retry is due."""
+
+
+class _TellLoss:
+    """Possible losses were collected for long enough: log them."""
+
+
+_WAKE: Final = _Wake()
+_TELL_LOSS: Final = _TellLoss()
+
+
+class Rebalancer(Behaviour[Any]):
+    """The actor that pulls the copies that this node lacks; see the module."""
+
+    def __init__(self, node: NodeContext, options: RebalancerOptions) -> None:
+        """Start without partitions to pull."""
+        is_short = node.environment.buggify("rebalancer_short_pages")
+        self._node: Final = node
+        self._moves: Final = options.moves
+        self._pulls: Final = Pulls(
+            node.node_id,
+            node.new_id,
+            page_bytes=BUGGIFIED_PAGE_BYTES if is_short else options.page_bytes,
+            sources_max=options.sources_max,
+            pace=MovePace(options.bytes_per_s or 0, yields=options.bytes_per_s is not None),
+            has_journal="journal" not in node.absent,
+        )
+        self._attempt = 0
+        self._header = FrameHeader(0, 0, 0)
+        self._links: dict[str, Ref[Any]] = {}
+        self._merging: dict[int, str] = {}
+        self._lost: list[int] = []
+        """Partitions with a possible loss of records that is not logged yet."""
+        self._losses_told = 0
+        """How many log lines there were about losses since copies were last complete."""
+        self._decisions: Final = DecisionSums(node.trace)
+        self._total = 0
+        self._began_at = 0.0
+        node.registry.follow(self._pulls.counters, _COUNTERS)
+        self._seconds: Final = node.registry.histogram(
+            "hypercache_dist_transfer_seconds",
+            "Duration of recoveries, until all copies were here.",
+        ).labels()
+        node.registry.gauge(
+            "hypercache_dist_transfer_left_seconds",
+            "Estimated time until all missing copies are here; it grows while no data arrives. "
+            "0: unknown or none missing.",
+        ).follow(self._left_s)
+        self._handlers: Final[dict[type, Callable[[Context[Any], Any], None]]] = {
+            PullPartitions: self._on_pull_these,
+            TransferHeard: self._on_heard,
+            PageMerged: self._on_merged,
+            RootsFound: self._on_roots,
+            PartitionsJudged: self._on_judged,
+            PeerUp: self._on_peer_up,
+            PeerDown: self._on_peer_down,
+            PeersReset: self._on_peers_reset,
+            _Wake: lambda _ctx, _message: None,
+            _TellLoss: lambda _ctx, _message: self._tell_loss(),
+            SumsDue: self._decisions.on_due,
+        }
+
+    async def started(self, ctx: Context[Any]) -> None:
+        """Ask which partitions to pull, and which peers are reachable."""
+        self._node.actor("peers").tell_control(Republish(ctx.ref))
+        self._node.actor("replicator").tell_control(SubscribeToPulls(ctx.ref))
+
+    async def stopping(self, ctx: Context[Any]) -> None:
+        """Record the last decisions."""
+        self._decisions.flush(ctx)
+
+    def receive(self, ctx: Context[Any], message: Any) -> None:
+        """Pass a message to the core; `settled` sends the requests that follow from it."""
+        self._handlers[type(message)](ctx, message)
+
+    def settled(self, ctx: Context[Any]) -> None:
+        """Send the requests that are due now, and set a timer for the next ones."""
+        now = ctx.now()
+        for node, request in self._pulls.requests(now):
+            ctx.tell(self._links[node], Outgoing(self._header, [request]))
+        self._report(ctx, self._pulls.to_report_again(now))
+        if to_look_up := self._pulls.to_look_up(now):
+            look_up = LookUpRoots(ctx.ref, tuple(to_look_up))
+            self._node.actor("replicator").tell_control(look_up)
+        wake_at = self._pulls.wake_at
+        if wake_at is not None:
+            ctx.set_timer("wake", max(0.0, wake_at - now), _WAKE)
+
+    # ------------------------------------------------------------------ what is to be pulled
+
+    def _on_pull_these(self, ctx: Context[Any], message: PullPartitions) -> None:
+        view, is_idle = message.view, not self._pulls.unpulled_count
+        from_start, self._attempt = message.attempt != self._attempt, message.attempt
+        if from_start:
+            self._merging.clear()
+        if view.epoch != self._header.epoch:
+            self._merging.clear()
+            if message.moves and not self._moves:
+                self._node.log(
+                    "warning",
+                    f"{len(message.moves)} partitions should move here, but --no-rebalance is "
+                    "set: the ring change waits until this node is restarted without it",
+                )
+                what = "refuses to pull partitions (--no-rebalance)"
+                record_decision(self._node.trace, ctx, what, amount=len(message.moves))
+        self._header = FrameHeader(0, view.epoch, view.digest)
+        moves = message.moves if self._moves else ()
+        pulled = self._pulls.set_wanted(
+            view, message.partitions, moves, message.held, ctx.now(), from_start=from_start
+        )
+        if is_idle and self._pulls.unpulled_count:
+            self._total, self._began_at = self._pulls.unpulled_count, ctx.now()
+            record_decision(self._node.trace, ctx, "begins to pull partitions", amount=self._total)
+        self._report(ctx, pulled)
+
+    def _report(self, ctx: Context[Any], pulled: Sequence[Pulled]) -> None:
+        for start in range(0, len(pulled), JUDGED_AT_ONCE):
+            # On the control lane: if a report were lost, its partitions would stay recovering.
+            some = tuple(pulled[start : start + JUDGED_AT_ONCE])
+            message = PartitionsPulled(ctx.ref, some, self._header.epoch, self._attempt)
+            self._node.actor("replicator").tell_control(message, cause=ctx.message_id)
+
+    def _on_judged(self, ctx: Context[Any], message: PartitionsJudged) -> None:
+        self._pulls.stop_pulling(message.whole)
+        self._pulls.put_off(message.put_off, ctx.now())
+        for node, boot in message.boots:
+            self._pulls.learn_boot(node, boot)
+        if message.lost and not self._lost:
+            ctx.set_timer("tell loss", TELL_LOSS.pause_s(self._losses_told), _TELL_LOSS)
+        self._lost += message.lost
+        if not self._pulls.unpulled_count:
+            self._tell_loss()
+            self._losses_told = 0
+        if message.whole and not self._pulls.unpulled_count:
+            took_s = ctx.now() - self._began_at
+            self._seconds.observe(took_s)
+            keys = self._pulls.counters.keys
+            text = (
+                f"{self._total} partitions are complete after {took_s:.3f} s; {keys} records pulled"
+            )
+            self._node.log("info", text)
+            self._node.happened("warm", self._node.node_id, text)
+            self._decisions.flush(ctx)
+            record_decision(self._node.trace, ctx, "has all its partitions")
+            if self._node.spans is not None:
+                told_of = {"hypercache.partitions": self._total, "hypercache.records": keys}
+                self._node.spans.work("Rebalance", self._began_at, ctx.now(), told_of)
+
+    def _tell_loss(self) -> None:
+        """Log possible losses together: more than a thousand partitions may follow one another."""
+        lost, self._lost = self._lost, []
+        if not lost:
+            return
+        self._losses_told += 1
+        some = ", ".join(map(str, lost[:NAMED_MAX])) + " ..." * (len(lost) > NAMED_MAX)
+        text = (
+            f"possible loss of data in {len(lost)} partitions ({some}): too many of their "
+            "owners restarted at the same time; this node has merged what the others had left"
+        )
+        self._node.log("error", text)
+        self._node.happened("loss", self._node.node_id, text)
+
+    def _left_s(self) -> float:
+        """Estimate the seconds left, at each reading: they grow while no page arrives."""
+        left = self._pulls.unpulled_count
+        done = self._total - left
+        took_s = self._node.environment.now() - self._began_at
+        return took_s * left / done if done > 0 else 0.0
+
+    # ------------------------------------------------------------------ pages
+
+    def _on_heard(self, ctx: Context[Any], message: TransferHeard) -> None:
+        page = self._pulls.on_reply(message.sender, message.reply, ctx.now())
+        if page is None:
+            return
+        self._decisions.add(ctx, "pulls records from", message.sender, len(page.keys))
+        token = self._node.new_id()
+        self._merging[token] = message.sender
+        wanted = self._pulls.roots_wanted(message.sender)
+        merge = MergePage(ctx.ref, token, message.sender, page, wanted, self._header.epoch)
+        if not self._node.actor("replicator").tell(merge):
+            del self._merging[token]
+            self._pulls.merged(message.sender, ctx.now(), ok=False)
+
+    def _on_roots(self, ctx: Context[Any], message: RootsFound) -> None:
+        if message.epoch == self._header.epoch:
+            self._pulls.looked_up(ctx.now())
+            self._pulls.learn_roots(message.roots, message.sums)
+
+    def _on_merged(self, ctx: Context[Any], message: PageMerged) -> None:
+        node = self._merging.pop(message.token, None)
+        if node is None:
+            return  # requested by this actor before it crashed
+        if message.reason:
+            text = f"a page of {node} could not be merged: {message.reason}"
+            self._node.log("warning", text, peer=node)
+            self._decisions.add(ctx, "cannot merge pages of", node, 1)
+        self._pulls.learn_roots(message.roots, message.sums)
+        pulled = self._pulls.merged(node, ctx.now(), ok=not message.reason, is_idle=message.is_idle)
+        self._report(ctx, pulled)
+
+    # ------------------------------------------------------------------ peers
+
+    def _on_peer_up(self, ctx: Context[Any], message: PeerUp) -> None:
+        self._links[message.node_id] = message.link
+        self._pulls.peer_up(message.node_id, message.boot, ctx.now())
+
+    def _on_peer_down(self, _: Context[Any], message: PeerDown) -> None:
+        self._links.pop(message.node_id, None)
+        self._pulls.peer_down(message.node_id)
+
+    def _on_peers_reset(self, _: Context[Any], __: PeersReset) -> None:
+        links, self._links = self._links, {}
+        for node in links:
+            self._pulls.peer_down(node)

@@ -1,0 +1,519 @@
+"""The ring keeper: owns the ring state and publishes immutable views of it.
+
+A shell around `core.ring_keeper.ring_tracker`. It learns from members that introduce themselves,
+from frames that name another ring, and from rings that peers send. It publishes each new view to
+all actors that route by it. The module `ring_agreement` agrees with other nodes on the next ring.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import attrs
+
+from actors import Behaviour, Context
+from cluster.core.journal.turns import ChangesSaved
+from cluster.core.membership.peer_directory import MemberEntry
+from cluster.core.ring.messages import RingAccept
+from cluster.core.ring.plan import change_text
+from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import RingMember, RingSpec
+from cluster.core.ring.waiting import void_text
+from cluster.core.ring_keeper.ring_consensus import RingConsensus
+from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
+from cluster.core.values import CoreError
+from cluster.services.background_work import run_in_slices
+from cluster.services.decisions import record_decision
+from cluster.services.messages.front_door import Bound
+from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp, SendTo
+from cluster.services.messages.republish import Republish
+from cluster.services.messages.ring_keeper import (
+    CancelChange,
+    ChangeRing,
+    FrameObserved,
+    GetRing,
+    MemberMet,
+    RingAsked,
+    RingChanged,
+    RingHeard,
+    RingStatus,
+    TargetProgress,
+    VoteHeard,
+    WaitRingHeard,
+)
+from cluster.services.node_context import NodeContext
+from cluster.services.ring_keeper.ring_agreement import AskAgain, RingAgreement
+from cluster.wire.client_messages import RingRequest, RingState
+
+WAITING_S: Final = 10.0
+"""How often to check whether there is a ring."""
+
+
+RING_SUBSCRIBERS: Final = (
+    *("replicator", "front_door", "failure_detector", "peers"),
+    *("hint_queue", "anti_entropy", "ordered"),
+)
+"""The actors that are notified of every new ring. The failure detector comes before `peers`, so
+that its frames do not name an older ring than those of `peers`."""
+
+
+AT_ONCE_MAX: Final = 2_000
+"""Members times partitions of a ring whose owners are computed in one go, in a few milliseconds."""
+
+PLACED_MAX: Final = 8
+"""Larger rings that are remembered to have been placed; `placement` keeps more tables than that."""
+
+
+STARTUP_WAIT_S: Final = 3.0
+"""How long other nodes have to send the latest ring to a starting node, if it knows no node to ask,
+or if those that it asks do not know it. It is two seconds more than their longest pause before they
+dial it again."""
+
+
+FIRST_STARTUP_WAIT_S: Final = 1.5
+"""How long other nodes have to send the latest ring to the first node of a cluster. Its clients
+wait for the ring meanwhile, and most give up after 2 s."""
+
+
+STARTUP_WAIT: Final = (
+    f"this node has no --seed, and waits {FIRST_STARTUP_WAIT_S:g} s for others that know it from "
+    "before; --bootstrap-expect 1 does without"
+)
+
+
+@attrs.frozen
+class _StartupWaitOver:
+    """Other nodes have had their time to send their ring."""
+
+
+@attrs.frozen
+class _Learned:
+    """A ring that another node has sent, or that was decided here."""
+
+    sender: str
+    ring: RingSpec
+    founding: list[tuple[str, int]]
+    driver: str
+
+
+@attrs.frozen
+class _Placed:
+    """The owners in the ring with this digest are computed."""
+
+    digest: int
+
+
+@attrs.frozen
+class _StillWaiting:
+    """Time to log which nodes this node still waits for, if any."""
+
+
+class RingKeeper(Behaviour[Any]):
+    """The actor that owns the ring, and publishes views of it; see the module."""
+
+    def __init__(
+        self,
+        node: NodeContext,
+        make_state: Callable[[str], RingTracker],
+        register: RingConsensus,
+        *,
+        expected: int,
+        founds_alone: bool = False,
+        saved: RingSpec | None = None,
+    ) -> None:
+        """Start without a ring.
+
+        Args:
+            node: the node whose ring it is.
+            make_state: makes the core's state from the address at which others dial this node.
+            register: this node's votes on the next ring; they survive a crash of this actor.
+            expected: members to wait for before bootstrap; 0: never bootstrap.
+            founds_alone: whether to bootstrap a cluster of one if no node that has a ring dials
+                this one in time: other nodes may know a first node without seeds from an earlier
+                boot.
+            saved: the ring that this node used in its last boot, from its disk; None: unknown.
+        """
+        self._saved: Final = saved
+        self._node: Final = node
+        self._make_state: Final = make_state
+        self._expected: Final = expected
+        self._founds_alone: Final = founds_alone
+        registry = node.registry
+        registry.gauge(
+            "hypercache_dist_ring_epoch", "Epoch of the current ring; 0: the node has none."
+        ).follow(lambda: 0 if self._state is None else self._state.epoch)
+        registry.gauge(
+            "hypercache_dist_ring_confirmed",
+            "1 once this node knows that no earlier boot of it used a later ring. Until then "
+            "its copies have no vote.",
+        ).follow(lambda: int(register.confirmed))
+        registry.gauge(
+            "hypercache_dist_members_void",
+            "Ring members whose copies are void, since they have been away for long.",
+        ).follow(lambda: len(self._void))
+        self._voided: Final = registry.counter(
+            "hypercache_dist_members_voided_total", "Times that a ring member has become void."
+        ).labels()
+        self._conflicts_counted: Final = registry.counter(
+            "hypercache_dist_ring_conflicts_total",
+            "Rings received that contradict the ring of this node.",
+        ).labels()
+        self._refused: Final = registry.counter(
+            "hypercache_dist_rings_refused_total", "Malformed rings received."
+        ).labels()
+        self._state: RingTracker | None = None
+        self._agreement: Final = RingAgreement(node, register, self._adopt)
+        self._last_read: tuple[Any, RingSpec] | None = None
+        """The last ring that was heard, as sent and as read: each peer that connects sends it."""
+        self._placing: Final[dict[int, dict[tuple[type, str], Any]]] = {}
+        """By digest of a large ring whose owners are being computed: the messages that wait for
+        that, the last one of each type and sender."""
+        self._placed: Final[dict[int, None]] = {}
+        """Digests of large rings whose owners are computed."""
+        self._void = frozenset[str]()
+        """The void members in the ring that was published last."""
+        self._confirmed = False
+        """The value of `confirmed` that was published last."""
+        self._has_waited = False
+        """Whether other nodes have had time to send their ring, or a first node to bootstrap
+        one."""
+        self._conflicts: dict[str, str] = {}
+        """By peer: how its ring contradicts this node's."""
+
+    async def started(self, ctx: Context[Any]) -> None:
+        """Ask for the address, the ring and the peers that were published before."""
+        self._ask_sources(ctx)
+
+    def _say_waiting(self, ctx: Context[Any], state: RingTracker) -> None:
+        """Log why there is no ring or no confirmation yet.
+
+        The missing founders have no addresses that could be named, so the log names the known ones.
+        """
+        register = self._agreement.register
+        if register.confirmed:
+            return
+        if state.view is not None:
+            silent = ", ".join(node for node, _ in register.questions())
+            text = (
+                f"the ring of epoch {state.epoch} may not be the latest: this node recovers "
+                f"its copies once it reaches {silent}"
+            )
+            self._node.log("warning", text)
+        elif self._expected:
+            known = ", ".join(state.known)
+            text = (
+                f"no ring yet: of {self._expected} founders (--bootstrap-expect) it knows {known}"
+            )
+            self._node.log("warning", text)
+        if state.obstacle:
+            self._node.log("warning", state.obstacle)
+        ctx.set_timer("waiting", WAITING_S, _StillWaiting())
+
+    def _ask_sources(self, ctx: Context[Any]) -> None:
+        for source in self._node.present("front_door", "replicator", "peers", "journal"):
+            source.tell_control(Republish(ctx.ref), cause=ctx.message_id)
+
+    def receive(self, ctx: Context[Any], message: Any) -> None:
+        """Pass a message to the core, and publish its output."""
+        state = self._state
+        if isinstance(message, Bound):
+            if state is None:
+                state = self._begin(ctx, message.address)
+        elif isinstance(message, Republish):
+            if state is not None and state.view is not None:
+                message.to.tell_control(self._changed(state, state.view), cause=ctx.message_id)
+        elif isinstance(message, GetRing):
+            ctx.reply(self._status(ctx, state))
+        elif isinstance(message, (PeerUp, PeerDown, PeersReset)):
+            self._on_peer(ctx, state, message)
+        elif state is not None:
+            self._on_event(ctx, state, message)
+        elif isinstance(message, (ChangeRing, CancelChange, WaitRingHeard)):
+            self._on_decision(ctx, message)
+        if state is not None and self._agreement.register.confirmed != self._confirmed:
+            self._tell_ring(ctx, state)
+
+    def _begin(self, ctx: Context[Any], address: str) -> RingTracker:
+        self._state = state = self._make_state(address)
+        if self._saved is not None:
+            # Before any other one. Mostly the replicator has computed its owners already.
+            self._do(ctx, state.learn(self._node.node_id, self._saved), "")
+        self._do(ctx, state.start(), "")
+        ctx.set_timer("waiting", WAITING_S, _StillWaiting())
+        listen_s = FIRST_STARTUP_WAIT_S if self._founds_alone else STARTUP_WAIT_S
+        ctx.set_timer("listened", listen_s, _StartupWaitOver())
+        # A ring that was sent before this could not be judged yet.
+        self._ask_sources(ctx)
+        return state
+
+    def _status(self, ctx: Context[Any], state: RingTracker | None) -> RingStatus:
+        conflict = next(iter(self._conflicts.values()), "")
+        if state is None:
+            return RingStatus(None, self._expected, 1, conflict, confirmed=False)
+        change_driver = self._agreement.change_driver
+        return RingStatus(
+            state.view,
+            self._expected,
+            state.met,
+            conflict,
+            state.yields,
+            self._agreement.register.confirmed,
+            change_driver.unsynced(),
+            change_driver.driver(ctx.now()),
+            change_driver.waits_for(),
+            self._why_none(state),
+            change_driver.waits_for_disks(ctx.now()),
+        )
+
+    def _why_none(self, state: RingTracker) -> str:
+        """Return why there will be no ring, as far as known; empty if there is one."""
+        if self._has_waited:
+            return state.obstacle
+        return STARTUP_WAIT if self._founds_alone and state.view is None else ""
+
+    def _on_peer(
+        self, ctx: Context[Any], state: RingTracker | None, message: PeerUp | PeerDown | PeersReset
+    ) -> None:
+        if isinstance(message, PeersReset):
+            self._agreement.on_reset(ctx)
+            return
+        ring = None if state is None or state.view is None else self._as_told(state, state.view)
+        self._agreement.on_peer(ctx, message, ring)
+        if isinstance(message, PeerDown):
+            self._conflicts.pop(message.node_id, None)
+            if state is not None:
+                state.peer_down(message.node_id)
+
+    def _on_event(self, ctx: Context[Any], state: RingTracker, message: Any) -> None:
+        if isinstance(message, MemberMet):
+            self._on_met(ctx, state, message.entry, message)
+        elif isinstance(message, FrameObserved):
+            heard = state.compare_ring(message.sender, message.epoch, message.digest)
+            self._do(ctx, heard, message.sender)
+            self._agreement.heard(message.sender, message.epoch)
+        elif isinstance(message, RingHeard):
+            self._on_ring(ctx, state, message)
+        elif isinstance(message, _StartupWaitOver):
+            self._on_startup_wait_over(ctx, state)
+        elif isinstance(message, _Learned):
+            self._learn(ctx, state, message)
+        elif isinstance(message, _Placed):
+            self._on_placed(ctx, state, message.digest)
+        elif isinstance(message, RingAsked):
+            self._answer(ctx, RingOutput(tell=True), message.sender)
+        elif isinstance(message, _StillWaiting):
+            self._say_waiting(ctx, state)
+        elif isinstance(message, VoteHeard):
+            self._on_vote(ctx, state, message)
+        else:
+            self._on_decision(ctx, message)
+
+    def _on_startup_wait_over(self, ctx: Context[Any], state: RingTracker) -> None:
+        self._has_waited = True
+        if self._founds_alone:
+            self._do(ctx, state.bootstrap_alone(), "")
+        self._agreement.on_startup_wait_over(ctx)
+
+    def _on_decision(self, ctx: Context[Any], message: Any) -> None:
+        """Pass on a message about the next ring."""
+        deciding = self._agreement
+        if isinstance(message, TargetProgress):
+            deciding.on_progress(ctx, message)
+        elif isinstance(message, (ChangeRing, CancelChange)):
+            deciding.on_change_request(ctx, message)
+        elif isinstance(message, WaitRingHeard):
+            deciding.wait_end(ctx.take_reply())
+        elif isinstance(message, AskAgain):
+            deciding.on_ask_again(ctx)
+        elif isinstance(message, ChangesSaved):
+            deciding.on_saved(ctx, message)
+
+    def _on_ring(self, ctx: Context[Any], state: RingTracker, message: RingHeard) -> None:
+        try:
+            if self._last_read is None or self._last_read[0] != message.view:
+                self._last_read = message.view, RingSpec.from_wire(message.view)
+        except CoreError as error:
+            self._refuse(f"{message.sender} sent an invalid ring: {error}")
+            return
+        ring = self._last_read[1]
+        self._learn(ctx, state, _Learned(message.sender, ring, message.founding, message.driver))
+        if message.sender != self._node.node_id:
+            self._agreement.heard(message.sender, ring.epoch)
+
+    def _is_placed(self, ctx: Context[Any], ring: RingSpec, sender: str, message: Any) -> bool:
+        """Whether the owners in a ring are computed; if not, `message` is processed once they are.
+
+        Computing the owners in a large ring takes a while.
+        """
+        if len(ring.everyone()) * ring.virtual_nodes <= AT_ONCE_MAX or ring.digest in self._placed:
+            return True
+        if ring.digest not in self._placing:
+            self._placing[ring.digest] = {}
+            ctx.start_task(self._place, ctx, ring)
+        self._placing[ring.digest][type(message), sender] = message
+        return False
+
+    async def _place(self, ctx: Context[Any], ring: RingSpec) -> None:
+        await run_in_slices(RingView.making(ring))
+        ctx.ref.tell_control(_Placed(ring.digest))
+
+    def _on_placed(self, ctx: Context[Any], state: RingTracker, digest: int) -> None:
+        self._placed[digest] = None
+        if len(self._placed) > PLACED_MAX:
+            del self._placed[next(iter(self._placed))]
+        for message in self._placing.pop(digest, {}).values():
+            self._on_event(ctx, state, message)
+
+    def _on_vote(self, ctx: Context[Any], state: RingTracker, message: VoteHeard) -> None:
+        """Vote, or count a vote; compare the sender's ring with this node's first.
+
+        If they differ, the sender is sent this node's ring, or is asked for its own. A node accepts
+        a ring only when it could work by it immediately: while only some owners do, no request
+        reaches its quorum.
+        """
+        said = message.message
+        self._do(ctx, state.compare_ring(message.sender, said.epoch, said.digest), message.sender)
+        try:
+            if isinstance(said, RingAccept) and self._agreement.register.is_about(said):
+                ring = RingSpec.from_wire(said.ring)
+                if not self._is_placed(ctx, ring, message.sender, message):
+                    return
+            self._agreement.on_vote(ctx, message)
+        except CoreError as error:
+            self._refuse(f"{message.sender} sent an invalid vote on a ring: {error}")
+
+    def _refuse(self, text: str) -> None:
+        self._refused.value += 1
+        self._node.log("warning", text)
+
+    def _adopt(self, ctx: Context[Any], ring: RingSpec, driver: str) -> None:
+        """Use a ring that was decided here."""
+        if self._state is not None:
+            self._learn(ctx, self._state, _Learned(self._node.node_id, ring, [], driver))
+
+    def _learn(self, ctx: Context[Any], state: RingTracker, told: "_Learned") -> None:
+        """Use a ring if this node has none or an earlier one."""
+        ring = told.ring
+        if state.would_adopt(told.sender, ring) and not self._is_placed(
+            ctx, ring, told.sender, told
+        ):
+            return
+        learned = state.learn(told.sender, ring, told.founding)
+        self._do(ctx, learned, told.sender, told.driver)
+
+    def _on_met(
+        self, ctx: Context[Any], state: RingTracker, entry: MemberEntry, message: MemberMet
+    ) -> None:
+        try:
+            member = RingMember(entry.id, entry.address, entry.weight, entry.zone)
+        except CoreError as error:
+            self._refuse(f"a member sent an invalid description of itself: {error}")
+            return
+        known = message.known_there, message.known_here
+        met = state.introduced(member, message.epoch, message.digest, entry.boot, *known)
+        self._do(ctx, met, entry.id)
+
+    def _do(self, ctx: Context[Any], output: RingOutput, other: str, driver: str = "") -> None:
+        if output.doubt:
+            self._agreement.register.mark_restarted()
+            self._agreement.save_vote(ctx)
+        if output.changed is not None:
+            is_own = other in ("", self._node.node_id)
+            self._publish(ctx, output.changed, driver, is_own=is_own)
+        if output.conflict is None:
+            self._conflicts.pop(other, None)
+        else:
+            self._conflicts_counted.value += 1
+            if output.conflict != self._conflicts.get(other):
+                self._conflicts[other] = output.conflict
+                self._node.log("error", output.conflict)
+                self._node.happened("ring", other, output.conflict)
+                record_decision(self._node.trace, ctx, "refuses the conflicting ring of", [other])
+        self._answer(ctx, output, other)
+
+    def _answer(self, ctx: Context[Any], output: RingOutput, other: str) -> None:
+        if output.ask:
+            ctx.tell(self._node.actor("peers"), SendTo(other, RingRequest()))
+        if output.tell and self._state is not None and self._state.view is not None:
+            told = self._as_told(self._state, self._state.view)
+            ctx.tell(self._node.actor("peers"), SendTo(other, told))
+
+    def _as_told(self, state: RingTracker, view: RingView) -> RingState:
+        """Return the ring as a message to peers."""
+        driver = self._agreement.change_driver.asked if view.is_changing else ""
+        return RingState(list(view.as_wire()), list(state.founding.items()), driver)
+
+    def _publish(self, ctx: Context[Any], view: RingView, driver: str, *, is_own: bool) -> None:
+        state = self._state
+        assert state is not None, "it is the one that has changed"
+        members = ", ".join(member.id for member in view.members)
+        text = f"ring of epoch {view.epoch}, digest {view.digest:016x}: {members}"
+        if view.is_changing:
+            text += f"; changing to {', '.join(member.id for member in view.target)}"
+        if view.is_changing and view.placeholders:
+            text += f" ({change_text(view)})"
+        if view.void:
+            text += f"; void: {', '.join(sorted(view.void))}"
+        if not state.owns:
+            text += (
+                "; this node coordinates and owns nothing, until it joins the ring: "
+                f"hypercache plan join {self._node.node_id} --commit"
+            )
+        self._node.log("info", text)
+        self._node.happened("ring", "", text)
+        self._record(ctx, view)
+        self._report_void(ctx, view)
+        if not view.founded and self._expected not in (0, len(view.members)):
+            self._node.log(
+                "warning",
+                f"--bootstrap-expect is {self._expected} here, and the ring has "
+                f"{len(view.members)} members: start all founders with the same number",
+            )
+        self._agreement.change_driver.enter(view, driver, ctx.now())
+        told = self._as_told(state, view) if is_own else None
+        self._agreement.enter(ctx, view.spec, told, founded=state.is_founder)
+        self._tell_ring(ctx, state)
+
+    def _record(self, ctx: Context[Any], view: RingView) -> None:
+        """Record a new ring; of a change, only the members that differ."""
+        trace = self._node.trace
+        adopts = f"adopts ring {view.epoch}"
+        members = [each.id for each in view.members]
+        if not view.is_changing:
+            record_decision(trace, ctx, f"{adopts} of", members)
+            return
+        target = [each.id for each in view.target]
+        if added := [each for each in target if each not in members]:
+            record_decision(trace, ctx, f"{adopts}, a change that adds", added)
+        if removed := [each for each in members if each not in target]:
+            record_decision(trace, ctx, f"{adopts}, a change that removes", removed)
+        void_after = {each.id for each in view.target if each.is_void}
+        if voided := sorted(void_after - view.void):
+            record_decision(trace, ctx, f"{adopts}, a change that voids the copies of", voided)
+        if returned := sorted(view.void.intersection(target) - void_after):
+            record_decision(trace, ctx, f"{adopts}, a change that gives copies back to", returned)
+        if not (added or removed or voided or returned):
+            record_decision(trace, ctx, f"{adopts}, a change that moves copies among", members)
+
+    def _report_void(self, ctx: Context[Any], view: RingView) -> None:
+        """Say once for each member that has become void what that costs."""
+        for member in sorted(view.void - self._void):
+            self._voided.value += 1
+            text = void_text(member)
+            self._node.log("warning", text, peer=member)
+            self._node.happened("ring", member, text)
+            what = "no longer counts on the memory or disk of"
+            record_decision(self._node.trace, ctx, what, [member])
+        self._void = view.void
+
+    def _tell_ring(self, ctx: Context[Any], state: RingTracker) -> None:
+        """Publish the current ring in this node, and whether the node is confirmed."""
+        if state.view is None:
+            return
+        changed = self._changed(state, state.view)
+        self._confirmed = changed.confirmed
+        for subscriber in self._node.present(*RING_SUBSCRIBERS):
+            subscriber.tell_control(changed, cause=ctx.message_id)
+
+    def _changed(self, state: RingTracker, view: RingView) -> RingChanged:
+        founding = tuple(state.founding.items())
+        return RingChanged(view, founding, self._agreement.register.confirmed)

@@ -1,1 +1,0 @@
-"""The actor that pulls the copies that this node should have."""

@@ -1,0 +1,464 @@
+import random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.core.messages.operations import Delete, FailureCode, Refused, Write, WriteReply
+from cluster.core.replicator.eviction.evictor import deciding_owner
+from cluster.core.replicator.eviction.victims import VictimSampler, eviction_marker
+from cluster.core.ring.decisions import begin
+from cluster.core.ring.ring import RingView
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import EVICTED_ABOVE, above, hlc_of, stamp
+from cluster.core.storage.memory.limit import MemoryLimit, make_memory_limit, make_table
+from cluster.core.storage.record import check, make
+from cluster.core.values import Level
+from tests.core.replicator.replication.coordination import CLIENT, Cluster, view_of
+
+NOW_MS = 1_700_000_000_000
+LIMIT = 40_000
+
+
+def record(hlc, boot=1, expiry_ms=0, value=b"v"):
+    return make(stamp(hlc, boot), b"\x01" + value, expiry_ms)
+
+
+# --------------------------------------------------------------------------- one record
+
+records = st.builds(
+    record,
+    st.integers(1, 1 << 60),
+    st.integers(1, 1 << 60),
+    st.sampled_from([0, 1, NOW_MS, NOW_MS + 5]),
+)
+
+
+@given(records, records)
+def test_an_eviction_marker_wins_over_its_record_but_not_over_newer_ones(held, other):
+    over = eviction_marker(held, NOW_MS)
+    assert check(over, 0) == over
+    assert rec.merge(held, over) == over
+    assert not rec.is_visible(over, 0)
+    assert rec.is_expired(over, NOW_MS)
+    if hlc_of(other) > hlc_of(held):
+        assert rec.merge(other, over) == other
+    if other < held:
+        assert rec.merge(other, over) == over
+
+
+@pytest.mark.parametrize("boot", [1, 5, (1 << 64) - 2])
+def test_the_next_write_of_a_burst_wins_over_what_ends_the_one_before_it(boot):
+    """Both writes come from one coordinator, whose boot id may be low or high."""
+    first, second = record(NOW_MS << 16, boot), record((NOW_MS << 16) + 1, boot)
+    over = eviction_marker(first, NOW_MS)
+    assert rec.merge(first, over) == over
+    assert rec.merge(second, over) == second
+
+
+def test_an_eviction_marker_for_the_highest_boot_carries_into_the_clock():
+    over = eviction_marker(record(NOW_MS << 16, (1 << 64) - 1), NOW_MS)
+    assert rec.stamp_of(over) == stamp((NOW_MS << 16) + 1, EVICTED_ABOVE - 1)
+
+
+@given(records, st.integers(1, (1 << 47) - 1))
+def test_no_touch_brings_a_record_back_that_was_ended(held, expiry_ms):
+    touched = rec.prolonged(held, expiry_ms)
+    over = eviction_marker(held, NOW_MS)
+    assert rec.merge(touched, over) == over
+
+
+@given(records, st.integers(1, EVICTED_ABOVE - 1), st.integers(1, (1 << 47) - 1))
+def test_an_eviction_marker_wins_over_the_same_write_with_another_expiry(held, times, expiry_ms):
+    changed = above(held, times) + record(1, expiry_ms=expiry_ms)[16:]
+    over = eviction_marker(held, NOW_MS)
+    assert rec.merge(changed, over) == over
+    assert rec.merge(changed, eviction_marker(changed, NOW_MS)) == eviction_marker(changed, NOW_MS)
+
+
+def test_the_first_owner_that_takes_part_decides():
+    owners = ("n3", "n1", "n2")
+    assert deciding_owner(owners, "n1", {"n2", "n3"}.__contains__) == "n3"
+    assert deciding_owner(owners, "n1", {"n2"}.__contains__) == "n1"
+    assert deciding_owner(owners, "n2", set().__contains__) == "n2"
+    assert deciding_owner(owners, "n9", set().__contains__) is None
+
+
+def test_only_what_has_a_value_is_drawn():
+    table = make_table(256, 1 << 20, evicts=True)
+    live = [b"live %d" % number for number in range(50)]
+    table.apply_many(live, [record(1)] * 50)
+    table.apply_many([b"dead"], [rec.tombstone(stamp(1, 1))])
+    table.apply_many([b"gone"], [rec.expiry_marker(record(1, expiry_ms=5))])
+    draw = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
+    found = draw.some(range(256), 1000)
+    assert set(found) <= set(live)
+    assert found
+    assert all(found[key] == table.get(key) for key in found)
+    assert draw.some([], 10) == {}
+
+
+# --------------------------------------------------------------------------- whole nodes
+
+
+def limited(cluster, limit, *, evicts=True, only=()):
+    """Limit the memory of nodes and return their evictors by node."""
+    evictors = {}
+    for name in only or list(cluster.nodes):
+        node = cluster.nodes[name]
+        table = make_table(cluster.view.virtual_nodes, limit, evicts=evicts)
+        memory_limit = make_memory_limit(table, limit, evicts=evicts)
+        node.table = node.coordinator._context.table = table
+        node.coordinator._context.promises._table = node.coordinator.acceptor._table = table
+        node.coordinator._context.memory_limit = memory_limit
+        if evicts:
+            popularity = table.popularity
+            evictors[name] = node.coordinator.evictor(memory_limit, popularity, random.Random(5))
+    return evictors
+
+
+def make_room(cluster, evictors, seconds=1.0):
+    """Let every node evict until none needs to."""
+    for _ in range(int(seconds / 0.002)):
+        busy = False
+        for name, evictor in evictors.items():
+            node = cluster.nodes[name]
+            if evictor.is_due():
+                busy = evictor.step() > 0 or busy
+                cluster.pump(node)
+        cluster.run(0.002)
+        if not busy:
+            return
+
+
+def fill(cluster, node, numbers, size=100):
+    for start in range(0, len(numbers), 20):
+        keys = numbers[start : start + 20]
+        cluster.write(node, {b"key %d" % n: bytes(size) for n in keys})
+        cluster.run(0.01)
+
+
+def overfill(cluster, node, numbers, size=100):
+    """Like `fill`, through a coordinator whose writes do not wait for free memory."""
+    exchange = cluster.nodes[node].coordinator._context
+    memory_limit, exchange.memory_limit = exchange.memory_limit, None
+    fill(cluster, node, numbers, size)
+    exchange.memory_limit = memory_limit
+
+
+def forget(cluster):
+    """Remove the markers of expired records, as the purge does once all owners agree."""
+    for node in cluster.nodes.values():
+        table = node.table
+        for partition in range(table.partitions):
+            for key, held in list(table.partition(partition).items()):
+                if not rec.is_visible(held, 0):
+                    table.remove(key)
+
+
+def live(node):
+    return {
+        key
+        for number in range(256)
+        for key, held in node.table.partition(number).items()
+        if rec.is_visible(held, 0)
+    }
+
+
+def test_nothing_is_evicted_below_the_limit():
+    cluster = Cluster(3)
+    evictors = limited(cluster, LIMIT)
+    fill(cluster, "n1", range(150))
+    assert LIMIT * 0.9 < cluster.nodes["n1"].table.held_bytes <= LIMIT
+    assert not any(each.is_due() for each in evictors.values())
+    make_room(cluster, evictors)
+    assert all(len(live(node)) == 150 for node in cluster.nodes.values())
+
+
+def test_room_is_made_everywhere_alike_and_no_more_than_is_needed():
+    cluster = Cluster(3)
+    evictors = limited(cluster, LIMIT)
+    overfill(cluster, "n1", range(172))
+    assert all(node.table.held_bytes > LIMIT for node in cluster.nodes.values())
+    make_room(cluster, evictors)
+    cluster.run(3)
+    copies = [live(node) for node in cluster.nodes.values()]
+    assert copies[0] == copies[1] == copies[2]
+    assert 130 <= len(copies[0]) < 172
+    assert sum(each.evicted for each in evictors.values()) == 172 - len(copies[0])
+    recent = [key for each in evictors.values() for key, _, _ in each.recent.values()]
+    assert {b"key %d" % number for number in range(172)} - copies[0] == set(recent)
+
+
+def test_frequently_read_keys_survive_eviction():
+    cluster = Cluster(3)
+    evictors = limited(cluster, LIMIT)
+    hot = [b"key %d" % number for number in range(15)]
+    for start in range(0, 600, 10):
+        fill(cluster, "n1", range(start, start + 10))
+        for node in cluster.nodes:
+            cluster.read(node, hot)
+        cluster.run(0.05)
+        make_room(cluster, evictors)
+        cluster.run(0.05)
+        forget(cluster)
+    assert sum(each.evicted for each in evictors.values()) > 400
+    assert all(each.evicted for each in evictors.values()), "not one for all"
+    kept = [key for key in hot if key in live(cluster.nodes["n1"])]
+    assert len(kept) >= 14
+
+
+def test_a_newer_write_wins_over_an_eviction_that_has_not_heard_of_it():
+    cluster = Cluster(3)
+    evictors = limited(cluster, LIMIT)
+    overfill(cluster, "n1", range(160))
+    cluster.cut = {(one, other) for one in ("n2", "n3") for other in ("n1",)} | {
+        ("n1", "n2"), ("n1", "n3"),
+    }  # fmt: skip
+    newer = cluster.write("n2", {b"key %d" % number: b"new" for number in range(160)})
+    cluster.run(0.1)
+    assert isinstance(cluster.reply(newer), WriteReply)
+    n1 = cluster.nodes["n1"]
+    while evictors["n1"].is_due() and evictors["n1"].evicted < 50:
+        evictors["n1"].step()
+        cluster.pump(n1)
+    assert evictors["n1"].evicted
+    cluster.cut = set()
+    cluster.run(5)
+    for number in range(160):
+        held = cluster.held(b"key %d" % number)
+        assert rec.value_of(held["n2"]) == rec.value_of(held["n3"]) == b"new"
+
+
+def test_a_node_with_less_room_than_others_ends_what_they_leave_to_it():
+    cluster = Cluster(3)
+    evictors = limited(cluster, LIMIT, only=["n2"])
+    evictors["n2"]._look_at_ring()
+    evictors["n2"]._own, evictors["n2"]._others = [], list(range(256))
+    for start in range(0, 129, 3):
+        fill(cluster, "n1", range(start, start + 3), size=200)
+        for _ in range(30):
+            make_room(cluster, evictors, 0.1)
+            cluster.run(0.1)
+    assert len(live(cluster.nodes["n1"])) < 129
+    assert cluster.nodes["n2"].table.held_bytes <= LIMIT * 1.1
+    assert live(cluster.nodes["n1"]) == live(cluster.nodes["n2"])
+
+
+def test_while_the_ring_changes_owners_in_force_decide_and_tell_those_to_come():
+    """n4 is too small for its copies, and would evict keys that the others have room for."""
+    cluster = Cluster(4)
+    cluster.view = ring = RingView.of(begin(view_of(3), view_of(4).members))
+    for node in cluster.nodes.values():
+        node.coordinator.set_view(ring)
+    evictors = limited(cluster, LIMIT, only=["n1", "n2", "n3"])
+    evictors |= limited(cluster, LIMIT // 8, only=["n4"])
+    for start in range(0, 170, 10):
+        overfill(cluster, "n1", range(start, start + 10))
+        cluster.run(1)
+    n4 = cluster.nodes["n4"].table
+    assert n4.held_bytes > LIMIT // 8
+    for _ in range(5):
+        make_room(cluster, evictors)
+        cluster.run(1)
+    kept = live(cluster.nodes["n1"])
+    evicted = [evictors[name].evicted for name in ("n1", "n2", "n3", "n4")]
+    assert (evicted[3], sum(evicted)) == (0, 170 - len(kept))
+    assert len(kept) > 130, "as if n4 were not there"
+    assert live(cluster.nodes["n4"]) < kept, "it is told what has ended"
+
+
+def expired_pages(node, count, stamp_ms):
+    """Give a node the expiry markers of pages, as hints do."""
+    marker = rec.absent(stamp(stamp_ms << 16, 1), stamp_ms)
+    node.table.apply_many([b"page %d" % number for number in range(count)], [marker] * count)
+
+
+@pytest.mark.parametrize("uncounted", [0, LIMIT])
+def test_a_node_that_needs_no_room_keeps_its_markers_and_takes_older_records(uncounted):
+    cluster = Cluster(1)
+    (evictor,) = limited(cluster, LIMIT).values()
+    node = cluster.nodes["n1"]
+    node.table.uncounted_bytes_max = uncounted
+    written_ms = cluster.wall_ms(node)
+    expired_pages(node, 150, written_ms + 1)
+    cluster.run(10)
+    evictor.step()
+    assert (len(node.table), node.table.watermarks.highest) == (150, b"")
+    assert node.table.apply(b"page", record(written_ms << 16)) is None
+
+
+@pytest.mark.parametrize(("age_ms", "are_kept"), [(400, True), (600, False)])
+def test_a_node_that_needs_room_drops_markers_instead_of_values_unless_they_are_young(
+    age_ms, are_kept
+):
+    cluster = Cluster(1)
+    (evictor,) = limited(cluster, LIMIT).values()
+    node = cluster.nodes["n1"]
+    fill(cluster, "n1", range(88))
+    expired_pages(node, 102, cluster.wall_ms(node) - age_ms)
+    assert evictor.is_due()
+    evictor.step()
+    assert evictor.evicted == 0
+    assert (node.table.gone == 102) == are_kept
+
+
+def test_markers_do_not_make_it_the_turn_of_a_node_that_has_few_values_left():
+    cluster = Cluster(3)
+    evictor = limited(cluster, LIMIT)["n1"]
+    table, view = cluster.nodes["n1"].table, cluster.view
+    table.uncounted_bytes_max = LIMIT
+    keys = [b"key %d" % number for number in range(300)]
+    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"]
+    values = own[:5] + [key for key in keys if key not in own][:148]
+    table.apply_many(values, [record(1, value=bytes(100))] * len(values))
+    table.apply_many(own[5:], [rec.tombstone(stamp(1, 1))] * len(own[5:]))
+    assert evictor.is_due()
+    assert evictor.step() == 0
+
+
+def test_many_small_values_do_not_make_it_the_turn_of_a_node_that_has_no_large_ones_left():
+    cluster = Cluster(3)
+    evictor = limited(cluster, LIMIT)["n1"]
+    table, view = cluster.nodes["n1"].table, cluster.view
+    keys = [b"key %d" % number for number in range(90)]
+    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"][:20]
+    others = [key for key in keys if view.rows[view.partition_of(key)][0] != "n1"][:31]
+    table.apply_many(own, [record(1)] * len(own))
+    table.apply_many(others, [record(1, value=bytes(1_000))] * len(others))
+    assert evictor.is_due()
+    assert evictor.step() == 0
+
+
+def test_the_write_of_a_register_does_not_wait_for_the_turn_of_its_node():
+    cluster = Cluster(3)
+    evictor = limited(cluster, LIMIT)["n1"]
+    table, view = cluster.nodes["n1"].table, cluster.view
+    keys = [b"key %d" % number for number in range(300)]
+    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"]
+    values = own[:35] + [key for key in keys if key not in own][:118]
+    table.apply_many(values, [record(1, value=bytes(100))] * len(values))
+    assert 0.95 * LIMIT < table.held_bytes < 0.97 * LIMIT
+    assert evictor.step() == 0
+    cluster.nodes["n1"].coordinator.context.memory_limit.wanted = 26
+    assert evictor.step() > 0
+
+
+def test_a_draw_finds_all_values_of_a_table_whose_partitions_are_mostly_empty():
+    table = make_table(1024, 1 << 20, evicts=True)
+    keys = [b"key %d" % number for number in range(30)]
+    table.apply_many(keys, [record(1)] * len(keys))
+    draw = VictimSampler(table, table.popularity, random.Random(1), lambda *_: True, ())
+    assert draw.some(range(1024), 128).keys() == set(keys)
+
+
+def test_tiny_values_are_not_all_ended_for_want_of_little():
+    cluster = Cluster(3)
+    evictors = limited(cluster, LIMIT)
+    overfill(cluster, "n1", range(280), size=1)
+    assert cluster.nodes["n1"].table.held_bytes > LIMIT
+    for _ in range(50):
+        make_room(cluster, evictors, 0.1)
+        cluster.run(0.1)
+    left = len(live(cluster.nodes["n1"]))
+    assert 170 <= left < 280
+
+
+# --------------------------------------------------------------------------- full
+
+
+def full_cluster(full=("n1", "n2", "n3")):
+    cluster = Cluster(3)
+    fill(cluster, "n1", range(50))
+    for name in full:
+        node = cluster.nodes[name]
+        memory_limit = MemoryLimit(node.table, node.table.held_bytes, evicts=False)
+        node.coordinator._context.memory_limit = memory_limit
+    return cluster
+
+
+def values(cluster, key):
+    return {
+        name: None if held is None else rec.value_of(held)
+        for name, held in cluster.held(key).items()
+    }
+
+
+def test_full_nodes_that_may_not_evict_refuse_before_any_record_is_sent():
+    cluster = full_cluster()
+    before = len(cluster.sent)
+    request = cluster.write("n1", {b"new": b"value"})
+    cluster.run(0.1)
+    reply = cluster.reply(request)
+    assert isinstance(reply, Refused)
+    assert reply.code is FailureCode.FULL
+    assert "--memory-max" in reply.message
+    assert "n1" in reply.message
+    assert "ReplicaWrite" not in repr(cluster.sent[before:])
+    assert set(values(cluster, b"new").values()) == {None}
+
+
+def test_deletes_touches_and_shorter_values_are_taken_by_full_nodes():
+    cluster = full_cluster()
+    requests = [
+        cluster.write("n1", {b"key 1": b"short"}),
+        cluster.delete("n2", [b"key 2", b"key 5", b"key 6"]),
+        cluster.delete("n2", [b"never written"]),
+        cluster.touch("n3", [b"key 3"], 60_000),
+        cluster.read("n1", [b"key 4"]),
+    ]
+    cluster.run(1)
+    assert all(not isinstance(cluster.reply(each), Refused) for each in requests)
+    assert set(values(cluster, b"key 1").values()) == {b"short"}
+    room_now = cluster.write("n1", {b"new": b"value"})
+    cluster.run(1)
+    assert isinstance(cluster.reply(room_now), WriteReply), "they made room"
+
+
+def test_one_full_owner_does_not_stop_a_write_of_the_others():
+    cluster = full_cluster(["n2"])
+    request = cluster.write("n1", {b"new": b"value"})
+    cluster.run(3)
+    assert isinstance(cluster.reply(request), WriteReply)
+    assert cluster.nodes["n2"].replica.counters.replica_refused_full > 0
+    assert values(cluster, b"new") == {"n1": b"value", "n2": None, "n3": b"value"}
+
+
+def test_a_write_that_two_owners_refuse_fails_with_an_unknown_outcome_before_its_deadline():
+    cluster = full_cluster(["n2", "n3"])
+    request = cluster.write("n1", {b"new": b"value"}, timeout_s=30.0)
+    cluster.run(1.5)
+    reply = cluster.reply(request)
+    assert isinstance(reply, Refused)
+    assert reply.code is FailureCode.TIMEOUT
+    assert "n2 refused: FULL" in reply.message
+    assert values(cluster, b"new")["n1"] == b"value", "so it may take effect, and is not denied"
+
+
+@pytest.mark.parametrize("first", ["set", "delete"])
+def test_a_delete_never_shares_the_fate_of_a_set(first):
+    cluster = full_cluster(["n2", "n3"])
+    deadline = cluster.now + 2.0
+    write = Write(901, Level.QUORUM, deadline, [b"new"], [b"\x01value"], 0)
+    delete = Delete(902, Level.QUORUM, deadline, [b"key 1"])
+    requests = (write, delete) if first == "set" else (delete, write)
+    node = cluster.nodes["n1"]
+    node.coordinator._context.memory_limit = MemoryLimit(node.table, 1 << 30, evicts=False)
+    node.coordinator.submit(CLIENT, requests)
+    node.coordinator.flush()
+    cluster.pump(node)
+    cluster.run(3)
+    assert isinstance(cluster.reply(902), WriteReply)
+    assert isinstance(cluster.reply(901), Refused)
+
+
+def test_nothing_passes_the_upper_limit_whoever_sends_it():
+    cluster = Cluster(3)
+    limited(cluster, LIMIT)
+    for number in range(40):
+        fill(cluster, "n1", range(number * 20, number * 20 + 20))
+    cluster.run(5)
+    assert all(node.table.held_bytes <= LIMIT * 1.1 for node in cluster.nodes.values())
+    refused = [reply for _, reply in cluster.replies if isinstance(reply, Refused)]
+    assert refused
+    assert {each.code for each in refused} <= {FailureCode.FULL, FailureCode.TIMEOUT}

@@ -1,0 +1,288 @@
+"""Registers are evicted by an atomic step, leases never."""
+
+import random
+from collections import Counter
+
+import pytest
+
+from cluster.core.messages.operations import Atomic, AtomicKind
+from cluster.core.replicator.eviction.registers import MARKER_BYTES, UNDER_WAY_MAX
+from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
+from cluster.core.replicator.replication.context import Settings
+from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.replicator.requests.paxos_replica import PaxosReplica
+from cluster.core.replicator.requests.replica import Replica
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import HybridClock, ballot, is_ballot, stamp
+from cluster.core.storage.integers import body_of_integer, integer_of_body
+from cluster.core.storage.memory.limit import make_memory_limit, make_table
+from cluster.core.values import Level
+from tests.core.replicator.replication.coordination import Cluster, Node
+
+LIMIT = 40_000
+STRICT = Level.LINEARIZABLE
+
+
+class FullCluster(Cluster):
+    """A cluster whose nodes have a memory limit and evict."""
+
+    def start(self, node_id, boot, skew_ms=0):
+        table = make_table(self.view.virtual_nodes, LIMIT, evicts=True)
+        memory_limit = make_memory_limit(table, LIMIT, evicts=True)
+        settings = Settings(node_id=node_id, boot=boot, value_max=1000, memory_max=LIMIT)
+        clock = HybridClock()
+        coordinator = Coordinator(settings, clock, table, lambda: next(self._ids), memory_limit)
+        replica = Replica(coordinator.context)
+        registers = PaxosReplica(coordinator.context, coordinator.acceptor, replica)
+        node = Node(node_id, boot, skew_ms, clock, table, coordinator, replica, registers)
+        coordinator.set_view(self.view)
+        self.tell_time(node)
+        self.nodes[node_id] = node
+        return node
+
+    def __init__(self, *arguments, **options):
+        super().__init__(*arguments, **options)
+        self.evictors = {
+            name: node.coordinator.evictor(
+                node.coordinator.context.memory_limit, node.table.popularity, random.Random(5)
+            )
+            for name, node in self.nodes.items()
+        }
+
+    def atomic(self, name, kind, keys, body, *, ttl_ms=0, timeout_s=2.0):
+        request_id = next(self._requests)
+        some = ([body] * len(keys), [b""] * len(keys), ttl_ms)
+        request = Atomic(request_id, STRICT, self.now + timeout_s, list(keys), kind, *some)
+        return self.submit(name, request)
+
+    def count(self, numbers, name="n1", **options):
+        """Increment counters."""
+        for start in range(0, len(numbers), 20):
+            keys = [b"counter %d" % number for number in numbers[start : start + 20]]
+            self.atomic(name, AtomicKind.INCREMENT, keys, body_of_integer(1), **options)
+            self.run(0.01)
+
+    def step(self):
+        for name, evictor in self.evictors.items():
+            if evictor.is_due():
+                evictor.step()
+                self.pump(self.nodes[name])
+
+    def make_room(self, seconds=1.0):
+        for _ in range(int(seconds / 0.005)):
+            self.step()
+            self.run(0.005)
+
+    def live(self, name="n1"):
+        table = self.nodes[name].table
+        return {
+            key: held
+            for partition in range(table.partitions)
+            for key, held in table.partition(partition).items()
+            if rec.is_visible(held, 0)
+        }
+
+    @property
+    def evicted(self):
+        return sum(each.evicted for each in self.evictors.values())
+
+
+FITS = LIMIT * 9 // 10 // (128 + len(b"counter 100") + 19)
+"""As many counters as fill nine tenths of the limit."""
+
+
+@pytest.fixture
+def full():
+    """Return a cluster whose memory is full of counters."""
+    cluster = FullCluster()
+    cluster.count(range(FITS))
+    assert all(node.table.held_bytes > LIMIT * 0.88 for node in cluster.nodes.values())
+    return cluster
+
+
+def test_counters_end_at_all_owners_and_begin_anew(full):
+    cluster = full
+    cluster.make_room()
+    copies = [cluster.live(name).keys() for name in cluster.nodes]
+    assert copies[0] == copies[1] == copies[2]
+    over = {b"counter %d" % number for number in range(FITS)} - copies[0]
+    assert over
+    told = [key for each in cluster.evictors.values() for key, _, _ in each.recent.values()]
+    assert sorted(told) == sorted(over), "each by one node"
+    key = min(over)
+    request = cluster.atomic("n2", AtomicKind.INCREMENT, [key], body_of_integer(1))
+    cluster.run(0.1)
+    (seen,) = cluster.reply(request).records
+    assert integer_of_body(rec.body_of(seen)) == 1
+
+
+def test_no_more_end_than_there_is_room_for_what_is_left_of_them(full):
+    """The remains of evicted counters take as much memory as the counters did, so nothing is
+    gained.
+    """
+    cluster = full
+    cluster.make_room(5.0)
+    table = cluster.nodes["n1"].table
+    assert table.held_bytes > LIMIT * 0.88
+    assert 0.1 < table.gone_registers * MARKER_BYTES / LIMIT < 0.25
+    assert cluster.evicted == table.gone_registers
+    assert not any(each.is_due() for each in cluster.evictors.values())
+
+
+def test_counters_that_are_there_go_on_in_a_node_without_room():
+    cluster = FullCluster()
+    cluster.count(range(5))
+    node = cluster.nodes["n1"]
+    memory_limit = node.coordinator.context.memory_limit
+    while memory_limit.held_bytes <= memory_limit.begins_max:
+        node.table.apply(
+            b"%d" % memory_limit.held_bytes, rec.make(stamp(1 << 40, 1), b"\x01" + bytes(300))
+        )
+    new, old = (
+        cluster.atomic("n1", AtomicKind.INCREMENT, [key], body_of_integer(1))
+        for key in (b"new", b"counter 1")
+    )
+    cluster.run(0.1)
+    assert cluster.reply(new) is None, "it waits"
+    (seen,) = cluster.reply(old).records
+    assert integer_of_body(rec.body_of(seen)) == 2
+
+
+def test_without_a_majority_only_ordinary_records_end():
+    cluster = FullCluster()
+    cluster.count(range(FITS // 2))
+    keys = [b"key %d" % number for number in range(FITS // 2 + 30)]
+    for start in range(0, len(keys), 10):
+        cluster.write("n1", dict.fromkeys(keys[start : start + 10], b"v"))
+        cluster.run(0.01)
+    for other in ("n2", "n3"):
+        cluster.nodes["n1"].coordinator.peer_down(other)
+    assert cluster.evictors["n1"].is_due()
+    before = len(cluster.live())
+    del cluster.evictors["n2"], cluster.evictors["n3"]
+    cluster.make_room()
+    left = cluster.live()
+    assert len(left) < before
+    assert sum(map(is_ballot, left.values())) == FITS // 2
+
+
+def add(cluster, keys, body, ttl_ms):
+    for start in range(0, len(keys), 20):
+        cluster.atomic("n1", AtomicKind.ADD, keys[start : start + 20], body, ttl_ms=ttl_ms)
+        cluster.run(0.01)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("token", [b"\x02mine", b"\x01mine", rec.lease_body(7)])
+def test_leases_never_end_and_other_locks_only_if_there_is_nothing_else(token):
+    cluster = FullCluster()
+    leases = [b"%d:lock" % number for number in range(50)]
+    locks = [b"job %d" % number for number in range(130)]
+    add(cluster, leases, rec.lease_body(7), 10_000)
+    add(cluster, locks[:30], token, 600_000)
+    cluster.count(range(FITS - 100), ttl_ms=30_000)
+    cluster.make_room()
+    assert cluster.evicted > 0
+    assert {*leases, *locks[:30]} <= cluster.live().keys()
+    for node in cluster.nodes.values():
+        for number in range(FITS - 100):
+            node.table.remove(b"counter %d" % number)
+    add(cluster, locks[30:], token, 600_000)
+    cluster.make_room(3.0)
+    assert {*leases} < cluster.live().keys() < {*leases, *locks}
+
+
+@pytest.mark.slow
+def test_no_lock_goes_while_a_value_is_left_for_which_another_node_decides():
+    cluster = FullCluster()
+    view = cluster.view
+    locks = [b"job %d" % number for number in range(120)]
+    add(cluster, locks, b"\x01mine", 600_000)
+    del cluster.evictors["n2"], cluster.evictors["n3"]
+    pages = (b"page %d" % number for number in range(300))
+    for key in [key for key in pages if view.rows[view.partition_of(key)][0] != "n1"][:40]:
+        cluster.write("n1", {key: bytes(900)})
+        cluster.make_room(0.1)
+    assert cluster.evicted > 20
+    assert {*locks} <= cluster.live().keys()
+
+
+@pytest.mark.slow
+def test_a_write_that_waits_beside_nothing_but_the_locks_of_other_deciders_gets_room():
+    cluster = FullCluster()
+    view = cluster.view
+    del cluster.evictors["n2"], cluster.evictors["n3"]
+    keys = (b"job %d" % number for number in range(400))
+    locks = [key for key in keys if view.rows[view.partition_of(key)][0] != "n1"][:130]
+    for node in cluster.nodes.values():
+        node.table.uncounted_bytes_max = LIMIT
+    add(cluster, locks[:120], b"\x01" + bytes(128), 600_000)
+    cluster.write("n1", dict.fromkeys(locks[120:], bytes(300)))
+    cluster.make_room()
+    assert {*locks[120:]} & cluster.live().keys()
+
+
+def test_a_step_ends_only_what_was_looked_at():
+    looked_at = rec.make(ballot(5 << 16, 1), body_of_integer(41))
+    step = AtomicStep(None, 0, Act.EVICT, condition=rec.stamp_of(looked_at))
+    at = ballot(9 << 16, 2)
+    record, _ = execute_steps([step], looked_at, at, wall_ms=7)
+    assert record == rec.check(at + b"\x40" + (7).to_bytes(8, "big"), 0)
+    for other in (
+        rec.make(ballot(6 << 16, 1), body_of_integer(42)),
+        rec.tombstone(rec.stamp_of(looked_at)),
+        record,
+        None,
+    ):
+        assert execute_steps([step], other, at, wall_ms=7)[0] is None
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_an_increment_that_is_quicker_is_kept(full, seed):
+    """Counters are incremented while the least popular ones are evicted."""
+    cluster = full
+    cluster.rng.seed(seed)
+    cluster.delay_s = (0.001, 0.01)
+    requests = {}
+    for turn in range(60):
+        cluster.step()
+        keys = [b"counter %d" % cluster.rng.randrange(FITS) for _ in range(5)]
+        keys = sorted(set(keys))
+        node = f"n{turn % 3 + 1}"
+        requests[cluster.atomic(node, AtomicKind.INCREMENT, keys, body_of_integer(1))] = keys
+        cluster.run(0.004)
+    cluster.run(5)
+    assert cluster.evicted
+    told = {}
+    for request_id, keys in requests.items():
+        reply = cluster.reply(request_id)
+        for key, seen in zip(keys, reply.records, strict=True):
+            told.setdefault(key, []).append(integer_of_body(rec.body_of(seen)))
+    ended = Counter(key for each in cluster.evictors.values() for key, _, _ in each.recent.values())
+    assert any(ended[key] for key in told), "or the two have not met"
+    for key, some in told.items():
+        sums = Counter(some)
+        assert sums[1] <= ended[key], "only then it begins anew"
+        assert all(sums[each] <= sums[each - 1] + (each == 2) for each in sums if each > 1)
+        (copy,) = set(cluster.held(key).values())
+        assert not rec.is_visible(copy, 0) or integer_of_body(rec.body_of(copy)) in sums
+
+
+def test_few_are_under_way_at_a_time(full):
+    cluster = full
+    cluster.cut = {(one, other) for one in cluster.nodes for other in cluster.nodes}
+    for _ in range(100):
+        cluster.step()
+    assert 0 < len(cluster.evictors["n1"]._registers.under_way) <= UNDER_WAY_MAX
+    cluster.run(6)
+    assert not cluster.evictors["n1"]._registers.under_way
+
+
+def test_large_registers_are_evicted_when_the_room_for_markers_is_used_up():
+    cluster = FullCluster()
+    for number in range(120):
+        request = cluster.atomic("n1", AtomicKind.ADD, [b"page %d" % number], b"\1" * 1000)
+        while cluster.reply(request) is None:
+            cluster.make_room(0.01)
+        assert cluster.reply(request).stamps != [b""]
+    assert cluster.nodes["n1"].table.gone_registers * MARKER_BYTES > LIMIT / 4

@@ -1,0 +1,163 @@
+"""Which steps write a lock, and how its record tells that."""
+
+from itertools import pairwise
+
+import pytest
+
+from cluster.core.messages.operations import NO_LOCK
+from cluster.core.replicator.paxos.acceptor import STRIDE
+from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
+from cluster.core.storage import claims
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import ballot, boot_of, hlc_of, stamp
+from cluster.core.storage.integers import body_of_integer
+from cluster.core.storage.table import RecordTable, is_held_lock
+from cluster.redis.core.commands.calls import body_of_calls, version_of
+from cluster.redis.core.register_steps import KEY_COMMANDS
+from tests.core.replicator.paxos.test_atomic import TTL_MS, WALL_MS, step
+
+BOOT = 7
+OLD = ballot((WALL_MS - 1) << 16, 3)
+END_MS = WALL_MS + TTL_MS
+TOKEN = b"\x01token"
+SHAPES = [TOKEN, b"\x02worker 1", body_of_integer(1), rec.lease_body(0xAB)]
+CLAIM = claims.claimed(None, OLD, WALL_MS)
+
+
+def after(held, *steps):
+    """Write the steps one by one, and check that the writer gets the stamp that readers see."""
+    for each in steps:
+        at = ballot(max(hlc_of(held or b""), WALL_MS << 16) + STRIDE, BOOT)
+        held, ((_, result),) = execute_steps([each], held, at, WALL_MS)
+        assert rec.check(held, 1_000).startswith(at)
+        assert each.act is Act.TOUCH or result.stamp == rec.value_stamp_of(held)
+    return held
+
+
+def add(body, condition=b""):
+    return step(Act.ADD, body, condition, TTL_MS)
+
+
+def command(*lines, version=None):
+    calls = [line.encode().split() for line in lines]
+    body = body_of_calls(calls, 1_000, version)
+    return AtomicStep(None, 0, Act.COMMAND, body, calls=KEY_COMMANDS.prepare(body, b"", 1_000))
+
+
+def is_spared(record):
+    return is_held_lock(b"k", record)
+
+
+@pytest.mark.parametrize("body", SHAPES)
+def test_the_operation_decides_whether_a_value_is_a_lock_and_its_shape_does_not(body):
+    loaded = step(Act.REPLACE, body, b"\0" + claims.token_of(CLAIM), TTL_MS)
+    assert is_spared(after(None, add(body)))
+    for value in (
+        after(CLAIM, loaded),
+        after(CLAIM, loaded, step(Act.REPLACE, body, ttl_ms=TTL_MS)),
+        after(None, add(body, NO_LOCK)),
+        after(None, step(Act.SET, body, ttl_ms=TTL_MS)),
+        after(None, step(Act.SET, body), step(Act.EXPIRE, ttl_ms=TTL_MS)),
+        after(rec.make(stamp(1 << 16, 1), body, END_MS), step(Act.TOUCH, ttl_ms=2 * TTL_MS)),
+    ):
+        assert not is_spared(value)
+
+
+def test_a_loaded_text_of_16_hexadecimal_digits_is_no_lease():
+    loaded = step(Act.REPLACE, rec.lease_body(1), b"\0" + claims.token_of(CLAIM), TTL_MS)
+    assert not rec.is_lease(rec.as_seen(after(CLAIM, loaded), WALL_MS))
+    assert rec.is_lease(rec.as_seen(after(None, add(rec.lease_body(1))), WALL_MS))
+
+
+@pytest.mark.parametrize(("size", "is_lock"), [(128, True), (129, False)])
+def test_a_lock_has_a_short_value(size, is_lock):
+    assert is_spared(after(None, add(b"\x01" + bytes(size)))) == is_lock
+
+
+def test_a_lock_is_spared_only_while_it_has_an_expiry():
+    taken = after(None, command("setnx token"))
+    assert not is_spared(taken)
+    assert is_spared(after(taken, command("expire 10")))
+    assert not is_spared(after(taken, command("expire 10"), command("persist")))
+
+
+@pytest.mark.parametrize(
+    ("taking", "is_lock"),
+    [
+        (command("set token nx px 5000"), True),
+        (command("set token EX 5 NX"), True),
+        (command("set token px 5000", version=version_of(None, WALL_MS)), True),
+        (command("set token px 5000", version=b""), False),
+        (command("set nx px 5000"), False),
+        (command("incr", "expire 5"), False),
+        (command("hset field token", "expire 5"), False),
+    ],
+)
+def test_a_redis_client_takes_a_lock_by_setting_a_key_only_if_it_is_absent(taking, is_lock):
+    assert is_spared(after(None, taking)) == is_lock
+
+
+@pytest.mark.parametrize(
+    ("change", "is_lock"),
+    [
+        (step(Act.TOUCH, ttl_ms=2 * TTL_MS), True),
+        (step(Act.EXPIRE, ttl_ms=2 * TTL_MS), True),
+        (step(Act.SET, b"\x011", ttl_ms=TTL_MS), True),
+        (step(Act.REPLACE, TOKEN, b"\x011", TTL_MS), True),
+        (step(Act.UPDATE, TOKEN, b"\x011"), True),
+        (command("pexpire 9000"), True),
+        (command("set 1 xx px 9000"), True),
+        (command("set other xx px 9000"), True),
+        (command("set other px 9000"), False),
+        (step(Act.SET, TOKEN, ttl_ms=TTL_MS), False),
+        (step(Act.INCREMENT, body_of_integer(1)), False),
+        (command("incr"), False),
+    ],
+)
+def test_renewals_keep_a_lock_and_other_writes_end_it(change, is_lock):
+    of_release_0_4 = rec.make(OLD, b"\x011", END_MS)
+    for held in (after(None, add(b"\x011")), of_release_0_4):
+        assert is_spared(after(held, change)) == is_lock
+
+
+@pytest.mark.parametrize("body", SHAPES)
+@pytest.mark.parametrize("condition", [b"", NO_LOCK])
+def test_the_note_outlives_a_rewrite_under_another_ballot(body, condition):
+    record = rec.rewritten_as(after(None, add(body, condition)), ballot(END_MS << 16, 9))
+    assert is_spared(record) == (not condition)
+    assert boot_of(rec.value_stamp_of(record)) == BOOT
+
+
+@pytest.mark.parametrize(
+    ("body", "is_lock"), [(TOKEN, True), (rec.lease_body(1), True), (b"\x02page", False)]
+)
+def test_locks_that_a_node_of_release_0_4_wrote_are_spared(body, is_lock):
+    assert is_spared(rec.make(OLD, body, END_MS)) == is_lock
+
+
+def test_the_stamps_of_a_full_batch_rise_above_the_held_record():
+    steps = [add(TOKEN), step(Act.DELETE)] * (STRIDE // 2)
+    at = ballot(hlc_of(OLD) + STRIDE, 1)
+    _, results = execute_steps(steps, rec.tombstone(OLD), at, WALL_MS)
+    stamps = [OLD, *(result.stamp for _, result in results)]
+    assert all(earlier < later for earlier, later in pairwise(stamps))
+
+
+def test_a_table_counts_the_values_that_may_go_before_locks():
+    table, lock = RecordTable(1), after(None, add(TOKEN))
+    value = rec.make(stamp(1 << 16, 1), TOKEN, END_MS)
+    keys = [b"%d" % number for number in range(40)]
+    table.apply_many(keys, [value] * 40)
+    table.apply_many([b"lock", keys[0]], [lock, lock])
+    assert table.evictable_values == table.values_in(0) == 39
+    table.apply_many(keys[1:21], [rec.tombstone(stamp(2 << 16, 1))] * 20)
+    table.remove(keys[1])
+    table.apply(b"lock", after(lock, step(Act.SET, b"\x01value")))
+    assert table.evictable_values == 20
+    table.expire(END_MS, 100)
+    assert table.evictable_values == 1
+    table.drop(0)
+    table.apply(b"new", value)
+    assert table.evictable_values == 1
+    table.free_dropped(100)
+    assert table.evictable_values == 1

@@ -1,0 +1,169 @@
+"""Atomic steps on a record, one by one and several at once."""
+
+import pytest
+
+from cluster.core.messages.operations import NO_LOCK
+from cluster.core.replicator.paxos.atomic import Act, AtomicStep, below, execute_steps
+from cluster.core.replicator.replication.request import ATOMIC, PendingRequest
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import ballot, stamp
+from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
+from cluster.core.values import Level
+
+WALL_MS = 1_000_000
+TTL_MS = 5_000
+BALLOT = ballot(1 << 40, 7)
+OLD = stamp(1 << 30, 3)
+OLD_BALLOT = ballot(1 << 30, 3)
+VALUE = rec.make(OLD, b"\x01v")
+EXPIRED = rec.make(OLD, b"\x01v", WALL_MS)
+EXPIRING = rec.make(OLD, b"\x01v", WALL_MS + 1)
+DELETED = rec.tombstone(OLD)
+ABSENT = [None, EXPIRED, DELETED, rec.expiry_marker(EXPIRED)]
+
+
+def step(act, body=b"", condition=b"", ttl_ms=0):
+    request = PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [b"k"])
+    return AtomicStep(request, 0, act, body, condition, WALL_MS + ttl_ms if ttl_ms else 0)
+
+
+def one(act, held, *args, **kwargs):
+    record, ((_, result),) = execute_steps([step(act, *args, **kwargs)], held, BALLOT, WALL_MS)
+    assert (record is None) == (not result.stamp)
+    if record is not None:
+        assert rec.stamp_of(record) == BALLOT
+        assert result.stamp in (BALLOT, rec.value_stamp_of(record))
+        rec.check(record, 1000)
+    return record, result
+
+
+@pytest.mark.parametrize("held", [VALUE, *ABSENT])
+def test_get_changes_nothing(held):
+    record, result = one(Act.GET, held)
+    assert record is None
+    assert result.record == held
+
+
+@pytest.mark.parametrize("held", [VALUE, *ABSENT])
+def test_set_and_delete_always_write(held):
+    record, _ = one(Act.SET, held, b"\x02w", ttl_ms=TTL_MS)
+    assert record == rec.make(BALLOT, b"\x02w", WALL_MS + TTL_MS)
+    assert one(Act.DELETE, held)[0] == rec.tombstone(BALLOT)
+
+
+@pytest.mark.parametrize("held", ABSENT)
+def test_where_nothing_is(held):
+    assert one(Act.ADD, held, b"\x01w", NO_LOCK)[0] == rec.make(BALLOT, b"\x01w")
+    record, _ = one(Act.INCREMENT, held, body_of_integer(5), ttl_ms=TTL_MS)
+    assert record == rec.make(BALLOT, body_of_integer(5), WALL_MS + TTL_MS)
+    for act in (Act.REPLACE, Act.REMOVE, Act.TOUCH, Act.EXPIRE):
+        assert one(act, held, b"\x01w", ttl_ms=TTL_MS)[0] is None
+
+
+@pytest.mark.parametrize("held", [VALUE, EXPIRING])
+@pytest.mark.parametrize("ttl_ms", [0, TTL_MS, 1])
+def test_expire_gives_what_is_there_just_this_end(held, ttl_ms):
+    end_ms = WALL_MS + ttl_ms if ttl_ms else 0
+    record, result = one(Act.EXPIRE, held, ttl_ms=ttl_ms)
+    if end_ms == rec.expiry_of(held):
+        assert (record, result.record) == (None, held)
+    else:
+        assert rec.as_seen(record, WALL_MS) == rec.make(result.stamp, b"\x01v", end_ms)
+        assert result.stamp > OLD_BALLOT, "a new version, unlike that of a touch"
+
+
+def test_add_leaves_what_is_there():
+    assert one(Act.ADD, EXPIRING, b"\x01w")[0] is None
+
+
+@pytest.mark.parametrize(
+    ("condition", "is_met"),
+    [
+        (b"", True),
+        (b"\0" + OLD, True),
+        (b"\0" + BALLOT, False),
+        (b"\x01v", True),
+        (b"\x02v", False),
+        (b"\x01", False),
+    ],
+)
+def test_conditions(condition, is_met):
+    assert one(Act.REPLACE, VALUE, b"\x01w", condition)[0] == (
+        rec.make(BALLOT, b"\x01w") if is_met else None
+    )
+    assert one(Act.REMOVE, VALUE, condition=condition)[0] == (
+        rec.tombstone(BALLOT) if is_met else None
+    )
+
+
+def test_the_stamp_of_a_value_outlives_what_only_keeps_it():
+    kept = rec.rewritten_as(VALUE, BALLOT)
+    higher = ballot(1 << 41, 7)
+    record, _ = execute_steps([step(Act.REPLACE, b"\x01w", b"\0" + OLD)], kept, higher, WALL_MS)
+    assert record == rec.make(higher, b"\x01w")
+
+
+def test_touch_gives_no_end_to_what_has_none():
+    record, result = one(Act.TOUCH, rec.make(OLD, b"\x01v"), ttl_ms=TTL_MS)
+    assert record is None
+    assert rec.expiry_of(result.record) == 0
+
+
+def test_touch_keeps_value_and_stamp_and_never_shortens():
+    record, _ = one(Act.TOUCH, EXPIRING, ttl_ms=TTL_MS)
+    assert rec.expiry_of(record) == WALL_MS + TTL_MS
+    assert (rec.body_of(record), rec.value_stamp_of(record)) == (b"\x01v", OLD)
+    assert one(Act.TOUCH, rec.make(OLD, b"\x01v", WALL_MS + 2 * TTL_MS), ttl_ms=TTL_MS)[0] is None
+
+
+@pytest.mark.parametrize(
+    ("before", "amount"), [(1, 2), (-5, 3), (INTEGER_MAX, INTEGER_MIN), (0, 0)]
+)
+def test_sums_keep_the_expiry(before, amount):
+    held = rec.make(OLD, body_of_integer(before), WALL_MS + 1)
+    record, result = one(Act.INCREMENT, held, body_of_integer(amount), ttl_ms=TTL_MS)
+    assert integer_of_body(rec.body_of(record)) == before + amount
+    assert rec.expiry_of(record) == WALL_MS + 1
+    assert result.record == record
+
+
+@pytest.mark.parametrize("body", [b"\x027", b"\x017", b"\x017\n"])
+def test_digits_count_on_as_an_integer_and_keep_the_expiry(body):
+    record, result = one(Act.INCREMENT, rec.make(OLD, body, WALL_MS + 1), body_of_integer(5))
+    assert record == rec.make(BALLOT, body_of_integer(12), WALL_MS + 1)
+    assert result.problem == ""
+
+
+def test_a_lock_is_no_counter_though_its_number_may_look_like_one():
+    lease = rec.make(OLD_BALLOT, rec.lease_body(0x1234567890123456), WALL_MS + TTL_MS)
+    record, result = one(Act.INCREMENT, lease, body_of_integer(1))
+    assert record is None
+    assert "no integer" in result.problem
+
+
+@pytest.mark.parametrize(
+    ("body", "amount", "problem"),
+    [
+        (b"\x01v", 1, "no integer"),
+        (body_of_integer(INTEGER_MAX), 1, "more than 64 bits"),
+        (body_of_integer(INTEGER_MIN), -1, "more than 64 bits"),
+    ],
+)
+def test_an_impossible_increment_reports_a_problem_and_writes_nothing(body, amount, problem):
+    record, result = one(Act.INCREMENT, rec.make(OLD, body), body_of_integer(amount))
+    assert record is None
+    assert problem in result.problem
+
+
+def test_steps_that_are_taken_together_see_each_other_and_have_stamps_of_their_own():
+    plus = [step(Act.INCREMENT, body_of_integer(1)) for _ in range(3)]
+    record, results = execute_steps([*plus, step(Act.GET)], None, BALLOT, WALL_MS)
+    sums = [integer_of_body(rec.body_of(result.record)) for _, result in results]
+    assert sums == [1, 2, 3, 3]
+    assert [result.stamp for _, result in results] == [
+        *(below(BALLOT, later) for later in (3, 2, 1)),
+        b"",
+    ]
+    assert rec.stamp_of(record) == BALLOT
+    assert rec.value_stamp_of(record) == below(BALLOT, 1), "as who wrote it was told"
+    rec.check(record, 1000)

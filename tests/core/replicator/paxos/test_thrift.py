@@ -1,0 +1,242 @@
+"""Thrifty rounds: a write without a prepare goes to a majority; the other owners get it later."""
+
+import pytest
+
+from cluster.core.messages.operations import ReplicaRead, ReplicaWrite, WriteReply
+from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
+from cluster.core.replicator.paxos import late_accepts
+from cluster.core.replicator.paxos.late_accepts import GATHER_S
+from cluster.core.replicator.paxos.rounds import SILENCE_MAX_S, SPARED_BYTES_MAX, SPARED_KEYS_MAX
+from cluster.core.storage import record as rec
+from cluster.core.values import Level
+from tests.core.replicator.paxos.world import RegisterCluster
+
+KEYS = [b"a", b"b", b"c"]
+
+
+def write(cluster, value, node="n1", keys=KEYS):
+    return cluster.write(node, dict.fromkeys(keys, value), Level.LINEARIZABLE)
+
+
+def written(keys=KEYS, **settings):
+    """Return a cluster in which the next write of these keys by n1 needs no prepare."""
+    kind = type("Set", (RegisterCluster,), {"settings": settings})
+    cluster = kind()
+    write(cluster, b"0", keys=keys)
+    cluster.run(0.1)
+    cluster.sent.clear()
+    return cluster
+
+
+def sent(cluster, kind):
+    return [(source, to, m) for source, to, (_, m) in cluster.sent if isinstance(m, kind)]
+
+
+def accepts(cluster):
+    return [to for _, to, _ in sent(cluster, RegisterAccept)]
+
+
+def read_from(cluster):
+    return {to for kind in (ReplicaRead, RegisterPrepare) for _, to, _ in sent(cluster, kind)}
+
+
+def values(cluster, key=KEYS[0]):
+    return {node: rec.body_of(held)[1:] for node, held in cluster.held(key).items()}
+
+
+@pytest.mark.parametrize(("node", "asked"), [("n1", "n2"), ("n2", "n3"), ("n3", "n1")])
+def test_the_next_node_is_asked_and_the_third_gets_many_writes_at_once(node, asked):
+    cluster = RegisterCluster()
+    write(cluster, b"0", node)
+    cluster.run(0.1)
+    cluster.sent.clear()
+    for value in (b"1", b"2", b"3"):
+        write(cluster, value, node)
+        cluster.run(0.004)
+    assert accepts(cluster) == [asked] * 3
+    third = ({"n1", "n2", "n3"} - {node, asked}).pop()
+    assert values(cluster) == {node: b"3", asked: b"3", third: b"0"}
+    cluster.run(GATHER_S)
+    assert values(cluster) == dict.fromkeys(cluster.nodes, b"3")
+    ((_, to, batch),) = sent(cluster, ReplicaWrite)
+    assert (to, sorted(batch.keys)) == (third, KEYS), "each key once"
+
+
+def test_the_first_write_asks_all_since_each_has_promised():
+    cluster = RegisterCluster()
+    write(cluster, b"0")
+    cluster.run(0.01)
+    assert sorted(accepts(cluster)) == ["n2", "n3"]
+    assert all(not node.coordinator.acceptor.promises for node in cluster.nodes.values())
+
+
+def test_a_large_record_goes_to_all():
+    cluster = written(value_max=2 * SPARED_BYTES_MAX)
+    write(cluster, bytes(SPARED_BYTES_MAX))
+    cluster.run(0.01)
+    assert sorted(accepts(cluster)) == ["n2", "n3"]
+
+
+def test_many_at_once_go_to_all():
+    keys = [b"%d" % number for number in range(SPARED_KEYS_MAX + 1)]
+    cluster = written(keys=keys)
+    write(cluster, b"1", keys=keys[1:])
+    cluster.run(0.01)
+    assert accepts(cluster) == ["n2"]
+    cluster.run(0.1)
+    cluster.sent.clear()
+    write(cluster, b"2", keys=keys)
+    cluster.run(0.01)
+    assert sorted(accepts(cluster)) == ["n2", "n3"]
+    cluster.run(0.1)
+    assert not sent(cluster, ReplicaWrite), "nobody lacks anything"
+
+
+def test_another_owner_is_asked_when_one_is_silent_and_first_from_then_on():
+    cluster, took = written(), []
+    cluster.cut = {("n1", "n2")}
+    for _ in range(6):
+        began = cluster.now
+        reply = write(cluster, b"1")
+        cluster.run(0.3)
+        assert isinstance(cluster.reply(reply), WriteReply)
+        took.append(cluster.replies[-1][0] - began)
+    assert SILENCE_MAX_S / 2 < took[0] < SILENCE_MAX_S + 0.01
+    assert took[-1] < 0.01
+    cluster.cut.clear()
+    cluster.run(3)
+    assert values(cluster) == dict.fromkeys(cluster.nodes, b"1")
+    for _ in range(12):
+        write(cluster, b"2")
+        cluster.run(0.3)
+    cluster.sent.clear()
+    write(cluster, b"3")
+    cluster.run(0.1)
+    assert accepts(cluster) == ["n2"], "it is quick again"
+
+
+def test_a_refusal_makes_the_coordinator_ask_the_next_owner_at_once():
+    """The owner that is asked has promised a higher ballot to another coordinator."""
+    cluster = written()
+    cluster.cut = {("n3", "n1"), ("n2", "n3")}
+    write(cluster, b"other", "n3")
+    cluster.run(0.0015)
+    cluster.cut = {("n2", "n3")}
+    began = cluster.now
+    reply = write(cluster, b"1")
+    cluster.run(0.3)
+    assert isinstance(cluster.reply(reply), WriteReply)
+    assert accepts(cluster)[:2] == ["n2", "n3"]
+    assert cluster.replies[-1][0] - began < SILENCE_MAX_S / 2
+
+
+def test_writes_held_for_a_peer_that_goes_down_are_reported_as_missed():
+    cluster = written()
+    write(cluster, b"1")
+    cluster.run(0.005)
+    cluster.nodes["n1"].coordinator.peer_down("n3")
+    cluster.run(GATHER_S)
+    ((node, keys, records),) = cluster.missed
+    assert (node, sorted(keys)) == ("n3", KEYS)
+    assert {rec.body_of(each)[1:] for each in records} == {b"1"}
+
+
+def test_a_late_accept_that_does_not_arrive_is_reported_as_missed():
+    cluster = written()
+    cluster.cut = {("n1", "n3")}
+    write(cluster, b"1")
+    cluster.run(5)
+    assert [(node, sorted(keys)) for node, keys, _ in cluster.missed] == [("n3", KEYS)]
+
+
+def test_an_owner_far_behind_is_asked_at_once_and_the_excess_is_reported(monkeypatch):
+    monkeypatch.setattr(late_accepts, "WAITING_KEYS_MAX", 6)
+    cluster = written()
+    cluster.cut = {("n1", "n3")}
+    write(cluster, b"1")
+    cluster.run(2 * GATHER_S)  # on its way, in vain
+    for value, asked in ((b"2", ["n2"]), (b"3", ["n2", "n3"])):
+        cluster.sent.clear()
+        write(cluster, value)
+        cluster.run(0.005)
+        assert sorted(accepts(cluster)) == asked
+    cluster.run(0.3)
+    assert not cluster.missed, "there is room for two of them"
+    write(cluster, b"4")
+    cluster.run(0.3)
+    assert [node for node, _, _ in cluster.missed] == ["n3"]
+    cluster.cut.clear()
+    cluster.run(5)
+    write(cluster, b"5")
+    cluster.run(0.1)
+    assert values(cluster) == dict.fromkeys(cluster.nodes, b"5")
+
+
+def test_a_node_that_stops_keeps_nothing_back():
+    cluster = written()
+    write(cluster, b"1")
+    cluster.run(0.0025)
+    node = cluster.nodes["n1"]
+    node.coordinator.send_background_work()
+    cluster.pump(node)
+    cluster.run(0.0015)
+    assert values(cluster) == dict.fromkeys(cluster.nodes, b"1")
+
+
+def test_a_read_by_who_lacks_the_latest_write_finds_it():
+    for level in (Level.QUORUM, Level.LINEARIZABLE, Level.ALL):
+        cluster = written()
+        write(cluster, b"1")
+        cluster.run(0.003)
+        for node in cluster.nodes:
+            began = cluster.now
+            read = cluster.read(node, KEYS, level)
+            cluster.run(0.01)
+            assert {rec.body_of(each)[1:] for each in cluster.reply(read).records} == {b"1"}
+            assert cluster.replies[-1][0] - began < 0.0065
+
+
+@pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])
+def test_a_coordinator_reads_its_own_write_in_one_round(level):
+    cluster = written()
+    for _ in range(4):
+        write(cluster, b"1")
+        cluster.run(0.003)
+        cluster.sent.clear()
+        began = cluster.now
+        read = cluster.read("n1", KEYS, level)
+        cluster.run(0.01)
+        assert cluster.reply(read)
+        assert cluster.replies[-1][0] - began < 0.0025
+        assert read_from(cluster) == {"n2"}
+    cluster.run(1.0)
+    node = cluster.nodes["n1"].coordinator
+    assert node.wake_at is None, "nobody lacks anything"
+    cluster.sent.clear()
+    for _ in range(2):
+        cluster.read("n1", KEYS)
+        cluster.run(0.01)
+    assert read_from(cluster) == {"n2", "n3"}, "in turn again"
+
+
+def test_a_changed_ring_leaves_nothing_to_wait_for():
+    cluster = written()
+    write(cluster, b"1")
+    cluster.run(0.005)
+    node = cluster.nodes["n1"].coordinator
+    node._proposer.late_accepts.ring_changed()
+    ((told, missed),) = node.context.effects.missed.items()
+    assert (told, sorted(missed.keys)) == ("n3", KEYS)
+    assert not node._proposer.late_accepts.behind
+    cluster.run(1.0)
+    assert node.wake_at is None
+
+
+def test_keys_the_coordinator_lacks_become_doubtful_when_the_ring_changes():
+    cluster = written()
+    node = cluster.nodes["n1"].coordinator
+    records = [cluster.held(key)["n2"] for key in KEYS]
+    node._proposer.late_accepts.note("n1", KEYS, records)
+    node._proposer.late_accepts.ring_changed()
+    assert not node.context.effects.missed, "nobody keeps hints for himself"
+    assert sorted(node.context.effects.doubtful) == KEYS

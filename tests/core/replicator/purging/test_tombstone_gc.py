@@ -1,0 +1,473 @@
+"""Deleted values never come back, and tombstones are purged in the end."""
+
+import itertools
+
+import attrs
+import pytest
+
+from cluster.core.messages.operations import Origin
+from cluster.core.replicator.purging.tombstone_gc import PURGE_COST, PURGED_MAX, TombstoneGc
+from cluster.core.ring.decisions import begin, cancel
+from cluster.core.ring.ring import RingView
+from cluster.core.storage import record as r
+from cluster.core.storage.clock import ballot, stamp
+from cluster.core.storage.promises import Promises
+from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
+from cluster.core.storage.sealing import seal
+from cluster.core.storage.table import RecordTable
+from cluster.core.values import hash_of, partition_of
+from tests.core.anti_entropy.digests import fold
+from tests.core.replicator.purging.purge_world import KEYS, OUTSIDER, ReturnedError, Rules, World
+from tests.core.replicator.replication.coordination import START_MS, view_of
+
+TTL_MS, OFFSET_MS = 3_600_000, 500
+KEY = b"key"
+VIEW = view_of(3)
+LATER = RingView.of(cancel(begin(VIEW, VIEW.members)))
+"""A ring with the same owners, two epochs later."""
+PARTITION = partition_of(KEY, VIEW.shift)
+
+
+class Desk:
+    """A table and its purge at node `n1` of three."""
+
+    def __init__(self, view=VIEW, hinted=(), node="n1"):
+        self.table = RecordTable(256)
+        self.purge = TombstoneGc(
+            node,
+            self.table,
+            Promises(self.table),
+            tombstone_ttl_ms=TTL_MS,
+            offset_ms=OFFSET_MS,
+            is_hinted=lambda partition: partition in hinted,
+        )
+        self.purge.set_view(view)
+
+    def put(self, record, at_ms, key=KEY):
+        self.table.apply(key, record)
+        self.look(at_ms)
+
+    def look(self, at_ms):
+        fold(self.table)
+        self.purge.note_new_markers(at_ms)
+
+    def compared(self, at_ms, *names, partitions=(PARTITION,), but=()):
+        self.look(at_ms)
+        for name in names:
+            self.purge.compared(name, at_ms, partitions, but, at_ms, 0, ())
+
+    def work(self, at_ms, limit=1000):
+        self.look(at_ms)
+        while self.purge.work(at_ms, limit):
+            pass
+        return self.table.get(KEY) is None
+
+
+def moved(member):
+    return attrs.evolve(member, address="elsewhere:1")
+
+
+def deleted(at_ms):
+    return r.tombstone(stamp(at_ms << 16, 1))
+
+
+OTHERS = [b"some %d" % number for number in range(100)]
+OLD_MS = START_MS + TTL_MS + OFFSET_MS
+SETTLED_MS = OLD_MS + MESSAGE_LIFETIME_MS + OFFSET_MS
+
+
+def test_a_tombstone_goes_when_it_is_old_and_was_equal_everywhere_twice_since():
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.compared(SETTLED_MS, "n2")
+    assert not desk.work(SETTLED_MS)
+    desk.compared(SETTLED_MS, "n3")
+    assert desk.work(SETTLED_MS)
+    assert desk.purge.idle
+    assert desk.purge.counters.tombstones_purged == 1
+    assert desk.table.statistics().tombstones == 0
+
+
+def test_a_tombstone_of_level_linearizable_is_given_up_like_any_other_is_forgotten():
+    desk = Desk()
+    desk.put(r.tombstone(ballot(START_MS << 16, 1)), START_MS)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.compared(SETTLED_MS, "n2", "n3")
+    assert desk.work(SETTLED_MS)
+    assert desk.table.retired_registers.of(KEY) == ballot(START_MS << 16, 1)
+    assert not desk.purge.idle
+
+
+def test_time_alone_is_no_proof():
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS)
+    assert not desk.work(START_MS + 100 * TTL_MS)
+    desk.compared(OLD_MS, "n2", "n3")
+    assert not desk.work(START_MS + 100 * TTL_MS)
+    desk.compared(START_MS + 100 * TTL_MS, "n2")
+    assert not desk.work(START_MS + 100 * TTL_MS)
+
+
+def test_a_comparison_before_it_was_old_is_no_proof():
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS)
+    desk.compared(OLD_MS - 1, "n2", "n3")
+    desk.compared(SETTLED_MS + TTL_MS, "n2", "n3")
+    assert not desk.work(SETTLED_MS + TTL_MS)
+
+
+def test_comparisons_in_between_neither_count_nor_put_it_off():
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS)
+    for at_ms in [*range(OLD_MS, SETTLED_MS, 10_000), SETTLED_MS - 1]:
+        desk.compared(at_ms, "n2", "n3")
+        assert not desk.work(at_ms)
+    desk.compared(SETTLED_MS, "n2", "n3")
+    assert desk.work(SETTLED_MS)
+
+
+def test_all_owners_are_compared_again_after_the_last_of_them_was_compared_first():
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS)
+    desk.compared(OLD_MS, "n2")
+    desk.compared(SETTLED_MS, "n2", "n3")
+    desk.compared(SETTLED_MS + MESSAGE_LIFETIME_MS + OFFSET_MS, "n3")
+    assert not desk.work(SETTLED_MS + MESSAGE_LIFETIME_MS + OFFSET_MS)
+    desk.compared(SETTLED_MS + MESSAGE_LIFETIME_MS + OFFSET_MS, "n2")
+    assert desk.work(SETTLED_MS + MESSAGE_LIFETIME_MS + OFFSET_MS)
+
+
+def leaf_of(key):
+    return Desk().table.digests.leaf_of(hash_of(key))
+
+
+OTHER = next(
+    key
+    for key in (b"other %d" % number for number in range(10_000))
+    if partition_of(key, VIEW.shift) == PARTITION and leaf_of(key) != leaf_of(KEY)
+)
+
+
+@pytest.mark.parametrize("which", range(3), ids=["first", "between", "last"])
+def test_a_leaf_that_differed_is_kept_and_others_go(which):
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS)
+    desk.put(deleted(START_MS), START_MS, OTHER)
+    for number, at_ms in enumerate((OLD_MS, OLD_MS + 9_000, SETTLED_MS)):
+        desk.compared(at_ms, "n2", but=[leaf_of(KEY)] if number == which else [])
+        desk.compared(at_ms, "n3")
+    assert not desk.work(SETTLED_MS)
+    assert desk.table.get(OTHER) is None
+    again_ms = SETTLED_MS + MESSAGE_LIFETIME_MS + OFFSET_MS
+    desk.compared(again_ms, "n2", "n3")
+    assert desk.work(again_ms) == (which < 2), "the last comparison is a first one"
+    again_ms += MESSAGE_LIFETIME_MS + OFFSET_MS
+    desk.compared(again_ms, "n2", "n3")
+    assert desk.work(again_ms)
+
+
+def test_a_late_tombstone_voids_earlier_comparisons():
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.put(deleted(START_MS + 1), OLD_MS + 5, KEY)
+    desk.compared(OLD_MS + 5 + OFFSET_MS, "n2", "n3")
+    assert desk.purge.counters.purge_proofs_void == 1
+    desk.compared(SETTLED_MS + 2000, "n2", "n3")
+    assert not desk.work(SETTLED_MS + 2000), "the first one may have begun before"
+    desk.compared(SETTLED_MS + 3000 + MESSAGE_LIFETIME_MS, "n2", "n3")
+    assert desk.work(SETTLED_MS + 3000 + MESSAGE_LIFETIME_MS)
+
+
+def test_an_expired_record_goes_without_age():
+    desk = Desk()
+    over_ms = START_MS + 1000
+    desk.put(r.make(stamp(START_MS << 16, 1), b"\x01v", over_ms), START_MS)
+    desk.compared(over_ms + OFFSET_MS, "n2", "n3")
+    began_ms = over_ms + 2 * OFFSET_MS
+    desk.compared(began_ms, "n2", "n3")
+    desk.compared(began_ms + OFFSET_MS + MESSAGE_LIFETIME_MS - 1, "n2", "n3")
+    assert not desk.work(began_ms + OFFSET_MS + MESSAGE_LIFETIME_MS - 1), "clocks may differ"
+    desk.compared(began_ms + OFFSET_MS + MESSAGE_LIFETIME_MS, "n2", "n3")
+    assert desk.work(began_ms + OFFSET_MS + MESSAGE_LIFETIME_MS)
+    assert desk.purge.counters.gone_purged == 1
+    assert desk.table.statistics().bytes == 0
+
+
+def test_live_values_are_not_purged_with_or_without_an_expiry():
+    desk = Desk()
+    desk.put(r.make(stamp(START_MS << 16, 1), b"\x01v"), START_MS)
+    assert desk.purge.idle
+    later = r.make(stamp(START_MS + 1 << 16, 1), b"\x01v", START_MS + 10**9)
+    desk.put(later, START_MS)
+    desk.compared(START_MS + TTL_MS * 9, "n2", "n3")
+    assert not desk.work(START_MS + TTL_MS * 10)
+
+
+def test_the_only_owner_waits_for_what_may_be_under_way():
+    desk = Desk(view_of(1))
+    desk.put(deleted(START_MS), START_MS)
+    assert not desk.work(START_MS + TTL_MS + MESSAGE_LIFETIME_MS - 1)
+    assert desk.work(START_MS + TTL_MS + MESSAGE_LIFETIME_MS)
+    over_ms = START_MS + 2 * TTL_MS
+    desk.put(r.make(stamp(over_ms << 16, 1), b"\x01v", over_ms - OFFSET_MS), over_ms)
+    assert not desk.work(over_ms + MESSAGE_LIFETIME_MS - 1), "it came late"
+    assert desk.work(over_ms + MESSAGE_LIFETIME_MS)
+
+
+def test_a_comparison_from_an_older_ring_is_no_proof_even_if_reported_late():
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.purge.set_view(LATER, OLD_MS + 1)
+    for name in ("n2", "n3"):
+        desk.purge.compared(name, OLD_MS + OFFSET_MS, [PARTITION], [], OLD_MS + 10_000)
+    desk.compared(SETTLED_MS + 20_000, "n2", "n3")
+    assert not desk.work(SETTLED_MS + 20_000)
+    desk.compared(SETTLED_MS + 20_000 + MESSAGE_LIFETIME_MS + OFFSET_MS, "n2", "n3")
+    assert desk.work(SETTLED_MS + 20_000 + MESSAGE_LIFETIME_MS + OFFSET_MS)
+
+
+def test_nothing_is_forgotten_while_a_partition_is_about_to_get_other_owners():
+    joining = RingView.of(begin(VIEW, view_of(4).members))
+    moving, steady = (
+        next(key for key in OTHERS if joining.moves(joining.partition_of(key)) is moves)
+        for moves in (True, False)
+    )
+    desk, partitions = Desk(), range(256)
+    for key in (moving, steady):
+        desk.put(r.tombstone(ballot(START_MS << 16, 1)), START_MS, key)
+    desk.put(deleted(START_MS), START_MS, KEY)
+    desk.compared(OLD_MS, "n2", "n3", partitions=partitions)
+    desk.compared(SETTLED_MS, "n2", "n3", partitions=partitions)
+    desk.work(SETTLED_MS)
+    assert (desk.table.retired_registers.count, len(desk.table)) == (2, 0)
+    desk.purge.set_view(joining)
+    desk.put(deleted(START_MS + 1), SETTLED_MS, moving)
+    desk.put(deleted(START_MS + 1), SETTLED_MS, steady)
+    at_ms = SETTLED_MS
+    for _ in range(5):
+        at_ms += MESSAGE_LIFETIME_MS + 2 * OFFSET_MS
+        desk.compared(at_ms, "n2", "n3", "n4", partitions=partitions)
+        desk.work(at_ms)
+    assert (desk.table.get(moving), desk.table.get(steady)) == (deleted(START_MS + 1), None)
+    assert desk.table.retired_registers.of(moving) == ballot(START_MS << 16, 1)
+    assert not desk.table.retired_registers.of(steady)
+
+
+def test_own_hints_and_another_ring_keep_it():
+    hinted = {PARTITION}
+    desk = Desk(hinted=hinted)
+    desk.put(deleted(START_MS), START_MS)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.compared(SETTLED_MS, "n2", "n3")
+    assert not desk.work(SETTLED_MS)
+    hinted.clear()
+    desk.purge.set_view(LATER)
+    assert not desk.work(SETTLED_MS)
+    again_ms = SETTLED_MS + MESSAGE_LIFETIME_MS + 2 * OFFSET_MS
+    desk.compared(again_ms, "n2", "n3")
+    assert not desk.work(again_ms)
+    desk.purge.set_view(attrs.evolve(LATER, members=[moved(each) for each in LATER.members]))
+    again_ms += MESSAGE_LIFETIME_MS + OFFSET_MS
+    desk.compared(again_ms, "n2", "n3")
+    assert desk.work(again_ms), "a new address is no new ring"
+
+
+def test_a_clock_that_was_set_back_proves_nothing():
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.look(OLD_MS - 1)
+    desk.compared(SETTLED_MS, "n2", "n3")
+    assert not desk.work(SETTLED_MS)
+    desk.purge.set_view(LATER)
+    desk.purge.compared("n2", SETTLED_MS + OFFSET_MS + 1, [PARTITION], [], SETTLED_MS)
+    assert not desk.purge._proofs
+
+
+def test_a_node_that_is_no_owner_keeps_what_it_has():
+    desk = Desk(node="n9")
+    desk.put(deleted(START_MS), START_MS)
+    desk.compared(OLD_MS, "n1", "n2", "n3")
+    desk.compared(SETTLED_MS, "n1", "n2", "n3")
+    assert not desk.work(SETTLED_MS)
+
+
+def test_work_is_done_in_slices():
+    desk = Desk(view_of(1))
+    keys = [b"%d" % number for number in range(5000)]
+    desk.table.apply_many(keys, [deleted(START_MS)] * len(keys))
+    desk.look(START_MS)
+    slices, now_ms = 0, OLD_MS + MESSAGE_LIFETIME_MS
+    more = True
+    while more:
+        before = len(desk.table)
+        more = desk.purge.work(now_ms, 100)
+        slices += 1
+        assert before - len(desk.table) < 200
+    assert len(desk.table) == 0
+    assert slices > 20
+
+
+def test_forgetting_counts_within_a_slice_and_a_partition_is_gone_through_in_several():
+    desk = Desk()
+    keys = [b"%d" % number for number in range(100_000)]
+    keys = [key for key in keys if partition_of(key, VIEW.shift) == PARTITION]
+    desk.table.apply_many(keys, [deleted(START_MS)] * len(keys))
+    desk.look(START_MS)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.compared(SETTLED_MS, "n2", "n3")
+    assert desk.purge.work(SETTLED_MS, 1000)
+    assert len(keys) - len(desk.table) == 101
+    assert desk.purge.work(SETTLED_MS, 1000)
+    left = len(keys) - 202
+    assert len(desk.table) == left > 100
+    desk.put(deleted(START_MS + 1), SETTLED_MS, KEY)
+    assert not desk.purge.work(SETTLED_MS, 1000), "what came late voids the rest of it"
+    assert len(desk.table) == left + 1
+    desk.compared(SETTLED_MS + 2 * OFFSET_MS, "n2", "n3")
+    again_ms = SETTLED_MS + MESSAGE_LIFETIME_MS + 4 * OFFSET_MS
+    desk.compared(again_ms, "n2", "n3")
+    assert desk.work(again_ms)
+    assert (len(desk.table), desk.purge.idle) == (0, True)
+
+
+# --------------------------------------------------------------------------- fixed cases
+
+
+def world_with_old_and_new():
+    """Return a world in which n3 lacks two values of a key, and the older value.
+
+    The older value never expires. The one that replaced it expires after a second.
+    """
+    world = World(1)
+    old = r.make(stamp(world.wall_ms + 1000 << 16, 1), b"\x01old")
+    new = r.make(stamp(world.wall_ms + 2000 << 16, 1), b"\x01new", world.wall_ms + 3000)
+    world.wall_ms += 2000
+    for record in (old, new):
+        for name in ("n1", "n2"):
+            world.deliver(name, KEYS[0], record, Origin.CLIENT, OUTSIDER)
+        world.work()
+        world.check()
+    return world, old
+
+
+@pytest.mark.parametrize("again", [False, True], ids=["not looked", "not repaired"])
+def test_a_late_message_between_comparing_and_forgetting_brings_nothing_back(again):
+    world, old = world_with_old_and_new()
+    world.wall_ms += 3_000
+    world.compare_all()
+    assert world.owners["n3"].table.get(KEYS[0]) is None, "nothing to bring there"
+    world.wall_ms += 20_000
+    world.deliver("n3", KEYS[0], old, Origin.CLIENT, OUTSIDER)
+    world.rng.random = lambda: 0.99  # repairs are lost from now on
+    if again:
+        world.wall_ms += 10_000
+        world.compare_all()
+        world.in_flight.clear()
+    for _ in range(3):
+        world.wall_ms += 70_000
+        world.work()
+        world.check()
+        world.compare_all()
+        world.in_flight.clear()
+    assert world.owners["n1"].table.get(KEYS[0]) is not None, "n3 holds what is older"
+
+
+def test_a_hint_from_before_what_is_over_and_forgotten_elsewhere_brings_nothing_back():
+    world, old = world_with_old_and_new()
+    world.wall_ms += 3_000
+    for _ in range(3):
+        world.compare_all()
+        world.wall_ms += 70_000
+        world.work()
+    assert [owner.table.get(KEYS[0]) for owner in world.owners.values()] == [None] * 3
+    world.deliver("n3", KEYS[0], old, Origin.HINT, OUTSIDER)
+    world.check()
+    assert world.owners["n3"].table.get(KEYS[0]) is None
+
+
+# --------------------------------------------------------------------------- the model
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_no_deleted_key_comes_back_and_marks_of_deletes_end(seed):
+    world = World(seed)
+    world.run(300)
+    world.settle()
+    tables = [owner.table for owner in world.owners.values()]
+    for table in tables:
+        statistics = table.statistics()
+        assert (statistics.tombstones, statistics.gone, statistics.expiring) == (0, 0, 0)
+    assert len({tuple(sorted(owner.versions().items())) for owner in world.owners.values()}) == 1
+
+
+@pytest.mark.parametrize(
+    ("rules", "first"),
+    [
+        (Rules(settle_ms=0), 120),
+        (Rules(skips_strangers=False), 20),
+        (Rules(excepts=False, reads=0), 75),
+    ],
+    ids=["no wait", "hints of strangers", "no exceptions"],
+)
+def test_the_model_finds_what_is_left_out(rules, first):
+    """The search starts at a seed that is close to a failing one."""
+    for seed in range(first, first + 400):
+        world = World(seed, rules)
+        try:
+            world.run(300)
+        except ReturnedError:
+            return
+    pytest.fail("nothing came back")
+
+
+@pytest.mark.slow
+def test_a_slice_ends_soon_even_where_all_of_a_large_partition_goes():
+    desk = Desk()
+    keys = [b"key %d" % number for number in range(700_000)]
+    keys = [key for key in keys if partition_of(key, VIEW.shift) == PARTITION]
+    desk.table.apply_many(keys, [deleted(START_MS)] * len(keys))
+    desk.look(START_MS)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.compared(SETTLED_MS, "n2", "n3")
+    sizes = [len(desk.table)]
+    more = True
+    while more:
+        more = desk.purge.work(SETTLED_MS, 5_000)
+        sizes.append(len(desk.table))
+    assert len(keys) > 2 * PURGED_MAX
+    assert {before - after for before, after in itertools.pairwise(sizes[:-1])} == {PURGED_MAX}
+    assert sizes[-1] == 0
+    assert desk.purge.idle
+
+
+def test_purged_tombstones_count_extra_against_the_budget_of_a_slice():
+    desk = Desk()
+    keys = [b"key %d" % number for number in range(25_600)]
+    desk.table.apply_many(keys, [deleted(START_MS)] * len(keys))
+    desk.look(START_MS)
+    desk.compared(OLD_MS, "n2", "n3", partitions=range(256))
+    desk.compared(SETTLED_MS, "n2", "n3", partitions=range(256))
+    desk.purge.work(SETTLED_MS, 5_000)
+    largest = max(len(desk.table.partition(each)) for each in range(256))
+    gone = len(keys) - len(desk.table)
+    assert 5_000 / (PURGE_COST + 1) <= gone <= 5_000 / PURGE_COST + largest
+    desk.work(SETTLED_MS, 5_000)
+    assert len(desk.table) == 0
+
+
+@pytest.mark.parametrize("ballot_behind_ms", [0, 9_000])
+def test_a_new_seal_voids_no_comparison_and_waits_for_its_own(ballot_behind_ms):
+    desk = Desk()
+    desk.put(deleted(START_MS), START_MS, OTHER)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.put(seal(ballot(OLD_MS + 5 - ballot_behind_ms << 16, 1), START_MS), OLD_MS + 5)
+    desk.compared(SETTLED_MS, "n2", "n3")
+    assert not desk.work(SETTLED_MS)
+    assert desk.table.get(OTHER) is None
+    again_ms = SETTLED_MS + MESSAGE_LIFETIME_MS + OFFSET_MS
+    desk.compared(again_ms, "n2", "n3")
+    assert desk.work(again_ms)

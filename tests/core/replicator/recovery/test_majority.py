@@ -1,0 +1,64 @@
+"""Whether a copy may vote that was pulled from a majority of its owners."""
+
+from cluster.core.messages.copies import NO_COPY, CopyState, DiskReport
+from cluster.core.replicator.recovery.majority import (
+    MayVote,
+    MustWait,
+    PresentOwner,
+    decide,
+    doubt_since_ms,
+)
+
+WHOLE = CopyState(10, is_whole=True)
+SUPERSEDES_C = CopyState(12, is_whole=True, supersedes=(("c", 11),))
+
+
+def owner(copy=WHOLE, *, votes=False, doubt_ms=0, boot=10, fence=0):
+    """An owner that cannot reach `c`, of which it knows this boot and has saved this fence."""
+    return PresentOwner(votes, copy, DiskReport(doubt_ms, absent=[("c", boot, fence)]))
+
+
+def without_c(a, b):
+    return decide({"a": a, "b": b}, ["c"])
+
+
+def test_a_majority_votes_without_a_fence_after_a_clean_shutdown():
+    assert without_c(owner(), owner()) == MayVote()
+
+
+def test_an_empty_copy_does_not_count():
+    assert without_c(owner(), owner(NO_COPY)) == MustWait()
+
+
+def test_an_owner_is_not_absent_while_another_one_reaches_it():
+    assert without_c(owner(), PresentOwner(False, WHOLE, DiskReport())) == MustWait()
+
+
+def test_one_crash_beside_a_partition_waits():
+    assert without_c(owner(doubt_ms=5), owner(votes=True)) == MustWait()
+
+
+def test_each_owner_has_to_save_a_fence_above_the_latest_known_boot():
+    a = owner(doubt_ms=5, fence=15)
+    assert without_c(a, owner()) == MustWait((("c", 10),))
+    assert without_c(a, owner(boot=20, fence=21)) == MustWait((("c", 20),))
+    assert without_c(a, owner(fence=11)) == MayVote(is_lossy=True, supersedes=(("c", 11),))
+
+
+def test_a_superseded_owner_counts_as_absent_only_if_it_was_seen_since():
+    a = owner(SUPERSEDES_C, votes=True)
+    assert without_c(a, owner(doubt_ms=5)) == MayVote()
+    assert without_c(a, owner(doubt_ms=5, boot=12)) == MustWait()
+
+
+def test_a_discarded_copy_counts_beside_the_copy_that_supersedes_it():
+    disk = DiskReport(absent=[("b", 12, 0)])
+    c = PresentOwner(False, CopyState(10), disk)
+    assert decide({"a": PresentOwner(False, SUPERSEDES_C, disk), "c": c}, ["b"]) == MayVote()
+    assert decide({"a": PresentOwner(False, WHOLE, disk), "c": c}, ["b"]) == MustWait()
+
+
+def test_the_doubt_begins_when_a_majority_may_lack_writes():
+    assert doubt_since_ms([owner(doubt_ms=5), owner(doubt_ms=7)], 3) == 5
+    assert doubt_since_ms([owner(doubt_ms=5), owner(doubt_ms=7), owner(doubt_ms=9)], 3) == 7
+    assert doubt_since_ms([owner(doubt_ms=5), owner(NO_COPY)], 3) == 0

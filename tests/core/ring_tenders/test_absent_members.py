@@ -1,0 +1,36 @@
+"""Members that are unreachable for long enough are removed, by one of the reachable ones."""
+
+from cluster.core.ring_tenders.absent_members import AbsentMembers
+
+HOUR_S = 3600.0
+
+
+def seen(there, members="abcd"):
+    return {each: each in there for each in members}
+
+
+def test_a_member_that_is_absent_for_long_enough_is_given_up():
+    absences = AbsentMembers("a", HOUR_S)
+    assert absences.given_up(0.0, seen("abc")) == []
+    assert absences.given_up(HOUR_S - 1, seen("ab")) == []
+    assert absences.given_up(HOUR_S, seen("ab")) == ["d"]
+    assert absences.given_up(2 * HOUR_S, seen("ab")) == ["c", "d"]
+
+
+def test_a_member_that_returns_resets_its_time_of_absence():
+    absences = AbsentMembers("a", HOUR_S)
+    for at, there in ((0.0, "abc"), (HOUR_S / 2, "abcd"), (HOUR_S, "abc"), (1.4 * HOUR_S, "abc")):
+        assert absences.given_up(at, seen(there)) == []
+    assert absences.given_up(2 * HOUR_S, seen("abc")) == ["d"]
+
+
+def test_only_the_first_that_is_there_speaks():
+    for own, there, told in (
+        ("b", "bc", ["a", "d"]),
+        ("c", "bc", []),
+        ("x", "bc", []),
+        ("b", "", []),
+    ):
+        absences = AbsentMembers(own, HOUR_S)
+        absences.given_up(0.0, seen(there))
+        assert absences.given_up(HOUR_S, seen(there)) == told
