@@ -19,6 +19,7 @@ from starlette.applications import Starlette
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
+from trio.testing import wait_all_tasks_blocked
 
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access import buffer_limit
@@ -456,10 +457,13 @@ async def test_a_client_that_always_asks_more_is_told_to_begin_nothing_more(monk
         await client.begin("GET", "/wait")
         await served.wait_busy(1)
         served.server.stop()
+        await wait_all_tasks_blocked()  # else the next request may be read before the stop
         last = await client.begin("GET", "/refuse")
         heard = b""
         while LAST_CALL not in heard:
-            heard += await client.stream.receive_some()
+            more = await client.stream.receive_some()
+            assert more, "the connection has ended without a last call"
+            heard += more
         served.pages.go_on.set()
         heard += await hear_all(client.stream)
         frames = list(frames_in(heard))
