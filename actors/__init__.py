@@ -75,7 +75,7 @@ from actors._messaging.dead_letters import DeadLetter, DeadLetters, DeadReason
 from actors._messaging.hooks import CrashReport, SlowHandler
 from actors._messaging.mailbox import MailboxSpec, Overflow
 from actors._messaging.ref import ASK_TIMEOUT_S, Ref
-from actors._messaging.reply import Reply, Request
+from actors._messaging.reply import Askable, Reply, Request
 from actors._runtime.alarm import Alarm, new_alarm
 from actors._runtime.behaviour import Behaviour, ChildSpec, RestartLimits, Spec, SupervisorSpec
 from actors._runtime.context import Context
@@ -97,6 +97,7 @@ __all__ = [
     "AskFailed",
     "AskRefused",
     "AskTimeout",
+    "Askable",
     "Backoff",
     "Behaviour",
     "ChildSpec",

@@ -20,7 +20,7 @@ from actors._messaging.current_actor import ACTIVE, Waiter, waits_for
 from actors._messaging.dead_letters import DeadLetter, DeadLetters, DeadReason
 from actors._messaging.envelope import Envelope, FromIncarnation
 from actors._messaging.mailbox import Mailbox, MailboxSpec, Overflow
-from actors._messaging.reply import Reply, Request
+from actors._messaging.reply import Askable, Reply
 from actors._trace import TraceLog
 
 M_contra = TypeVar("M_contra", contravariant=True)
@@ -77,7 +77,7 @@ class Ref(Generic[M_contra]):
 
     async def ask(
         self,
-        request: Request[R],
+        request: Askable[M_contra, R],
         *,
         timeout_s: float = ASK_TIMEOUT_S,
         cause: int = 0,

@@ -6,13 +6,15 @@ value, for a twentieth of the price of a channel.
 """
 
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Protocol, Self, TypeVar
 
 import trio
 
 from actors._errors import ActorStopped, AskError, AskFailed, AskTimeout
 
 R = TypeVar("R")
+M_co = TypeVar("M_co", covariant=True)
+R_co = TypeVar("R_co", covariant=True)
 
 
 class Request(Generic[R]):
@@ -22,6 +24,19 @@ class Request(Generic[R]):
     """
 
     __slots__ = ()
+
+    if TYPE_CHECKING:
+
+        def _with_answer(self) -> tuple[Self, R]: ...
+
+
+class Askable(Protocol[M_co, R_co]):
+    """For annotations: a `Request` that is a message of type `M` and has an answer of type `R`.
+
+    By it, type checkers refuse a request that the asked actor does not take.
+    """
+
+    def _with_answer(self) -> tuple[M_co, R_co]: ...
 
 
 class Reply(Generic[R]):

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from actors._errors import NotAnAsk
 from actors._messaging.current_actor import ACTIVE, Active, origin
 from actors._messaging.ref import ASK_TIMEOUT_S, Ref
-from actors._messaging.reply import Reply, Request
+from actors._messaging.reply import Askable, Reply
 
 if TYPE_CHECKING:
     from actors._runtime.behaviour import ChildSpec
@@ -22,12 +22,12 @@ if TYPE_CHECKING:
     from actors._runtime.outcome import Outcome
     from actors._runtime.system import ActorSystem
 
-M = TypeVar("M")
+M_contra = TypeVar("M_contra", contravariant=True)
 R = TypeVar("R")
 T = TypeVar("T")
 
 
-class Context(Generic[M]):
+class Context(Generic[M_contra]):
     """The interface of one incarnation of an actor to its runtime.
 
     Attributes:
@@ -48,7 +48,7 @@ class Context(Generic[M]):
         self._trace = cell.trace
         self.now: Callable[[], float] = cell.trace.clock
         self.path = cell.path
-        self.ref: Ref[M] = cell.ref
+        self.ref: Ref[M_contra] = cell.ref
         self.incarnation = cell.incarnation
 
     @property
@@ -82,7 +82,7 @@ class Context(Generic[M]):
         return ref.tell(message, cause=envelope[1], chain=envelope[3] if chain is None else chain)
 
     async def ask(
-        self, ref: Ref[Any], request: Request[R], *, timeout_s: float = ASK_TIMEOUT_S
+        self, ref: Ref[T], request: Askable[T, R], *, timeout_s: float = ASK_TIMEOUT_S
     ) -> R:
         """Ask like `Ref.ask`, with cause and chain, and end no later than the ask being handled."""
         envelope = ACTIVE.get().in_hand
@@ -127,7 +127,7 @@ class Context(Generic[M]):
 
     # Timers, helpers, watches.
 
-    def set_timer(self, key: Hashable, delay_s: float, message: M) -> None:
+    def set_timer(self, key: Hashable, delay_s: float, message: M_contra) -> None:
         """Send this actor a message after a delay, on the control lane.
 
         Setting a key again replaces its timer, even one whose message is already on its way.
@@ -145,7 +145,7 @@ class Context(Generic[M]):
         self,
         fn: Callable[..., Awaitable[T]],
         *args: object,
-        then: "Callable[[Outcome[T]], M] | None" = None,
+        then: "Callable[[Outcome[T]], M_contra] | None" = None,
         name: str | None = None,
     ) -> None:
         """Run `fn(*args)` beside the actor.
@@ -157,7 +157,7 @@ class Context(Generic[M]):
         label = name or str(getattr(fn, "__name__", "helper"))
         self._incarnation.start_task(partial(fn, *args), then, label)
 
-    def watch(self, ref: Ref[Any], message: M) -> None:
+    def watch(self, ref: Ref[Any], message: M_contra) -> None:
         """Get a message once another actor has ended; at once if it has already.
 
         A restart does not count as its end.

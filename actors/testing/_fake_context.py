@@ -11,7 +11,7 @@ import attrs
 from actors._errors import AskError, AskFailed
 from actors._messaging.current_actor import ACTIVE, Active
 from actors._messaging.ref import ASK_TIMEOUT_S, Ref
-from actors._messaging.reply import Reply, Request
+from actors._messaging.reply import Askable, Reply
 from actors._runtime.behaviour import ChildSpec
 from actors._runtime.context import Context
 from actors._runtime.outcome import Outcome
@@ -91,7 +91,7 @@ class FakeRef(Ref[Any]):
 
     async def ask(
         self,
-        request: Request[R],
+        request: Askable[Any, R],
         *,
         timeout_s: float = ASK_TIMEOUT_S,  # noqa: ARG002  # time stands still
         cause: int = 0,  # noqa: ARG002

@@ -11,8 +11,8 @@ from cluster.core.storage import record as records
 from cluster.errors import InternalError
 from cluster.redis.core.ordered.names import page_prefix
 from cluster.redis.core.ordered.tree import EMPTY, PageCache
+from cluster.redis.messages import ReadHead, ReadPages
 from cluster.redis.ordered.actor import OrderedActor
-from cluster.redis.ordered.messages import ReadHead, ReadPages
 from cluster.services.replicator.replicator import Replicator
 
 PAGES_AT_ONCE: Final = 32

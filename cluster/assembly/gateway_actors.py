@@ -137,7 +137,7 @@ def _ring_tender(wiring: Wiring) -> RingAutomation:
 
 
 def _members(wiring: Wiring) -> Callable[[], Awaitable[Members]]:
-    return partial(ask, wiring.node, "peers", GetMembers(), wiring.config.request_timeout_s)
+    return lambda: ask(wiring.node.refs.peers, GetMembers(), wiring.config.request_timeout_s)
 
 
 def _own_client(kind: type[C], wiring: Wiring, gateway: GatewayParts) -> C:
@@ -160,7 +160,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
         app,
         client,
         *gateway.http_listeners,
-        peers=wiring.node.actor("peers"),
+        peers=wiring.node.refs.peers,
         registry=wiring.registry,
         connections_max=gateway.budget.http,
         certificates=gateway.certificates,
@@ -172,11 +172,11 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
     client = _own_client(OwnDriver, wiring, gateway)
     rng, began = environment.random("resp"), environment.now()
     local = LocalRequests(
-        wiring.node.actor("replicator"),
+        wiring.node.refs.replicator,
         environment.now,
         int.from_bytes(environment.entropy(SESSION_ID_BITS // 8)),  # `rng` repeats at a restart
         config.request_timeout_s,
-        wiring.node.actor("front_door"),
+        wiring.node.refs.front_door,
         node_id=config.node_id,
         own=LocalReads(wiring.copy_reader, wiring.registry, environment.wall_ms),
         registry=wiring.registry,
@@ -205,7 +205,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
         keyspace=Keyspace(
             store,
             config.node_id,
-            partial(ask, wiring.node, "replicator", timeout_s=config.request_timeout_s),
+            lambda request: ask(wiring.node.refs.replicator, request, config.request_timeout_s),
             config.virtual_nodes,
             rng,
         ),

@@ -10,16 +10,16 @@ import random
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 import trio
 
 from actors import (
     ActorSystem,
+    Askable,
     AskError,
     CrashReport,
-    NoSuchActor,
-    Request,
+    Ref,
     RestartLimit,
     SlowHandler,
     StartFailed,
@@ -53,6 +53,7 @@ from cluster.net.tls.certificates import Certificates, TrustInItself
 from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget
 from cluster.process.trace_recording import last_lines, recording
 from cluster.redis.port.port import RespPort
+from cluster.services.inboxes import ToHintQueue
 from cluster.services.journal.loading import LoadedJournal
 from cluster.services.loop_lag import LoopLag
 from cluster.services.messages.failure_detector import Leave
@@ -62,6 +63,8 @@ from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.replicator import WaitIdle
 from cluster.services.messages.ring_keeper import WaitRingHeard
 from cluster.services.running_time import move_on_after_running
+
+M = TypeVar("M")
 
 DRAIN_TIMEOUT_S: Final = 3.0
 PART_TIMEOUT_S: Final = 4.0
@@ -268,41 +271,43 @@ class Node:
             return
         self._told_to_stop = True
         self.events.end()
-        drained = await self._asked("front_door", Drain(), DRAIN_TIMEOUT_S)
-        if self._resp_ports:
-            await self._asked("resp", Drain(), DRAIN_TIMEOUT_S)
-        await self._asked("ordered", Drain(), DRAIN_TIMEOUT_S)
-        idle = await self._asked("replicator", WaitIdle(), DRAIN_TIMEOUT_S)
-        await self._asked("front_door", DisconnectClients(idle=drained and idle), PART_TIMEOUT_S)
-        if "hint_queue" not in self._wiring.absent:
-            await self._hand_over_hints()
-        await self._asked("ring_keeper", WaitRingHeard(), RING_TIMEOUT_S)
-        if "failure_detector" not in self._wiring.absent:
-            await self._asked("failure_detector", Leave(), LEAVE_TIMEOUT_S)
+        refs = self._wiring.node.refs
+        drained = await self._asked(refs.front_door, Drain(), DRAIN_TIMEOUT_S)
+        if refs.resp is not None:
+            await self._asked(refs.resp, Drain(), DRAIN_TIMEOUT_S)
+        await self._asked(refs.ordered, Drain(), DRAIN_TIMEOUT_S)
+        idle = await self._asked(refs.replicator, WaitIdle(), DRAIN_TIMEOUT_S)
+        await self._asked(refs.front_door, DisconnectClients(idle=drained and idle), PART_TIMEOUT_S)
+        if refs.hint_queue is not None:
+            await self._hand_over_hints(refs.hint_queue)
+        await self._asked(refs.ring_keeper, WaitRingHeard(), RING_TIMEOUT_S)
+        if refs.failure_detector is not None:
+            await self._asked(refs.failure_detector, Leave(), LEAVE_TIMEOUT_S)
         self.system.stop()
 
-    async def _hand_over_hints(self) -> None:
+    async def _hand_over_hints(self, hint_queue: Ref[ToHintQueue]) -> None:
         """Wait until the reachable peers have their hints; the others cannot get any now."""
         with trio.move_on_after(HINTS_TIMEOUT_S):
             try:
-                hints = await self._wiring.actor("hint_queue").ask(GetHints())
-                members = await self._wiring.actor("peers").ask(GetMembers()) if hints.total else ()
-            except (AskError, NoSuchActor) as error:
+                hints = await hint_queue.ask(GetHints())
+                members = (
+                    await self._wiring.node.refs.peers.ask(GetMembers()) if hints.total else ()
+                )
+            except AskError as error:
                 self._log.warning("stopping with hints: {}", error)
                 return
             for each in members:
                 if each.state == STATE_ALIVE and each.id in hints.targets:
-                    await self._asked("hint_queue", WaitDrained(each.id), HINTS_TIMEOUT_S)
+                    await self._asked(hint_queue, WaitDrained(each.id), HINTS_TIMEOUT_S)
 
-    async def _asked(self, actor: str, request: Request[None], timeout_s: float) -> bool:
+    async def _asked(self, asked: Ref[M], request: Askable[M, None], timeout_s: float) -> bool:
         """Ask an actor for one step of the shutdown. Returns whether it was completed."""
         try:
-            asked = self._wiring.actor(actor)
             why = f"no answer from {asked.path} within {timeout_s:g} s"
             async with move_on_after_running(timeout_s):
                 await asked.ask(request, timeout_s=math.inf)
                 return True
-        except (AskError, NoSuchActor) as error:  # the node may be ending by itself
+        except AskError as error:  # the node may be ending by itself
             why = str(error)
         self._log.warning("stopping anyway: {}", why)
         return False
@@ -385,7 +390,7 @@ class Node:
             self._on_outdated(fence_above(known), why)
 
     def _on_crash(self, report: CrashReport) -> None:
-        at_the_door = report.path == self._wiring.actor("front_door").path
+        at_the_door = report.path == self._wiring.node.refs.front_door.path
         if at_the_door and isinstance(report.error, OSError) and not self.bound.is_set():
             return  # a port that is taken is no crash; `NodeFailed` reports it in one line
         lines = last_lines(report, self.system.trace)

@@ -73,10 +73,10 @@ def ordered_spec(
         client = OwnDriver(bind, timeout_s, node.token, environment=client_environment)
         keyspace = StoredKeys(
             ClientStore(
-                client.driver, timeout_s, lambda: ask(node, "peers", GetMembers(), timeout_s)
+                client.driver, timeout_s, lambda: ask(node.refs.peers, GetMembers(), timeout_s)
             ),
             config.node_id,
-            lambda request: ask(node, "replicator", request, timeout_s),
+            lambda request: ask(node.refs.replicator, request, timeout_s),
             config.virtual_nodes,
         )
         found: list[bytes] | ClusterError

@@ -2,11 +2,11 @@
 
 from collections.abc import Callable, Mapping
 from functools import cached_property
-from typing import Any, Final
+from typing import Final
 
 from loguru import logger
 
-from actors import ActorSystem, Ref
+from actors import ActorSystem
 from cluster.assembly.client_budget import ClientBudget
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
@@ -24,6 +24,7 @@ from cluster.gateway.access.identity_file import Identities
 from cluster.net.addresses import format_address, parse_address
 from cluster.parsing.values import host_of, is_wildcard
 from cluster.redis.core.ordered.budget import BudgetAccess
+from cluster.services.inboxes import NodeRefs
 from cluster.services.node_clock import NodeClock
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.copy_reader import CopyReader
@@ -82,7 +83,6 @@ class Wiring:
         self.access_control: Final = AccessControl(
             config.node_id, identities, self.environment, self.registry, threads=threads, kept=kept
         )
-        self._actors: Final[dict[str, Ref[Any]]] = {}
 
     @cached_property
     def node(self) -> NodeContext:
@@ -92,8 +92,7 @@ class Wiring:
             boot=self.boot,
             environment=self.environment,
             registry=self.registry,
-            actor=self.actor,
-            absent=self.absent,
+            refs=NodeRefs.found_by(self.system.ref, self.absent),
             new_id=self.system.trace.new_id,
             trace=self.system.trace,
             log=self.say,
@@ -106,17 +105,6 @@ class Wiring:
         """Return the way of the ordered databases to the budget for clients."""
         kept = self.access_control.kept
         return BudgetAccess(kept.budget, kept.note_ordered, self._budget.reserve_bytes)
-
-    def actor(self, name: str) -> Ref[Any]:
-        """Return an actor by name, even one that has ended, if it was looked up before.
-
-        While a node stops, its actors end one after the other, and the remaining ones still send
-        messages to the others.
-        """
-        ref = self._actors.get(name)
-        if ref is None:
-            ref = self._actors[name] = self.system.ref(name)
-        return ref
 
     @property
     def absent(self) -> frozenset[str]:

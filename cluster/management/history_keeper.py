@@ -3,7 +3,7 @@
 So a console that is opened during an incident shows how it began. See `core.telemetry.history`.
 """
 
-from typing import Any, Final
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
@@ -25,26 +25,33 @@ class _Take:
 _TAKE: Final = _Take()
 
 
-class HistoryKeeper(Behaviour[Any]):
+HistoryMessage: TypeAlias = GetHistory | _Take
+_Context: TypeAlias = Context[HistoryMessage]
+
+
+class HistoryKeeper(Behaviour[HistoryMessage]):
     """The actor that keeps samples of the metrics of this node; see the module."""
 
     def __init__(self, node: NodeContext) -> None:
         self._wall_ms: Final = node.environment.wall_ms
         self._history: Final = SampleHistory(node.registry, node.environment.now())
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Begin to take samples."""
         self._wait(ctx)
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: HistoryMessage) -> None:
         """Take a sample, or answer with the samples."""
-        if isinstance(message, GetHistory):
-            ctx.reply(self._history.after(message.after))
-        else:
-            self._history.take((self._wall_ms() + EARLY_MS) // STEP_MS, ctx.now())
-            self._wait(ctx)
+        match message:
+            case GetHistory():
+                ctx.reply(self._history.after(message.after))
+            case _Take():
+                self._history.take((self._wall_ms() + EARLY_MS) // STEP_MS, ctx.now())
+                self._wait(ctx)
+            case _:
+                assert_never(message)
 
-    def _wait(self, ctx: Context[Any]) -> None:
+    def _wait(self, ctx: _Context) -> None:
         """Set the timer to the next step of the wall clock, unless that is the present one."""
         wait_ms = STEP_MS - self._wall_ms() % STEP_MS
         if wait_ms < EARLY_MS:

@@ -2,18 +2,18 @@
 
 from typing import Final, TypeVar
 
-from actors import AskError, AskFailed, AskRefused, AskTimeout, Request
+from actors import Askable, AskError, AskFailed, AskRefused, AskTimeout, Ref
 from cluster.core.values import CoreError
 from cluster.errors import ClusterError, InternalError, InvalidValue, Overloaded, Timeout
-from cluster.services.node_context import NodeContext
 
+M = TypeVar("M")
 R = TypeVar("R")
 
 RETRY_AFTER_S: Final = 1.0
 
 
-async def ask(node: NodeContext, name: str, request: Request[R], timeout_s: float) -> R:
-    """Send a request to an actor of a node, found by its name.
+async def ask(actor: Ref[M], request: Askable[M, R], timeout_s: float) -> R:
+    """Send a request to an actor of this node.
 
     Raises:
         Timeout: the actor did not answer in time.
@@ -23,7 +23,7 @@ async def ask(node: NodeContext, name: str, request: Request[R], timeout_s: floa
         ClusterError: it raised this error itself.
     """
     try:
-        answer: R = await node.actor(name).ask(request, timeout_s=timeout_s)
+        answer = await actor.ask(request, timeout_s=timeout_s)
     except AskTimeout as error:
         raise Timeout(str(error)) from error
     except AskRefused as error:

@@ -28,7 +28,7 @@ def note_call(node: NodeContext, actor: str, call: Call, now: float, client: str
             key_count=call.key_count,
             client=client,
         )
-        node.actor("replicator").tell(slow)
+        node.refs.replicator.tell(slow)
 
 
 def record_call(trace: TraceLog, actor: str, call: Call, now: float) -> None:

@@ -47,7 +47,7 @@ class DecisionSums:
         self._sums: Final[dict[tuple[str, str], _Sum]] = {}
         """By phrase and peer. The timer runs while this is not empty."""
 
-    def add(self, ctx: Context[Any], what: str, peer: str, amount: int) -> None:
+    def add(self, ctx: Context[SumsDue], what: str, peer: str, amount: int) -> None:
         """Record or count a decision, unless its amount is 0. An empty `peer` stands for none."""
         if not amount:
             return
@@ -60,7 +60,7 @@ class DecisionSums:
         self._sums[what, peer] = _Sum()
         record_decision(self._trace, ctx, what, [peer], amount)
 
-    def on_due(self, ctx: Context[Any], _: SumsDue) -> None:
+    def on_due(self, ctx: Context[SumsDue]) -> None:
         """Record the sums, and forget the decisions that were not repeated."""
         for key in [key for key, repeats in self._sums.items() if not repeats.amount]:
             del self._sums[key]

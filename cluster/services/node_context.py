@@ -1,14 +1,14 @@
 """What every actor of a node is given: ids, environment, metrics, log, and refs to other actors."""
 
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Protocol
 
 import attrs
 
-from actors import Ref
 from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import BootId, NodeId
+from cluster.services.inboxes import NodeRefs
 from cluster.services.node_clock import NodeClock
 from cluster.services.spans import Spans
 
@@ -28,8 +28,7 @@ class NodeContext:
         boot: id of its current boot.
         environment: clocks, randomness and network.
         registry: the node's metrics.
-        actor: finds another actor by its name, even before that actor has started.
-        absent: names of actors that other nodes have and this one does not.
+        refs: the other actors.
         new_id: makes numbers that are unique in this node.
         trace: the node's trace.
         log: writes a log line; takes its level (`info`, `warning`, `error`) and text, and as `peer`
@@ -44,15 +43,10 @@ class NodeContext:
     boot: BootId
     environment: NodeClock
     registry: Registry
-    actor: Callable[[str], Ref[Any]]
-    absent: frozenset[str]
+    refs: NodeRefs
     new_id: Callable[[], int]
     trace: TraceLog
     log: SayLine
     happened: Callable[[str, str, str], None]
     spans: Spans | None = None
     token: Callable[[], str | None] = lambda: None
-
-    def present(self, *names: str) -> list[Ref[Any]]:
-        """Return the refs of those of these actors that this node has."""
-        return [self.actor(name) for name in names if name not in self.absent]

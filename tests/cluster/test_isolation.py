@@ -36,7 +36,7 @@ ALLOWED = {
     "`READONLY` reads need no message": ("replicator resp", "CopyReader"),
     "the node above the actors knows their names and its address, and ends them": (
         "*",
-        "Wiring.actor Wiring.local Node._bind_address Node._client_environment Node._on_bound",
+        "Wiring.local Node._bind_address Node._client_environment Node._on_bound",
         "Node._on_outdated Node._on_fenced Node._inherit",
     ),
     "a message for several peers is encoded once": ("peers link-* front_door session-*", "Codec"),
@@ -117,7 +117,7 @@ async def test_a_planted_callback_and_a_kept_list_are_found_in_a_message(monkeyp
         mail = Mail(monkeypatch, "n1", is_allowed)
         kept = []
         node.system.cell("ordered").current._behaviour.planted = kept
-        send = getattr(node._wiring.actor("resp"), way)
+        send = getattr(node._wiring.node.refs.resp, way)
         send(Slotted((kept, lambda: None)))
         assert mail.callbacks == {"Slotted.held[]"}
         kept.append("later")

@@ -2,17 +2,42 @@
 
 import itertools
 
+import attrs
+
+from actors.testing import Harness
 from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.access.access_control import AccessControl
 from cluster.gateway.access.identity_file import Identities
+from cluster.services.inboxes import NodeRefs
 from cluster.services.node_clock import NodeClock
 from cluster.services.node_context import NodeContext
 
 OPTIONAL = (
-    *("rebalancer", "failure_detector", "anti_entropy", "hint_queue"),
+    *("failure_detector", "anti_entropy", "hint_queue"),
     *("history", "resp", "http", "journal"),
 )
+
+
+class SettlingHarness(Harness):
+    """Lets each message be a batch of its own, as for an idle actor."""
+
+    def _handle(self, message, chain, reply):
+        super()._handle(message, chain, reply)
+        self.settle()
+
+
+class LateRefs:
+    """Stands for `NodeRefs`, and finds an actor when it is needed: tests make them later."""
+
+    def __init__(self, find, absent):
+        self._find = find
+        self._absent = absent
+
+    def __getattr__(self, name):
+        if name not in attrs.fields_dict(NodeRefs):
+            raise AttributeError(name)
+        return None if name in self._absent else self._find(name)
 
 
 def open_gatekeeper(context):
@@ -50,8 +75,7 @@ def context_of(actor, environment, *, log=None, events=None, boot=1, absent=OPTI
         boot=boot,
         environment=NodeClock(environment, "n1", 500, registry, say),
         registry=registry,
-        actor=actor,
-        absent=frozenset(absent),
+        refs=LateRefs(actor, absent),
         new_id=itertools.count(1).__next__,
         trace=TraceLog("n1", prefix=1, clock=environment.now),
         log=say,

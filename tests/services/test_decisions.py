@@ -16,7 +16,7 @@ class Deciding(Behaviour):
 
     def receive(self, ctx, message):
         if isinstance(message, SumsDue):
-            self.sums.on_due(ctx, message)
+            self.sums.on_due(ctx)
         else:
             self.sums.add(ctx, "keeps hints for", *message)
 

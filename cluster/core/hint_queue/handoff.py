@@ -202,11 +202,6 @@ class HintedHandoff:
         self._paces.pop(node, None)
         self._keepers.discard(node)
 
-    def peers_reset(self) -> None:
-        """Treat all peers as unreachable until `peer_up` is called for them."""
-        self._paces.clear()
-        self._keepers.clear()
-
     def on_missed(
         self,
         node: NodeId,

@@ -10,7 +10,7 @@ reader reads the connection, and tells the session when it has ended.
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
 import trio
@@ -49,7 +49,7 @@ from cluster.gateway.access.buffer_limit import Held, KeptBytes
 from cluster.net.close_codes import CLOSE_REFUSED
 from cluster.net.interface import Connection, Keep
 from cluster.services.messages.followers import OVER, SendInvalidations
-from cluster.services.messages.front_door import CloseSlowClient, Replies
+from cluster.services.messages.front_door import CloseSlowClient, Replies, ToSession
 from cluster.services.peers.outbox import Outbox
 from cluster.services.peers.traffic import Traffic
 from cluster.wire.client_messages import FrameHeader, RingState
@@ -198,7 +198,14 @@ class UnreadReplies:
         self.close()
 
 
-class ClientWriter(Behaviour[Any]):
+ToClientWriter: TypeAlias = (
+    ToSession | ControlRequest | SendInvalidations | SendRing | WriteAndClose | HangUp
+)
+ClientWriterMessage: TypeAlias = ToClientWriter | _Answered
+_Context: TypeAlias = Context[ClientWriterMessage]
+
+
+class ClientWriter(Behaviour[ClientWriterMessage]):
     """The actor that writes to the connection of one client; see the module."""
 
     never_waits = True
@@ -251,43 +258,40 @@ class ClientWriter(Behaviour[Any]):
         """Ids of the control requests that are being handled."""
         self._is_cut_off = False
 
-    def receive(self, ctx: Context[Any], message: Any) -> Awaitable[None] | None:
+    def receive(self, ctx: _Context, message: ClientWriterMessage) -> Awaitable[None] | None:  # noqa: C901, PLR0912
         """Encode messages for the client."""
-        if isinstance(message, Replies):
-            if self._flight is not None:
-                self._flight.answered(len(message.replies))
-            if message.size_bytes > LARGE_BYTES or self._large:
-                self._take_large(message, ctx.now())
-            else:
-                self._outbox.put(message.header, message.replies, ctx.now())
-        elif isinstance(message, ControlRequest):
-            self._ask(ctx, message)
-        elif isinstance(message, SendInvalidations):
-            told = message if self._may_follow() else OVER
-            if self._large:  # it must not overtake a reply with an older value
-                self._large.append((_NO_HEADER, told.message))
-            else:
-                self._outbox.put(_NO_HEADER, [told.message], ctx.now())
-        elif isinstance(message, SendRing):
-            self._outbox.put(message.header, [message.state], ctx.now())
-        elif isinstance(message, _Answered):
-            self._asked.pop(message.message.request_id, None)
-            self._outbox.put(_NO_HEADER, [message.message], ctx.now())
-        else:
-            return self._end(ctx, message)
+        match message:
+            case Replies():
+                if self._flight is not None:
+                    self._flight.answered(len(message.replies))
+                if message.size_bytes > LARGE_BYTES or self._large:
+                    self._take_large(message, ctx.now())
+                else:
+                    self._outbox.put(message.header, message.replies, ctx.now())
+            case ControlRequest():
+                self._ask(ctx, message)
+            case SendInvalidations():
+                told = message if self._may_follow() else OVER
+                if self._large:  # it must not overtake a reply with an older value
+                    self._large.append((_NO_HEADER, told.message))
+                else:
+                    self._outbox.put(_NO_HEADER, [told.message], ctx.now())
+            case SendRing():
+                self._outbox.put(message.header, [message.state], ctx.now())
+            case _Answered():
+                self._asked.pop(message.message.request_id, None)
+                self._outbox.put(_NO_HEADER, [message.message], ctx.now())
+            case CloseSlowClient():
+                return None if self._is_cut_off else self._cut_off(ctx)
+            case WriteAndClose():
+                return self._part(ctx, message.reason)
+            case HangUp():
+                ctx.stop()
+            case _:
+                assert_never(message)
         return None
 
-    def _end(self, ctx: Context[Any], message: Any) -> Awaitable[None] | None:
-        """Handle a message with which the session ends."""
-        if isinstance(message, CloseSlowClient):
-            return None if self._is_cut_off else self._cut_off(ctx)
-        if isinstance(message, WriteAndClose):
-            return self._part(ctx, message.reason)
-        assert isinstance(message, HangUp), "there is no other message"
-        ctx.stop()
-        return None
-
-    def settled(self, ctx: Context[Any]) -> Awaitable[None] | None:
+    def settled(self, ctx: _Context) -> Awaitable[None] | None:
         """Write waiting replies: at once if possible, unless more may follow soon."""
         environment, connection = self._environment, self._connection
         if self._encoded_bytes and self._outbox.write_now(connection, gathers=False):
@@ -326,7 +330,7 @@ class ClientWriter(Behaviour[Any]):
             self._counted_bytes += message.size_bytes
         self._large.extend((message.header, reply) for reply in message.replies)
 
-    async def _write_large(self, ctx: Context[Any]) -> None:
+    async def _write_large(self, ctx: _Context) -> None:
         """Encode and write large replies as the client takes them."""
         outbox, connection = self._outbox, self._connection
         async with self._room(self._encoded_bytes) as kept:
@@ -385,7 +389,7 @@ class ClientWriter(Behaviour[Any]):
         async with self._keep(size_bytes) as kept:
             yield kept
 
-    async def _cut_off(self, ctx: Context[Any]) -> None:
+    async def _cut_off(self, ctx: _Context) -> None:
         """Disconnect a client that has lost an answer for lack of room: it must not wait for it."""
         self._is_cut_off = True
         if self._flight is not None:
@@ -396,7 +400,7 @@ class ClientWriter(Behaviour[Any]):
         ctx.stop()
         await self._connection.aclose(CUT_OFF, CLOSE_REFUSED)
 
-    async def _part(self, ctx: Context[Any], reason: str) -> None:
+    async def _part(self, ctx: _Context, reason: str) -> None:
         """Write every answer and then, as the very last message, that no other answers follow."""
         if self._large or self._encoded_bytes:
             await self._write_large(ctx)
@@ -413,7 +417,7 @@ class ClientWriter(Behaviour[Any]):
 
     # ------------------------------------------------------------------ control
 
-    def _ask(self, ctx: Context[Any], request: ControlRequest) -> None:
+    def _ask(self, ctx: _Context, request: ControlRequest) -> None:
         if len(self._asked) >= CONTROL_MAX:
             text = f"{CONTROL_MAX} control requests are in progress: wait for their answers"
             refused = Refused(request.request_id, FailureCode.OVERLOADED, text, 100)
@@ -422,7 +426,7 @@ class ClientWriter(Behaviour[Any]):
         self._asked[request.request_id] = None
         ctx.start_task(self._work, ctx, request, name=f"control-{request.request_id}")
 
-    async def _work(self, ctx: Context[Any], request: ControlRequest) -> None:
+    async def _work(self, ctx: _Context, request: ControlRequest) -> None:
         timeout_s = max(0.0, request.deadline - self._environment.now())
         message: ControlReply | Refused
         try:

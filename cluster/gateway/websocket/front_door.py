@@ -15,7 +15,7 @@ import math
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
 import trio
@@ -48,6 +48,7 @@ from cluster.gateway.websocket.client_writer import (
     REPLIES_BYTES,
     ClientWriter,
     HangUp,
+    ToClientWriter,
     UnreadReplies,
     weigh,
 )
@@ -60,6 +61,7 @@ from cluster.net.compressed_connection import compressed
 from cluster.net.handshake import Ask, Seal, accept_handshake, dial_handshake
 from cluster.net.interface import AcceptedConnection, Connection, Keep
 from cluster.net.websocket.pending_handshakes import PendingHandshakes
+from cluster.services.inboxes import ToFrontDoor
 from cluster.services.messages.front_door import (
     BootProven,
     Bound,
@@ -193,7 +195,11 @@ class _ListeningEnded:
     outcome: Outcome[None]
 
 
-class FrontDoor(Behaviour[Any]):
+FrontDoorMessage: TypeAlias = ToFrontDoor | _Listening | _ListeningEnded
+_Context: TypeAlias = Context[FrontDoorMessage]
+
+
+class FrontDoor(Behaviour[FrontDoorMessage]):
     """The actor that accepts peers and clients at the websocket port; see the module."""
 
     def __init__(self, node: NodeContext, options: FrontDoorOptions) -> None:
@@ -202,7 +208,7 @@ class FrontDoor(Behaviour[Any]):
         self._local: LocalNode | None = None
         self._reader_context: Final = ReaderContext(
             node,
-            node.actor("replicator"),
+            node.refs.replicator,
             options.access_control,
             node.registry.counter(*CLIENTS_FULL).labels(),
             RequestSamples(node),
@@ -236,62 +242,63 @@ class FrontDoor(Behaviour[Any]):
         self._boots: dict[str, int] = {}
         self._accepted = 0
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Listen; ask the ring keeper and the peers actor to publish their state again."""
-        for name in ("ring_keeper", "peers"):
-            self._node.actor(name).tell_control(Republish(ctx.ref))
+        self._node.refs.ring_keeper.tell_control(Republish(ctx.ref))
+        self._node.refs.peers.tell_control(Republish(ctx.ref))
         ctx.start_task(self._principals.follow_rules, name="rules")
         ctx.start_task(self._listen, ctx, then=_ListeningEnded, name="listen")
         await self._bound.wait()
         if self._failure is not None:
             raise self._failure
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: FrontDoorMessage) -> None:  # noqa: C901, PLR0912
         """Handle changes of the ring and the peers, and requests of the node's shutdown."""
         reader_context = self._reader_context
-        if isinstance(message, RingChanged):
-            reader_context.view = message.view
-            reader_context.header = FrameHeader(0, message.view.epoch, message.view.digest)
-            self._has_ring.set()
-        elif isinstance(message, PeerUp):
-            reader_context.links[message.node_id] = message.link
-            self._note_boot(message.node_id, message.boot)
-        elif isinstance(message, PeerDown):
-            reader_context.links.pop(message.node_id, None)
-        elif isinstance(message, PeersReset):
-            reader_context.links.clear()
-        elif isinstance(message, RootsChanged):
-            reader_context.roots = merged(reader_context.roots, message.roots)
-        elif isinstance(message, BootsKnown):
-            self._options.known_boots.restore(message.rows)
-        elif isinstance(message, _Listening):
-            self._on_listening(ctx, message.address)
-        elif isinstance(message, Republish):
-            self._tell_again(ctx, message.to)
-        elif isinstance(message, _ListeningEnded):
-            message.outcome.unwrap()
-        else:
-            self._on_request(ctx, message)
-
-    def _on_request(self, ctx: Context[Any], message: Any) -> None:
-        if isinstance(message, Drain):
-            self._reader_context.draining = True
-            ctx.reply(None)
-        elif isinstance(message, DisconnectClients):
-            ctx.start_task(self._disconnect_clients, ctx.take_reply(), message.idle, name="part")
-        elif isinstance(message, GetHotKeys):
-            ctx.reply(self._reader_context.samples.keys.top(ctx.now(), message.limit))
-        elif isinstance(message, KeysUsed):
-            hot_keys = self._reader_context.samples.keys
-            hot_keys.note(message.keys, ctx.now(), 1, is_write=message.is_write)
-        elif isinstance(message, GetClients):
-            ctx.reply(self._connected_clients(ctx.now()))
-        elif isinstance(message, GetClientAddresses):
-            ctx.reply(self._addresses.of_chains(message.chains))
+        match message:
+            case RingChanged():
+                reader_context.view = message.view
+                reader_context.header = FrameHeader(0, message.view.epoch, message.view.digest)
+                self._has_ring.set()
+            case PeerUp():
+                reader_context.links[message.node_id] = message.link
+                self._note_boot(message.node_id, message.boot)
+            case PeerDown():
+                reader_context.links.pop(message.node_id, None)
+            case PeersReset():
+                reader_context.links.clear()
+            case RootsChanged():
+                reader_context.roots = merged(reader_context.roots, message.roots)
+            case BootsKnown():
+                self._options.known_boots.restore(message.rows)
+            case _Listening():
+                self._on_listening(ctx, message.address)
+            case Republish():
+                self._tell_again(ctx, message.to)
+            case _ListeningEnded():
+                message.outcome.unwrap()
+            case Drain():
+                self._reader_context.draining = True
+                ctx.reply(None)
+            case DisconnectClients():
+                ctx.start_task(
+                    self._disconnect_clients, ctx.take_reply(), message.idle, name="part"
+                )
+            case GetHotKeys():
+                ctx.reply(self._reader_context.samples.keys.top(ctx.now(), message.limit))
+            case KeysUsed():
+                hot_keys = self._reader_context.samples.keys
+                hot_keys.note(message.keys, ctx.now(), 1, is_write=message.is_write)
+            case GetClients():
+                ctx.reply(self._connected_clients(ctx.now()))
+            case GetClientAddresses():
+                ctx.reply(self._addresses.of_chains(message.chains))
+            case _:
+                assert_never(message)
 
     # ------------------------------------------------------------------ listening
 
-    async def _listen(self, ctx: Context[Any]) -> None:
+    async def _listen(self, ctx: _Context) -> None:
         transport = self._node.environment.transport
         async with trio.open_nursery() as nursery:
             try:
@@ -303,30 +310,34 @@ class FrontDoor(Behaviour[Any]):
                 ctx.ref.tell_control(_Listening(address))
             self._bound.set()
 
-    def _on_listening(self, ctx: Context[Any], address: str) -> None:
+    def _on_listening(self, ctx: _Context, address: str) -> None:
         self._local = self._options.local(address)
         if self._options.ring_within_s:
             self._ring_by = ctx.now() + self._options.ring_within_s + RING_LATE_S
-        for name in ("ring_keeper", "peers"):
-            self._node.actor(name).tell_control(Bound(self._local.address), cause=ctx.message_id)
+        bound = Bound(self._local.address)
+        self._node.refs.ring_keeper.tell_control(bound, cause=ctx.message_id)
+        self._node.refs.peers.tell_control(bound, cause=ctx.message_id)
         self._options.on_bound(address)
 
-    def _tell_again(self, ctx: Context[Any], to: Ref[Any]) -> None:
-        if self._local is not None:
-            to.tell_control(Bound(self._local.address), cause=ctx.message_id)
-            if to == self._node.actor("peers"):
-                self._tell_roots()
-        for session in self._peer_sessions.values():
-            to.tell_control(session, cause=ctx.message_id)
+    def _tell_again(self, ctx: _Context, to: Ref[Bound]) -> None:
+        """Tell an actor the address again; `peers` also gets the roots and the connections."""
+        if self._local is None:
+            return
+        to.tell_control(Bound(self._local.address), cause=ctx.message_id)
+        peers = self._node.refs.peers
+        if to is peers:
+            self._tell_roots()
+            for session in self._peer_sessions.values():
+                peers.tell_control(session, cause=ctx.message_id)
 
     def _tell_roots(self) -> None:
         assert self._local is not None, "the node listens"
         changed = RootsChanged(self._local.address, self._reader_context.roots)
-        self._node.actor("peers").tell_control(changed)
+        self._node.refs.peers.tell_control(changed)
 
     # ------------------------------------------------------------------ connections
 
-    async def _handle(self, ctx: Context[Any], accepted: AcceptedConnection) -> None:
+    async def _handle(self, ctx: _Context, accepted: AcceptedConnection) -> None:
         """Serve one accepted connection until it ends."""
         # Numbered before the handshake, so that the newest connection of a client has the highest
         # number: a client dials again only after it has given up the connection before.
@@ -460,19 +471,19 @@ class FrontDoor(Behaviour[Any]):
     @contextmanager
     def _client(
         self,
-        ctx: Context[Any],
+        ctx: _Context,
         connection: Connection,
         codec: Codec,
         hello: Hello,
         welcome: Welcome,
         number: int,
         accepted: AcceptedConnection,
-    ) -> Iterator[tuple[Ref[Any], ClientReader]]:
+    ) -> Iterator[tuple[Ref[ToClientWriter], ClientReader]]:
         """Provide the session and the reader of a client while its connection is served."""
         principal, flight = self._principals[number], self._client_slots[number]
         keep = self._keep(number)  # the writer may begin only after the connection has ended
         unread = UnreadReplies(self._options.access_control.kept, principal.party)
-        session = ctx.start_child(
+        session: Ref[ToClientWriter] = ctx.start_child(
             ChildSpec(
                 f"session-{number}",
                 lambda: ClientWriter(
@@ -561,7 +572,7 @@ class FrontDoor(Behaviour[Any]):
             knows_void=hello.knows_void,
         )
         self._peer_sessions[number] = up
-        self._node.actor("peers").tell_control(up)
+        self._node.refs.peers.tell_control(up)
         scope = self._peer_scopes[number] = trio.CancelScope()
         self._end_older(hello)
         try:
@@ -575,7 +586,7 @@ class FrontDoor(Behaviour[Any]):
         finally:
             del self._peer_sessions[number], self._peer_scopes[number]
             if up not in self._peer_sessions.values():
-                self._node.actor("peers").tell_control(attrs.evolve(up, up=False))
+                self._node.refs.peers.tell_control(attrs.evolve(up, up=False))
 
     def _end_older(self, hello: Hello) -> None:
         """End the connections of older boots. A node that still runs dials again and is refused."""

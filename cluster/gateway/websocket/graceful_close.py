@@ -15,12 +15,12 @@ others were not read. If it has a new token, it shows that on its next connectio
 import math
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Final
+from typing import Final
 
 import trio
 
 from actors import AskError, Ref
-from cluster.gateway.websocket.client_writer import WriteAndClose
+from cluster.gateway.websocket.client_writer import ToClientWriter, WriteAndClose
 from cluster.gateway.websocket.readers import ClientReader, ReaderContext
 from cluster.net.close_codes import CLOSE_GOING_AWAY, CLOSE_REFUSED
 from cluster.net.interface import Connection
@@ -86,7 +86,12 @@ class GracefulClose:
         return True
 
     async def close_connection(
-        self, session: Ref[Any], connection: Connection, reader: ClientReader, *, is_exact: bool
+        self,
+        session: Ref[ToClientWriter],
+        connection: Connection,
+        reader: ClientReader,
+        *,
+        is_exact: bool,
     ) -> None:
         """Write the remaining answers to a client and close its connection.
 

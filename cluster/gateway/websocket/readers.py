@@ -83,9 +83,10 @@ from cluster.gateway.access.permissions import REQUESTS
 from cluster.gateway.websocket.arrived_frames import ArrivedFrames
 from cluster.gateway.websocket.batches import ArrivedBatch
 from cluster.gateway.websocket.call_reports import CallReports
-from cluster.gateway.websocket.client_writer import SendRing
+from cluster.gateway.websocket.client_writer import SendRing, ToClientWriter
 from cluster.gateway.websocket.request_samples import RequestSamples
 from cluster.net.interface import Connection
+from cluster.services.inboxes import ToReplicator
 from cluster.services.messages.anti_entropy import DigestHeard
 from cluster.services.messages.failure_detector import SwimHeard
 from cluster.services.messages.followers import OVER, Followed
@@ -143,14 +144,14 @@ class ReaderContext:
     """State that all readers of a node share; the front door keeps it up to date."""
 
     node: NodeContext
-    replicator: Ref[Any]
+    replicator: Ref[ToReplicator]
     access_control: AccessControl
     clients_full: Counter
     samples: RequestSamples
     reports: CallReports
     view: RingView | None = None
     header: FrameHeader = attrs.field(factory=lambda: FrameHeader(0, 0, 0))
-    links: dict[str, Ref[Any]] = attrs.field(factory=dict)
+    links: dict[str, Ref[Outgoing]] = attrs.field(factory=dict)
     """By node id: the links for answers that readers give themselves."""
     draining: bool = False
     roots: Roots = ()
@@ -230,7 +231,7 @@ class ClientReader:
         codec: Codec,
         session_id: int,
         number: int,
-        session: Ref[Any],
+        session: Ref[ToClientWriter],
         traffic: Traffic,
         principal: Principal,
         flight: InFlight,
@@ -650,7 +651,8 @@ class PeerReader:
                 swim.append(message)
             else:
                 self._pass_on(header, message)
-        for detector in self._context.node.present("failure_detector") if swim else ():
+        detector = self._context.node.refs.failure_detector
+        if swim and detector is not None:
             detector.tell(SwimHeard(self._sender, self._boot, swim))
         return data
 
@@ -680,27 +682,27 @@ class PeerReader:
 
     def _pass_on(self, header: FrameHeader, message: Any) -> None:
         """Dispatch a message that is not for the replicator; drop it if its actor is off."""
-        actor = self._context.node.actor
+        refs = self._context.node.refs
         if isinstance(message, MembersUpdate):
-            actor("peers").tell(MembersHeard(self._sender, header, message.members))
+            refs.peers.tell(MembersHeard(self._sender, header, message.members))
         elif isinstance(message, OrderedPart):
-            actor("ordered").hand_over(OrderedHeard(self._sender, message))
+            refs.ordered.hand_over(OrderedHeard(self._sender, message))
         elif isinstance(message, (Published, PublishedReply)):
-            port = actor("control" if "resp" in self._context.node.absent else "resp")
+            port = refs.control if refs.resp is None else refs.resp
             link = self._context.links.get(self._sender)
             port.hand_over(ChannelsHeard(self._sender, self._boot, message, link))
         elif isinstance(message, (DigestReply, RecordsReply, Compared)):
-            for comparer in self._context.node.present("anti_entropy"):
-                comparer.tell(DigestHeard(self._sender, self._boot, message, self._clock))
+            if refs.anti_entropy is not None:
+                refs.anti_entropy.tell(DigestHeard(self._sender, self._boot, message, self._clock))
         elif isinstance(message, TransferReply):
-            actor("rebalancer").tell(TransferHeard(self._sender, message))
+            refs.rebalancer.tell(TransferHeard(self._sender, message))
         elif isinstance(message, RingState):
             heard = RingHeard(self._sender, message.view, message.founding, message.driver)
-            actor("ring_keeper").tell(heard)
+            refs.ring_keeper.tell(heard)
         elif isinstance(message, RingRequest):
-            actor("ring_keeper").tell(RingAsked(self._sender))
+            refs.ring_keeper.tell(RingAsked(self._sender))
         elif isinstance(message, (RingPrepare, RingPromise, RingAccept, RingAccepted)):
-            actor("ring_keeper").tell(VoteHeard(self._sender, self._boot, message))
+            refs.ring_keeper.tell(VoteHeard(self._sender, self._boot, message))
         else:
             raise ProtocolError(f"a peer sends no {type(message).__name__}")
 

@@ -1,33 +1,35 @@
 """The actor that answers control topics for all ports, and so owns what topics remember."""
 
-from typing import Any, Final
+from typing import Any, Final, assert_never
 
 import trio
 
 from actors import Behaviour, Context, Reply
 from cluster.gateway.topics import AbandonTopic, AnswerTopic
-from cluster.management.control.api import ControlApi
+from cluster.management.control.api import ControlApi, ToControl
 from cluster.services.messages.peers import ChannelsHeard
 
 
-class ControlActor(Behaviour[Any]):
+class ControlActor(Behaviour[ToControl]):
     """Answers each topic in a task of its own, for as long as the asker waits."""
 
     def __init__(self, api: ControlApi) -> None:
         self._api: Final = api
         self._open: Final[dict[AnswerTopic, trio.CancelScope]] = {}
 
-    def receive(
-        self, ctx: Context[Any], message: AnswerTopic | AbandonTopic | ChannelsHeard
-    ) -> None:
+    def receive(self, ctx: Context[ToControl], message: ToControl) -> None:
         """Begin to answer a topic, or cancel that. Without a Redis port, count messages, too."""
-        if isinstance(message, AnswerTopic):
-            self._open[message] = trio.CancelScope()
-            ctx.start_task(self._answer, message, ctx.take_reply())
-        elif isinstance(message, ChannelsHeard):
-            self._api.channels.take(message)
-        elif message.request in self._open:
-            self._open[message.request].cancel("its asker has left")
+        match message:
+            case AnswerTopic():
+                self._open[message] = trio.CancelScope()
+                ctx.start_task(self._answer, message, ctx.take_reply())
+            case ChannelsHeard():
+                self._api.channels.take(message)
+            case AbandonTopic():
+                if message.request in self._open:
+                    self._open[message.request].cancel("its asker has left")
+            case _:
+                assert_never(message)
 
     async def _answer(self, asked: AnswerTopic, reply: Reply[Any]) -> None:
         topic, arguments, asker = asked.given.topic, asked.given.given, asked.given.asker

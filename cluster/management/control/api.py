@@ -9,12 +9,12 @@ The method of each topic describes its answer.
 
 from collections.abc import Callable, Mapping
 from functools import cached_property, partial
-from typing import Any, Final
+from typing import Any, Final, TypeAlias, cast
 
 import attrs
 import trio
 
-from actors import ActorSystem, AskFailed
+from actors import ActorSystem, AskFailed, Ref
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.core.identity.identity import UNRESTRICTED, Identity
@@ -54,6 +54,7 @@ from cluster.net.tls.certificates import Certificates
 from cluster.parsing.converter import plain
 from cluster.parsing.option_table import options_of, release
 from cluster.redis.channels import Channels
+from cluster.redis.messages import redis_port_ref
 from cluster.redis.topics.queues import queue_families, queues_topic, scrape
 from cluster.redis.topics.reading import OrderedTopics
 from cluster.redis.topics.storing import OrderedImport
@@ -63,6 +64,7 @@ from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrain
 from cluster.services.messages.journal import GetJournal
 from cluster.services.messages.peers import (
     STATE_ALIVE,
+    ChannelsHeard,
     GetMembers,
     GetUnreachable,
     Members,
@@ -92,6 +94,14 @@ def _trouble(disk: Mapping[str, Any], interval_s: float) -> str:
     """Why a disk lacks changes that it should have by now; empty if it keeps up."""
     is_slow = disk["behind_s"] > interval_s + BEHIND_S
     return str(disk["failure"] or ("its disk is too slow" if is_slow else ""))
+
+
+ToControl: TypeAlias = ChannelsHeard | AnswerTopic | AbandonTopic
+
+
+def control_ref(node: NodeContext) -> Ref[ToControl]:
+    """The actor `control`, with the part of its inbox that the store does not know."""
+    return cast("Ref[ToControl]", node.refs.control)
 
 
 class ControlAccess:
@@ -177,20 +187,20 @@ class ControlAccess:
         """Ask for the body of a topic; returns and raises as `ControlApi.answer`."""
         request = AnswerTopic(Arguments(topic, dict(arguments), asker), timeout_s)
         try:
-            return await ask(self._node, "control", request, timeout_s + LATE_S)
+            return await ask(control_ref(self._node), request, timeout_s + LATE_S)
         except InternalError as error:
             if isinstance(error.__cause__, AskFailed):  # a bug in the topic: the caller logs it
                 raise error.__cause__.error from None
             raise
         except trio.Cancelled:
-            self._node.actor("control").tell_control(AbandonTopic(request))
+            control_ref(self._node).tell_control(AbandonTopic(request))
             raise
 
     async def readiness(self, timeout_s: float, *, needs_quorum: bool = False) -> str:
         """Why this node cannot serve requests; empty if it can. See also `is_cut_off`."""
-        ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
-        voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
-        silent = await ask(self._node, "peers", GetUnreachable(), timeout_s)
+        ring = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
+        voting = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
+        silent = await ask(self._node.refs.peers, GetUnreachable(), timeout_s)
         reason = self._reason(ring, voting, silent)
         if reason or not needs_quorum:
             return reason
@@ -202,11 +212,11 @@ class ControlAccess:
 
     async def learn(self, timeout_s: float) -> bool:
         """Update the known ids by address for faults; returns whether this node has a ring."""
-        members = await ask(self._node, "peers", GetMembers(), timeout_s)
+        members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
         if self._faults is not None:
             self._faults.names.clear()
             self._faults.names.update({each.address: each.id for each in members})
-        return (await ask(self._node, "ring_keeper", GetRing(), timeout_s)).view is not None
+        return (await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)).view is not None
 
     def _reason(
         self, ring: RingStatus, voting: RecoveryStatus, silent: tuple[UnreachableAddress, ...]
@@ -356,9 +366,9 @@ class ControlApi(ControlAccess):
 
     async def _on_channels(self, given: Arguments, timeout_s: float) -> Any:
         """Ask the Redis port, which has the listeners. Without one, messages are only counted."""
-        if "resp" in self._node.absent:
+        if self._node.refs.resp is None:
             return self.channels.answer(given)
-        return await ask(self._node, "resp", AnswerTopic(given, timeout_s), timeout_s)
+        return await ask(redis_port_ref(self._node), AnswerTopic(given, timeout_s), timeout_s)
 
     async def _own_status(self, timeout_s: float) -> Any:
         return await self.answer("status", {}, timeout_s)
@@ -372,11 +382,11 @@ class ControlApi(ControlAccess):
         `tombstone_bytes`, the memory of keys that are gone, up to `tombstone_bytes_max`.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
         """
-        ring = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
-        members = await ask(self._node, "peers", GetMembers(), timeout_s)
-        held = await ask(self._node, "replicator", GetReplicatorStatistics(), timeout_s)
-        voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
-        silent = await ask(self._node, "peers", GetUnreachable(), timeout_s)
+        ring = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
+        members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
+        held = await ask(self._node.refs.replicator, GetReplicatorStatistics(), timeout_s)
+        voting = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
+        silent = await ask(self._node.refs.peers, GetUnreachable(), timeout_s)
         own = next((each for each in members if each.id == self._node.node_id), None)
         reason = self._reason(ring, voting, silent)
         unsafe = await self._unsafe_reason(ring, members, voting, timeout_s)
@@ -425,8 +435,8 @@ class ControlApi(ControlAccess):
 
     async def _members(self, _: Arguments, timeout_s: float) -> Any:
         """All members that this node knows, as it sees them."""
-        members = await ask(self._node, "peers", GetMembers(), timeout_s)
-        voting = await ask(self._node, "replicator", GetRecovery(), timeout_s)
+        members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
+        voting = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
         warming = voting.peers | {self._node.node_id: voting.warming}
         return members_body(
             tuple(attrs.evolve(each, warming=warming.get(each.id, 0)) for each in members)
@@ -434,7 +444,7 @@ class ControlApi(ControlAccess):
 
     async def _stats(self, _: Arguments, timeout_s: float) -> Any:
         """Every metric."""
-        held = await ask(self._node, "replicator", GetReplicatorStatistics(), timeout_s)
+        held = await ask(self._node.refs.replicator, GetReplicatorStatistics(), timeout_s)
         return stats_body(self.registry, held)
 
     async def _latency(self, _: Arguments, _timeout_s: float) -> Any:
@@ -461,15 +471,15 @@ class ControlApi(ControlAccess):
 
     async def _sync(self, _: Arguments, timeout_s: float) -> Any:
         """Compare copies with all peers now. Comparisons that take longer continue afterwards."""
-        if self._config.no_anti_entropy:
+        if self._node.refs.anti_entropy is None:
             raise InvalidValue("sync: this node was started with --no-anti-entropy")
         request = SyncNow(timeout_s * SYNC_WAIT_SHARE)
-        rows = await ask(self._node, "anti_entropy", request, timeout_s)
+        rows = await ask(self._node.refs.anti_entropy, request, timeout_s)
         return {"node": self._node.node_id, "peers": [attrs.asdict(row) for row in rows]}
 
     async def _acknowledge_loss(self, _: Arguments, timeout_s: float) -> Any:
         """Stop reporting the writes that may be lost. `loss` is as it was in `status`."""
-        loss = await ask(self._node, "replicator", AcknowledgeLoss(), timeout_s)
+        loss = await ask(self._node.refs.replicator, AcknowledgeLoss(), timeout_s)
         return {"node": self._node.node_id, "loss": loss and attrs.asdict(loss)}
 
     async def _hints(self, _: Arguments, timeout_s: float) -> Any:
@@ -478,9 +488,9 @@ class ControlApi(ControlAccess):
 
     async def _hints_drained(self, given: Arguments, timeout_s: float) -> Any:
         """Wait until no hints are left for `node`, or for any peer without it; then answer True."""
-        if not self._config.no_hints:
+        if self._node.refs.hint_queue is not None:
             request = WaitDrained(given.text("node") or None)
-            await ask(self._node, "hint_queue", request, timeout_s)
+            await ask(self._node.refs.hint_queue, request, timeout_s)
         return True
 
     async def _actors(self, _: Arguments, _timeout_s: float) -> Any:
@@ -506,14 +516,14 @@ class ControlApi(ControlAccess):
         }
 
     async def _disk(self, timeout_s: float) -> dict[str, Any] | None:
-        if self._config.data_dir is None:
+        if self._node.refs.journal is None:
             return None
-        return attrs.asdict(await ask(self._node, "journal", GetJournal(), timeout_s))
+        return attrs.asdict(await ask(self._node.refs.journal, GetJournal(), timeout_s))
 
     async def _held_hints(self, timeout_s: float) -> HintStatus:
-        if self._config.no_hints:
+        if self._node.refs.hint_queue is None:
             return NO_HINTS
-        return await ask(self._node, "hint_queue", GetHints(), timeout_s)
+        return await ask(self._node.refs.hint_queue, GetHints(), timeout_s)
 
     async def _unsafe_reason(
         self, ring: RingStatus, members: Members, voting: RecoveryStatus, timeout_s: float

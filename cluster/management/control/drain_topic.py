@@ -86,7 +86,7 @@ class DrainTopic:
 
     async def _who_is_ending(self, timeout_s: float) -> str:
         """Name another owner that is ending or does not answer; empty if there is none."""
-        members = await ask(self._node, "peers", GetMembers(), timeout_s)
+        members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
         others = {
             each.id: each.address
             for each in members

@@ -43,7 +43,7 @@ async def ask_member(
     timeout_s: float,
 ) -> Any:
     """The answer of another member, which this node asks with its own credentials."""
-    roots = (await ask(node, "peers", GetIntroduction(address), timeout_s)).roots
+    roots = (await ask(node.refs.peers, GetIntroduction(address), timeout_s)).roots
     return await ask_node(
         address,
         topic,
@@ -82,7 +82,7 @@ async def pass_on(
     is_limited = bool(asker.key_prefixes) and permission_of_topic(topic).keys is not Keys.NONE
     if is_limited and topic not in ROWS:
         raise Forbidden(f"{asker.name} may see some keys only: ask {wanted} itself")
-    members = await ask(node, "peers", GetMembers(), timeout_s)
+    members = await ask(node.refs.peers, GetMembers(), timeout_s)
     member = next((each for each in members if each.id == wanted), None)
     if member is None:
         raise InvalidValue(f"{topic}: there is no member {wanted!r:.80}")

@@ -6,7 +6,7 @@ so that network faults apply to the right connections.
 
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
@@ -38,7 +38,16 @@ class _Learn:
     """Timer: update the names."""
 
 
-class LagInjector(Behaviour[Any]):
+@attrs.frozen
+class _Learned:
+    """The names were updated, as far as possible."""
+
+
+LagMessage: TypeAlias = Lag | _Again | _Learn | _Learned
+_Context: TypeAlias = Context[LagMessage]
+
+
+class LagInjector(Behaviour[LagMessage]):
     """The actor that blocks the event loop on request; see the module."""
 
     def __init__(self, learn: Callable[[], Awaitable[object]]) -> None:
@@ -46,25 +55,23 @@ class LagInjector(Behaviour[Any]):
         self._learn: Final = learn
         self._lag_s = 0.0
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Start the timer for names."""
         ctx.set_timer("learn", LEARN_S, _Learn())
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: LagMessage) -> None:
         """Block the event loop, or change for how long."""
-        if isinstance(message, Lag):
-            self._lag_s = message.lag_s
-            ctx.cancel_timer("again")
-        elif isinstance(message, _Again):
-            time.sleep(self._lag_s)
-        elif isinstance(message, _Learn):
-            ctx.start_task(self._learn, then=lambda _: _Learned(), name="learn")
-        elif isinstance(message, _Learned):
-            ctx.set_timer("learn", LEARN_S, _Learn())
+        match message:
+            case Lag():
+                self._lag_s = message.lag_s
+                ctx.cancel_timer("again")
+            case _Again():
+                time.sleep(self._lag_s)
+            case _Learn():
+                ctx.start_task(self._learn, then=lambda _: _Learned(), name="learn")
+            case _Learned():
+                ctx.set_timer("learn", LEARN_S, _Learn())
+            case _:
+                assert_never(message)
         if self._lag_s and isinstance(message, Lag | _Again):
             ctx.set_timer("again", GAP_S, _Again())
-
-
-@attrs.frozen
-class _Learned:
-    """The names were updated, as far as possible."""

@@ -88,20 +88,20 @@ class LiveTopics:
         found = {name: self._node.registry.find(name) for name in _METRICS}
         body["stats"] = {"metrics": {name: each.snapshot() for name, each in found.items() if each}}
         samples: Sequence[Sample] = ()
-        if "history" not in self._node.absent:
-            samples = await ask(self._node, "history", GetHistory(after), timeout_s)
+        if self._node.refs.history is not None:
+            samples = await ask(self._node.refs.history, GetHistory(after), timeout_s)
         body["history"] = {"step_s": STEP_S, "samples": [attrs.asdict(each) for each in samples]}
         return body
 
     async def _slow_requests(self, given: Arguments, timeout_s: float) -> Any:
         """The slowest requests and Redis commands at this node in the last ten minutes."""
         limit = _limit(given)
-        found = await ask(self._node, "replicator", GetSlowRequests(), timeout_s)
-        if "resp" not in self._node.absent:
-            found = [*found, *await ask(self._node, "resp", GetSlowRequests(), timeout_s)]
+        found = await ask(self._node.refs.replicator, GetSlowRequests(), timeout_s)
+        if self._node.refs.resp is not None:
+            found = [*found, *await ask(self._node.refs.resp, GetSlowRequests(), timeout_s)]
             found.sort(key=lambda each: -each.took_s)
         chains = tuple(each.chain for each in found)
-        addresses = await ask(self._node, "front_door", GetClientAddresses(chains), timeout_s)
+        addresses = await ask(self._node.refs.front_door, GetClientAddresses(chains), timeout_s)
         is_admin = Scope.ADMIN in given.asker.scopes
         sees = _sees(given)
         rows = [
@@ -125,7 +125,7 @@ class LiveTopics:
     async def _hot_keys(self, given: Arguments, timeout_s: float) -> Any:
         """The keys that clients use most at this node: estimates from a sample."""
         limit, sees = _limit(given), _sees(given)
-        found = await ask(self._node, "front_door", GetHotKeys(ROWS_MAX), timeout_s)
+        found = await ask(self._node.refs.front_door, GetHotKeys(ROWS_MAX), timeout_s)
         rows = [
             {
                 "key": text_or_b64(each.key),
@@ -146,9 +146,9 @@ class LiveTopics:
 
     async def _clients(self, _: Arguments, timeout_s: float) -> Any:
         """The connected clients, also those of Redis, the latest first."""
-        found = await ask(self._node, "front_door", GetClients(), timeout_s)
-        if "resp" not in self._node.absent:
-            found = [*found, *await ask(self._node, "resp", GetClients(), timeout_s)]
+        found = await ask(self._node.refs.front_door, GetClients(), timeout_s)
+        if self._node.refs.resp is not None:
+            found = [*found, *await ask(self._node.refs.resp, GetClients(), timeout_s)]
             found.sort(key=lambda each: each.connected_s)
         rows = [
             attrs.asdict(each) | {"connected_s": round(each.connected_s, 1)}
@@ -231,7 +231,7 @@ class LargestKeys:
                     raise Timeout(text).with_detail(FailureDetail.UNFINISHED)
                 over = self._found[-1][0] if len(self._found) == ROWS_MAX else 0
                 request = FindLargeKeys(partition, ROWS_MAX, over)
-                page: LargeKeys = await ask(self._node, "replicator", request, timeout_s)
+                page: LargeKeys = await ask(self._node.refs.replicator, request, timeout_s)
                 self._found = sorted([*self._found, *page.keys], reverse=True)[:ROWS_MAX]
                 self._partition = page.partition
             while self._cursors != {}:

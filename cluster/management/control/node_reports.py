@@ -39,9 +39,10 @@ async def reports_of(
         own_status: returns this node's `status` body within the given seconds.
         timeout_s: longest time for everything.
     """
-    members = await ask(node, "peers", GetMembers(), timeout_s)
+    members = await ask(node.refs.peers, GetMembers(), timeout_s)
     reasons = {
-        each.address: each.reason for each in await ask(node, "peers", GetUnreachable(), timeout_s)
+        each.address: each.reason
+        for each in await ask(node.refs.peers, GetUnreachable(), timeout_s)
     }
     reports = {
         each.id: NodeReport(

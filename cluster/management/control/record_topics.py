@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 import attrs
 import trio
 
-from actors import Request
+from actors import Askable
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.storage import record as records
 from cluster.core.storage.counting import KeySelection
@@ -25,6 +25,7 @@ from cluster.gateway.bodies import (
 )
 from cluster.gateway.topics import KEYS_ASKS_MAX, NUMBER_MAX, Topic
 from cluster.services.asking import ask
+from cluster.services.inboxes import ToReplicator
 from cluster.services.messages.replicator import (
     CountedKeys,
     CountKeys,
@@ -191,8 +192,8 @@ class RecordTopics:
         leaves = await self._ask(GetDigests(partition), timeout_s)
         return {"partition": partition, "leaves": [digest_text(each) for each in leaves]}
 
-    async def _ask(self, request: Request[R], timeout_s: float) -> R:
-        return await ask(self._node, "replicator", request, timeout_s)
+    async def _ask(self, request: Askable[ToReplicator, R], timeout_s: float) -> R:
+        return await ask(self._node.refs.replicator, request, timeout_s)
 
 
 def turn_of(given: Arguments, prefixes: int) -> tuple[int, str]:

@@ -50,12 +50,12 @@ class RingTopics:
     async def _ring(self, given: Arguments, timeout_s: float) -> Any:
         """How much each node owns. With `key`, also its partition and owners, the primary first."""
         key = given.key() if given.has("key", "key_b64") else None
-        status = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
+        status = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
         return ring_body(status, key)
 
     async def _partitions(self, _: Arguments, timeout_s: float) -> Any:
         """Like `ring`, with the owners of every partition."""
-        return partitions_body(await ask(self._node, "ring_keeper", GetRing(), timeout_s))
+        return partitions_body(await ask(self._node.refs.ring_keeper, GetRing(), timeout_s))
 
     async def _plan(self, given: Arguments, timeout_s: float) -> Any:
         """The effects of a change: copies that move, and the load of each node."""
@@ -80,7 +80,7 @@ class RingTopics:
             removed=made.target.removed,
             loss=made.loss,
         )
-        _check(await ask(self._node, "ring_keeper", request, timeout_s))
+        _check(await ask(self._node.refs.ring_keeper, request, timeout_s))
         return plan_body(made, committed=True)
 
     async def _cancel(self, given: Arguments, timeout_s: float) -> Any:
@@ -90,12 +90,12 @@ class RingTopics:
             raise InvalidValue("cancel: there is no ring change")
         if view.member(self._node.node_id) is None:
             return await self._forward(view, given, timeout_s)
-        answer = await ask(self._node, "ring_keeper", CancelChange(), timeout_s)
+        answer = await ask(self._node.refs.ring_keeper, CancelChange(), timeout_s)
         return {"epoch": _check(answer).epoch, "cancelled": True}
 
     async def _known(self, timeout_s: float) -> tuple[RingView, Sequence[str]]:
         """The current ring, and the nodes that its change waits for, if there is one."""
-        status = await ask(self._node, "ring_keeper", GetRing(), timeout_s)
+        status = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
         if status.view is None:
             raise Unavailable(f"{self._node.node_id} has no ring yet; /readyz says why")
         return status.view, status.waits_for
@@ -139,7 +139,7 @@ class RingTopics:
 
         Only ring members decide, and the one that is asked drives the change to its end.
         """
-        known = await ask(self._node, "peers", GetMembers(), timeout_s)
+        known = await ask(self._node.refs.peers, GetMembers(), timeout_s)
         there = [each for each in known if each.state == STATE_ALIVE and view.member(each.id)]
         if not there:
             raise Unavailable("no member of the ring can be reached")

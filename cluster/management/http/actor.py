@@ -7,7 +7,7 @@ client can connect from then on. A node that starts again in the same process ke
 """
 
 import socket
-from typing import Any, Final
+from typing import Final, TypeAlias, assert_never
 
 import trio
 from starlette.applications import Starlette
@@ -34,7 +34,11 @@ async def open_http(address: str) -> list[socket.socket]:
     return await open_port(address, BACKLOG, "HTTP", "--http")
 
 
-class HttpActor(Behaviour[Any]):
+HttpMessage: TypeAlias = MembersChanged | PeerUp
+_Context: TypeAlias = Context[HttpMessage]
+
+
+class HttpActor(Behaviour[HttpMessage]):
     """Serves one application. Accepts `MembersChanged`.
 
     Args:
@@ -52,7 +56,7 @@ class HttpActor(Behaviour[Any]):
         app: Starlette,
         client: HttpDataClient,
         *listeners: socket.socket,
-        peers: Ref[Any],
+        peers: Ref[Republish[PeerUp]],
         registry: Registry,
         connections_max: int = CONNECTIONS_MAX,
         certificates: Certificates | None = None,
@@ -66,21 +70,24 @@ class HttpActor(Behaviour[Any]):
         )
         self._stopped: Final = trio.Event()
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Start the server; if it fails, this actor crashes."""
         ctx.start_task(self._client.run, name="client")
         ctx.start_task(self._serve, name="server")
         self._peers.tell_control(Republish(ctx.ref))
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: HttpMessage) -> None:
         """Tell the client which members this node reaches."""
         del ctx
-        if isinstance(message, MembersChanged):
-            self._client.follow(message.members)
-        else:
-            assert isinstance(message, PeerUp), "`Republish` brings no other message"
+        match message:
+            case MembersChanged():
+                self._client.follow(message.members)
+            case PeerUp():
+                pass  # `Republish` brings these, too
+            case _:
+                assert_never(message)
 
-    async def stopping(self, ctx: Context[Any]) -> None:
+    async def stopping(self, ctx: _Context) -> None:
         """Let requests finish, for a limited time."""
         del ctx
         self._server.stop(keeps_ports=not self._app.state.events.over)

@@ -8,7 +8,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from functools import cached_property, partial
 from math import inf
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
 import trio
@@ -43,8 +43,7 @@ from cluster.redis.core.ordered.transactions import (
     TransactionKind,
     TransactionOutcome,
 )
-from cluster.redis.ordered import metrics
-from cluster.redis.ordered.messages import (
+from cluster.redis.messages import (
     AbandonPop,
     CheckClients,
     ClientsLeft,
@@ -58,8 +57,11 @@ from cluster.redis.ordered.messages import (
     ReadPages,
     RecordFailed,
     RunTransaction,
+    ToOrdered,
     TransactionsEnded,
+    redis_port_ref,
 )
+from cluster.redis.ordered import metrics
 from cluster.redis.ordered.turns import in_turns
 from cluster.services.asking import ask
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
@@ -69,6 +71,7 @@ from cluster.services.messages.replicator import ClientBatch, ClientGone, GetRep
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
+from cluster.services.timer import Timer
 from cluster.wire.client_messages import FrameHeader
 
 KeyLister: TypeAlias = Callable[[bytes], Awaitable[Sequence[bytes]]]
@@ -106,7 +109,11 @@ class _Check:
     has_records: bool = False
 
 
-class OrderedActor(Behaviour[Any]):
+OrderedActorMessage: TypeAlias = ToOrdered | KeysListed | Refused | _Due | _Check
+_Context: TypeAlias = Context[OrderedActorMessage]
+
+
+class OrderedActor(Behaviour[OrderedActorMessage]):
     """See the module.
 
     Args:
@@ -141,7 +148,7 @@ class OrderedActor(Behaviour[Any]):
         self._budget: Final = budget
         self._run_script: Final = run_script
         self._list_keys: Final = list_keys
-        self._links: Final[dict[str, Ref[Any]]] = {}
+        self._links: Final[dict[str, Ref[Outgoing]]] = {}
         self._earlier: Final[dict[str, None]] = {}
         """Reachable nodes that would take the data of the databases for ordinary keys."""
         self._without_groups: Final = set[str]()
@@ -149,7 +156,7 @@ class OrderedActor(Behaviour[Any]):
         self._counts: Final = OrderedCounts()
         self._session_id = 0
         """0 until the databases are used for the first time."""
-        self._armed_for = inf
+        self._timer: Final = Timer(_Due())
         self._unsettled = 0
         """Requests to the replicator since it was told which replies have arrived."""
         self._has_closer = False
@@ -160,32 +167,6 @@ class OrderedActor(Behaviour[Any]):
         self._ended: Final[list[EndedTransaction]] = []
         self._is_draining = False
         self._drained: Reply[None] | None = None
-        self._handlers: Final[dict[type, Callable[[Context[Any], Any], Any]]] = {
-            RunTransaction: self._on_run,
-            FromPort: self._on_port,
-            ClientsLeft: self._on_clients_left,
-            PopReceipt: self._on_receipt,
-            Replies: self._on_replies,
-            OrderedHeard: self._on_heard,
-            AbandonPop: lambda _, pop: self._confirmations(pop.database).abandon(pop.ticket),
-            RecordFailed: lambda _, task: self._confirmations(task.database).record_failed(
-                task.tag
-            ),
-            ReadHead: self._on_read_head,
-            ReadPages: self._on_read_pages,
-            ListDatabases: lambda ctx, _: self._read(ctx.take_reply(), used_databases(self._flows)),
-            GetQueues: self._on_get_queues,
-            KeysListed: lambda _, reply: self._flows.on_reply(reply),
-            Refused: lambda _, reply: self._flows.on_reply(reply),
-            CloseSlowClient: lambda _ctx, _: None,  # replies were dropped: their requests time out
-            RingChanged: self._on_ring,
-            PeerUp: self._on_up,
-            PeerDown: lambda ctx, down: self._on_down(ctx, down.node_id, has_left=down.has_left),
-            PeersReset: lambda c, _: [*map(partial(self._on_down, c), self._links | self._earlier)],
-            Drain: self._on_drain,
-            _Due: self._on_due,
-            _Check: self._on_check,
-        }
         metrics.show(node.registry, self._counts, lambda: self._used)
 
     @cached_property
@@ -237,23 +218,23 @@ class OrderedActor(Behaviour[Any]):
     def _may_lead(self) -> bool:
         return self._has_port and not self._is_draining and not self._earlier
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Ask for the peers that can be reached, and for the ring."""
         self._budget.note_use(0)  # the pages of an earlier incarnation are gone
-        for source in self._node.present("peers", "ring_keeper"):
-            source.tell_control(Republish(ctx.ref))
+        self._node.refs.peers.tell_control(Republish(ctx.ref))
+        self._node.refs.ring_keeper.tell_control(Republish(ctx.ref))
         if self._has_port and ctx.incarnation > 1:
-            self._node.actor("resp").tell_control(TransactionsEnded(None))
+            redis_port_ref(self._node).tell_control(TransactionsEnded(None))
         self._check_soon(ctx)
 
-    def _check_soon(self, ctx: Context[Any]) -> None:
+    def _check_soon(self, ctx: _Context) -> None:
         if self._has_port:
             ctx.set_timer("check", CHECK_AFTER_S, _Check(ctx.incarnation > 1))
 
-    def _on_check(self, ctx: Context[Any], check: _Check) -> None:
+    def _on_check(self, ctx: _Context, check: _Check) -> None:
         async def look() -> None:
             try:
-                held = await ask(self._node, "replicator", GetReplicatorStatistics(), inf)
+                held = await ask(self._node.refs.replicator, GetReplicatorStatistics(), inf)
             except ClusterError:  # it is busy, so the other nodes have to tell
                 held = None
             if held is None or held["records_reserved"]:
@@ -264,9 +245,6 @@ class OrderedActor(Behaviour[Any]):
         else:
             ctx.start_task(look, name="check")
 
-    def _on_ring(self, _: Context[Any], message: RingChanged) -> None:
-        self._view = message.view
-
     def _owners_of(self, key: bytes) -> Sequence[str]:
         return () if self._view is None or self._view.is_changing else self._view.owners_of(key)
 
@@ -274,22 +252,67 @@ class OrderedActor(Behaviour[Any]):
         ring = (each.id for each in self._view.members) if self._view else ()
         return sorted({*ring, *self._links} - self._without_groups - {self._node.node_id})
 
-    async def stopping(self, ctx: Context[Any]) -> None:
+    async def stopping(self, ctx: _Context) -> None:
         """Let the replicator forget this session."""
         del ctx
         if self._session_id:
-            self._node.actor("replicator").tell_control(ClientGone(self._session_id, _CONNECTION))
+            self._node.refs.replicator.tell_control(ClientGone(self._session_id, _CONNECTION))
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: OrderedActorMessage) -> None:  # noqa: C901, PLR0912
         """Pass a message to the core; its output leaves in `settled`."""
         if self._session_id:
             flows = self._flows
             flows.now, flows.wall_ms = ctx.now(), self._node.environment.wall_ms()
-        self._handlers[type(message)](ctx, message)
+        match message:
+            case FromPort():
+                self._on_port(ctx, message)
+            case Replies():
+                self._on_replies(ctx, message)
+            case OrderedHeard():
+                self._on_heard(ctx, message)
+            case _Due():
+                self._timer.fired()
+            case PopReceipt():
+                self._on_receipt(ctx, message)
+            case ClientsLeft():
+                self._on_clients_left(ctx, message)
+            case AbandonPop():
+                self._confirmations(message.database).abandon(message.ticket)
+            case RecordFailed():
+                self._confirmations(message.database).record_failed(message.tag)
+            case KeysListed() | Refused():
+                self._flows.on_reply(message)
+            case CloseSlowClient():
+                pass  # Replies were dropped, so their requests time out.
+            case RunTransaction():
+                self._on_run(ctx, message)
+            case ReadHead():
+                self._on_read_head(ctx, message)
+            case ReadPages():
+                self._on_read_pages(ctx, message)
+            case ListDatabases():
+                self._read(ctx.take_reply(), used_databases(self._flows))
+            case GetQueues():
+                self._on_get_queues(ctx, message)
+            case PeerUp():
+                self._on_up(ctx, message)
+            case PeerDown():
+                self._on_down(ctx, message.node_id, has_left=message.has_left)
+            case PeersReset():
+                for node in self._links | self._earlier:
+                    self._on_down(ctx, node)
+            case RingChanged():
+                self._view = message.view
+            case _Check():
+                self._on_check(ctx, message)
+            case Drain():
+                self._on_drain(ctx, message)
+            case _:
+                assert_never(message)
 
     # ------------------------------------------------------------------ clients
 
-    def _on_port(self, _: Context[Any], sent: FromPort) -> None:
+    def _on_port(self, _: _Context, sent: FromPort) -> None:
         for each in sent.messages:
             if isinstance(each, ConfirmPop):
                 self._confirmations(each.database).moves_on(each.ticket)
@@ -310,14 +333,14 @@ class OrderedActor(Behaviour[Any]):
             ended.held_pop = (run.database, run.transaction.ticket)
         self._ended.append(ended)
 
-    def _on_clients_left(self, _: Context[Any], left: ClientsLeft) -> None:
+    def _on_clients_left(self, _: _Context, left: ClientsLeft) -> None:
         if left.session_id == self._session_id:  # the ids of requests begin anew at a restart
             self._flows.on_reply(left.absentees)
 
-    def _on_receipt(self, _: Context[Any], pop: PopReceipt) -> None:
+    def _on_receipt(self, _: _Context, pop: PopReceipt) -> None:
         self._confirmations(pop.database).on_receipt(pop.ticket, is_delivered=pop.is_delivered)
 
-    def _on_run(self, ctx: Context[Any], run: RunTransaction) -> None:
+    def _on_run(self, ctx: _Context, run: RunTransaction) -> None:
         reply = ctx.take_reply()
         if error := self._refusal_by_peers(run):
             reply.fail(error)
@@ -391,13 +414,13 @@ class OrderedActor(Behaviour[Any]):
     def _confirmations(self, database: int) -> PopConfirmations:
         return self._core.sender(database).confirmations
 
-    def _on_drain(self, ctx: Context[Any], _: Drain) -> None:
+    def _on_drain(self, ctx: _Context, _: Drain) -> None:
         """Refuse further transactions, end pops that wait, hand over, and then answer."""
         self._is_draining, self._drained = True, ctx.take_reply()
         for sender in self._used.values():
             sender.drain()
 
-    def _on_read_head(self, ctx: Context[Any], read: ReadHead) -> None:
+    def _on_read_head(self, ctx: _Context, read: ReadHead) -> None:
         reply, flow = ctx.take_reply(), DatabaseStore(self._flows, read.database).read_head()
         if not (read.keep_s or read.backup):
             self._read(reply, flow)
@@ -413,10 +436,10 @@ class OrderedActor(Behaviour[Any]):
         keep.watched = {read.backup.encode(): read.root} if read.backup else {}
         self._run_for_asker(RunTransaction(read.database, keep), reply, answer)
 
-    def _on_read_pages(self, ctx: Context[Any], read: ReadPages) -> None:
+    def _on_read_pages(self, ctx: _Context, read: ReadPages) -> None:
         self._read(ctx.take_reply(), DatabaseStore(self._flows, read.database).load(read.ids))
 
-    def _on_get_queues(self, ctx: Context[Any], get: GetQueues) -> None:
+    def _on_get_queues(self, ctx: _Context, get: GetQueues) -> None:
         if get.has_records or self._used:
             self._read(ctx.take_reply(), self._core.queues())
         else:
@@ -433,21 +456,21 @@ class OrderedActor(Behaviour[Any]):
 
     # ------------------------------------------------------------------ other actors and nodes
 
-    def _on_replies(self, _: Context[Any], replies: Replies) -> None:
+    def _on_replies(self, _: _Context, replies: Replies) -> None:
         self._flows.disk_s = replies.disk_s
         for reply in replies.replies:
             if answer_in(reply) in ("timeout", "unavailable"):
                 self._flows.failed_at = self._flows.now
             self._flows.on_reply(reply)
 
-    def _on_heard(self, _: Context[Any], heard: OrderedHeard) -> None:
+    def _on_heard(self, _: _Context, heard: OrderedHeard) -> None:
         self._flows.may_lead = self._may_lead
         try:
             self._core.on_part(heard.sender, heard.part)
         except UnpackError as error:
             self._node.log("warning", f"{heard.sender} has sent {error}", peer=heard.sender)
 
-    def _on_up(self, ctx: Context[Any], up: PeerUp) -> None:
+    def _on_up(self, ctx: _Context, up: PeerUp) -> None:
         if up.node_id not in self._links:  # it may have forgotten the records that it has failed
             self._wary_until[up.node_id] = ctx.now()
         (self._without_groups.discard if up.tag_max else self._without_groups.add)(up.node_id)
@@ -458,7 +481,7 @@ class OrderedActor(Behaviour[Any]):
             self._on_down(ctx, up.node_id)  # it may have led a database before it was downgraded
             self._earlier[up.node_id] = None
 
-    def _on_down(self, ctx: Context[Any], node: str, *, has_left: bool = False) -> None:
+    def _on_down(self, ctx: _Context, node: str, *, has_left: bool = False) -> None:
         self._links.pop(node, None)
         self._earlier.pop(node, None)
         self._without_groups.discard(node)
@@ -470,10 +493,7 @@ class OrderedActor(Behaviour[Any]):
             self._core.on_down(node)
         self._check_soon(ctx)
 
-    def _on_due(self, _ctx: Context[Any], _: _Due) -> None:
-        self._armed_for = inf
-
-    def settled(self, ctx: Context[Any]) -> None:
+    def settled(self, ctx: _Context) -> None:
         """Do all that can be done, and send the output."""
         while self._session_id:
             self._flows.may_lead = self._may_lead
@@ -494,11 +514,11 @@ class OrderedActor(Behaviour[Any]):
 
     def _tell_port(self, message: TransactionsEnded | CheckClients) -> None:
         """Send a message even if the port's mailbox is full. They are few: each is waited for."""
-        port = self._node.actor("resp")
+        port = redis_port_ref(self._node)
         if not port.hand_over(message):
             port.tell_control(message)
 
-    def _send_requests(self, ctx: Context[Any]) -> None:
+    def _send_requests(self, ctx: _Context) -> None:
         flows, requests = self._flows, list[Any]()
         taken, flows.requests = flows.requests, []
         for each in taken:
@@ -518,12 +538,12 @@ class OrderedActor(Behaviour[Any]):
             self._session_id, ctx.ref, _HEADER, requests + settled, size_bytes, _CONNECTION,
             is_ordered=True,
         )  # fmt: skip
-        if not self._node.actor("replicator").hand_over(batch):
+        if not self._node.refs.replicator.hand_over(batch):
             for each in requests:
                 why = f"{self._node.node_id} is overloaded"
                 flows.on_reply(Refused(each.request_id, FailureCode.OVERLOADED, why))
 
-    async def _list(self, own: Ref[Any], request: ListKeys) -> None:
+    async def _list(self, own: Ref[KeysListed | Refused], request: ListKeys) -> None:
         try:
             own.tell_control(KeysListed(request.request_id, await self._list_keys(request.prefix)))
         except ClusterError as error:
@@ -536,7 +556,7 @@ class OrderedActor(Behaviour[Any]):
         finally:
             self._flows.close()
 
-    def _log_and_arm(self, ctx: Context[Any]) -> None:
+    def _log_and_arm(self, ctx: _Context) -> None:
         flows = self._flows
         if flows.counts.slices and not self._has_closer:
             self._has_closer = True
@@ -544,9 +564,8 @@ class OrderedActor(Behaviour[Any]):
         while flows.lines:
             self._node.log(*flows.lines.pop(0))
         wake_at = flows.wake_at
-        if wake_at < self._armed_for:  # one that comes too early only sets the next
-            self._armed_for = wake_at
-            ctx.set_timer("due", max(0.0, wake_at - ctx.now()), _Due())
+        if wake_at < inf:
+            self._timer.set_by(ctx, wake_at)
 
 
 def _end_again(_: TransactionOutcome) -> None:

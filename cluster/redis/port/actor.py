@@ -10,7 +10,7 @@ While it has nothing to do, it leaves the connection to the one task of `lone_co
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final, assert_never
 
 import attrs
 import trio
@@ -33,7 +33,7 @@ from cluster.net.websocket.connection import KEPT_BYTES_MIN, REST_WITHIN_S
 from cluster.net.websocket.tls_accepting import accepted
 from cluster.redis.core.commands.answers import Problem, encoded
 from cluster.redis.core.commands.table import Trait, words_with
-from cluster.redis.ordered.messages import CheckClients, TransactionsEnded
+from cluster.redis.messages import CheckClients, ToRedisPort, TransactionsEnded
 from cluster.redis.port.client import RespClient
 from cluster.redis.port.command_log import RUNNING
 from cluster.redis.port.connection.executor import RespConnection
@@ -58,7 +58,7 @@ from cluster.services.messages.front_door import (
     GetClients,
     Replies,
 )
-from cluster.services.messages.peers import ChannelsHeard, MembersChanged
+from cluster.services.messages.peers import ChannelsHeard, MembersChanged, PeerUp
 from cluster.services.messages.replicator import GetSlowRequests
 
 OPENING_S: Final = 5.0
@@ -91,7 +91,7 @@ class _Stranger:
     since: float
 
 
-class RedisActor(Behaviour[Any]):
+class RedisActor(Behaviour[ToRedisPort]):
     """Serves clients of Redis.
 
     It accepts local replies, `Drain`, `GetClients`, `GetSlowRequests`, and mail about channels.
@@ -157,7 +157,7 @@ class RedisActor(Behaviour[Any]):
             ENDED_TOTAL, "Connections of Redis clients that have ended, by how.", ("outcome",)
         )
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: Context[ToRedisPort]) -> None:
         """Start to accept; if that fails, this actor crashes."""
         ctx.start_task(self._client.run, name="client")
         ctx.start_task(self._local.run, ctx.ref, name="requests")
@@ -170,30 +170,35 @@ class RedisActor(Behaviour[Any]):
         ctx.start_task(self._services.access_control.kept.watch_stalled, name="stalled")
         ctx.start_task(self._serve, name="server")
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: Context[ToRedisPort], message: ToRedisPort) -> None:  # noqa: C901
         """Pass replies on to the connections that wait for them."""
-        if isinstance(message, Replies):
-            self._local.take(message.replies)
-        elif isinstance(message, ChannelsHeard):
-            self._services.publisher.take(message)
-        elif isinstance(message, MembersChanged):
-            self._client.follow(message.members)
-            self._services.publisher.take(message)
-        elif isinstance(message, (TransactionsEnded, CheckClients)):
-            self._services.ordered.take(message)
-        elif isinstance(message, Drain):
-            self._local.is_closed = True
-            ctx.reply(None)
-        elif isinstance(message, CloseSlowClient):
-            self._local.lose()
-        elif isinstance(message, GetClients):
-            ctx.reply(self._connected_clients(ctx.now()))
-        elif isinstance(message, GetSlowRequests):
-            ctx.reply(self._services.reports.log.slow.slowest(self._services.wall_ms()))
-        elif isinstance(message, AnswerTopic):
-            self._answer_topic(ctx, message)
+        match message:
+            case Replies():
+                self._local.take(message.replies)
+            case ChannelsHeard():
+                self._services.publisher.take(message)
+            case MembersChanged():
+                self._client.follow(message.members)
+                self._services.publisher.take(message)
+            case TransactionsEnded() | CheckClients():
+                self._services.ordered.take(message)
+            case Drain():
+                self._local.is_closed = True
+                ctx.reply(None)
+            case CloseSlowClient():
+                self._local.lose()
+            case GetClients():
+                ctx.reply(self._connected_clients(ctx.now()))
+            case GetSlowRequests():
+                ctx.reply(self._services.reports.log.slow.slowest(self._services.wall_ms()))
+            case AnswerTopic():
+                self._answer_topic(ctx, message)
+            case PeerUp():
+                pass  # `Republish` brings these, too
+            case _:
+                assert_never(message)
 
-    def _answer_topic(self, ctx: Context[Any], message: AnswerTopic) -> None:
+    def _answer_topic(self, ctx: Context[ToRedisPort], message: AnswerTopic) -> None:
         try:
             ctx.reply(self._services.publisher.channels.answer(message.given))
         except Exception as error:  # noqa: BLE001 - it is raised in the asker
@@ -211,7 +216,7 @@ class RedisActor(Behaviour[Any]):
             for number, (client, stream) in reversed(self._clients.items())
         ]
 
-    async def stopping(self, ctx: Context[Any]) -> None:
+    async def stopping(self, ctx: Context[ToRedisPort]) -> None:
         """Let commands finish, for a limited time.
 
         If the node stops, its ports refuse connections first, so that clients whose connections end

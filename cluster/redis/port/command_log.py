@@ -246,7 +246,7 @@ class CommandLog:
             self._until_noted, used = self._distances.next_wait(), [*call.keys()]
             for is_write in (False, True):
                 if keys := [key for key, writes in used if writes is is_write]:
-                    self.node.actor("front_door").tell(KeysUsed(keys, is_write=is_write))
+                    self.node.refs.front_door.tell(KeysUsed(keys, is_write=is_write))
 
     async def commandstats(self) -> dict[str, object]:
         """This section of INFO. The commands of a pipeline share its time equally."""

@@ -52,7 +52,7 @@ from cluster.redis.core.ordered.transactions import (
     Words,
     command_of,
 )
-from cluster.redis.ordered.messages import (
+from cluster.redis.messages import (
     AbandonPop,
     CheckClients,
     ClientsLeft,
@@ -64,6 +64,7 @@ from cluster.redis.ordered.messages import (
     RecordFailed,
     RunTransaction,
     TransactionsEnded,
+    ordered_ref,
 )
 from cluster.redis.port.batches import LARGE_BYTES
 from cluster.redis.port.command_log import RunningCall, add_steps
@@ -187,7 +188,7 @@ class OrderedAccess:
             chains.append(chain)
         self.confirmed.clear()
         self._shared.clear()
-        if not node.actor("ordered").hand_over(FromPort(messages)):
+        if not ordered_ref(node).hand_over(FromPort(messages)):
             full = Overloaded("the mailbox of the actor `ordered` is full: nothing was done")
             self._take_outcomes([EndedTransaction(chain, full) for chain in chains])
 
@@ -211,7 +212,7 @@ class OrderedAccess:
             if not calls or len(connected) < len(calls) or not are_allowed:
                 absent.append((chain, connected))
         absentees = Absentees(check.roll_call.request_id, tuple(absent))
-        self.node.actor("ordered").tell_control(ClientsLeft(check.session_id, absentees))
+        ordered_ref(self.node).tell_control(ClientsLeft(check.session_id, absentees))
 
     def _take_outcomes(self, transactions: Sequence[EndedTransaction]) -> None:
         """Pass outcomes to their calls, and send a receipt for each pop that may be undone."""
@@ -220,7 +221,7 @@ class OrderedAccess:
             if ended.held_pop:
                 is_delivered = any(call.is_connected() for call in calls)
                 # The control lane keeps this ahead of a confirmation by the client's last commands.
-                self.node.actor("ordered").tell_control(PopReceipt(*ended.held_pop, is_delivered))
+                ordered_ref(self.node).tell_control(PopReceipt(*ended.held_pop, is_delivered))
             self._end_calls(calls, ended, sent_at)
 
     def _end_calls(
@@ -264,7 +265,7 @@ class OrderedAccess:
 
     async def used(self) -> list[int]:
         """The databases that have ever been used; raises `ClusterError`."""
-        return await ask(self.node, "ordered", ListDatabases(), inf)
+        return await ask(ordered_ref(self.node), ListDatabases(), inf)
 
     async def flush_all(self, identity: Identity, but: int | None = None) -> None:
         """Empty all ordered databases, or all but one, as far as an identity may."""
@@ -272,7 +273,7 @@ class OrderedAccess:
         for database in await self.used():
             if database != but and identity.within(prefix_of(database)):
                 request = RunTransaction(database, flush)
-                (answer,) = (await ask(self.node, "ordered", request, inf)).answers
+                (answer,) = (await ask(ordered_ref(self.node), request, inf)).answers
                 if answer != encoded(OK):
                     raise Timeout(str(decoded(answer)))
 
@@ -344,14 +345,14 @@ class OrderedCommands:
     def close(self) -> None:
         """Note that the connection has ended."""
         if (popped := self._popped) is not None:
-            self._access.node.actor("ordered").tell(AbandonPop(popped.database, popped.ticket))
+            ordered_ref(self._access.node).tell(AbandonPop(popped.database, popped.ticket))
             self._popped = None
 
     def note_failed_record(self, tag: int) -> None:
         """Let the task with this tag come back, since its worker drops it; 0: there is none."""
         if tag and self.is_selected:
             failed = RecordFailed(self._client.database, tag)
-            self._access.node.actor("ordered").tell_control(failed)
+            ordered_ref(self._access.node).tell_control(failed)
 
     def _new_call(
         self, commands: Sequence[Words], kind: TransactionKind, **more: Any

@@ -128,10 +128,10 @@ class Publisher:
         self._unchecked_from = -inf
         """Its listeners may lack messages from this time on, and no earlier ones."""
 
-    async def run(self, port: Ref[Any]) -> None:
+    async def run(self, port: Ref[PeerUp]) -> None:
         """Watch deadlines and listeners until cancelled; `port` passes its mail on to `take`."""
         async with trio.open_nursery() as self._nursery:
-            self._node.actor("peers").tell_control(Republish(port))
+            self._node.refs.peers.tell_control(Republish(port))
             self._nursery.start_soon(self._watch)
             while True:
                 await self._has_work.wait()

@@ -16,7 +16,7 @@ from cluster.gateway.bodies import text_or_b64
 from cluster.gateway.topics import ROWS_DEFAULT, ROWS_MAX
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues
 from cluster.redis.core.ordered.pieces import name_of
-from cluster.redis.ordered.messages import GetQueues
+from cluster.redis.messages import GetQueues, ordered_ref
 from cluster.redis.topics.reading import seen_by
 from cluster.services.asking import ask
 from cluster.services.messages.replicator import GetReplicatorStatistics
@@ -31,9 +31,9 @@ SCRAPE_S: Final = 1.0
 async def reported_by(node: NodeContext, timeout_s: float) -> list[DatabaseQueues]:
     """The databases that a node reports; raises `ClusterError`."""
     until = trio.current_time() + timeout_s
-    held = await ask(node, "replicator", GetReplicatorStatistics(), timeout_s)
+    held = await ask(node.refs.replicator, GetReplicatorStatistics(), timeout_s)
     request = GetQueues(has_records=bool(held["records_reserved"]))
-    return await ask(node, "ordered", request, until - trio.current_time())
+    return await ask(ordered_ref(node), request, until - trio.current_time())
 
 
 async def queues_topic(node: NodeContext, given: Arguments, timeout_s: float) -> Any:

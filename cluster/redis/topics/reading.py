@@ -19,7 +19,7 @@ from cluster.gateway.topics import Topic
 from cluster.redis.core.ordered.pieces import name_of, weight_max
 from cluster.redis.core.ordered.snapshots import Loading, Snapshot
 from cluster.redis.core.ordered.tree import PageCache
-from cluster.redis.ordered.messages import ListDatabases, ReadHead, ReadPages
+from cluster.redis.messages import ListDatabases, ReadHead, ReadPages, ordered_ref
 from cluster.services.asking import ask
 from cluster.services.node_context import NodeContext
 
@@ -82,7 +82,7 @@ class OrderedTopics:
 
     async def used(self, timeout_s: float) -> list[int]:
         """The ordered databases that have ever been used."""
-        return await ask(self._node, "ordered", ListDatabases(), timeout_s)
+        return await ask(ordered_ref(self._node), ListDatabases(), timeout_s)
 
     async def _databases(self, given: Arguments, timeout_s: float) -> Any:
         """The ordered databases that were used, each with its leader and its number of `keys`.
@@ -137,7 +137,7 @@ class OrderedTopics:
         if export.last[0] == request:
             return export.last[1]
         if now >= export.kept_at + KEEP_AGAIN_S:
-            await ask(self._node, "ordered", ReadHead(database, KEEP_S, name, root), timeout_s)
+            await ask(ordered_ref(self._node), ReadHead(database, KEEP_S, name, root), timeout_s)
             export.kept_at = now
         is_seen = seen_by(given.asker, database, given.raw("prefix"))
         loading = export.snapshot.pieces(cursor, is_seen, self._weight_max)
@@ -153,13 +153,13 @@ class OrderedTopics:
         answer = {"export": name, "pieces": pieces, "cursor": page.cursor and page.cursor.hex()}
         if page.cursor is None:
             export.last = request, answer
-            await ask(self._node, "ordered", ReadHead(database, 0.0, name, root), timeout_s)
+            await ask(ordered_ref(self._node), ReadHead(database, 0.0, name, root), timeout_s)
         return answer
 
     async def _begin_export(self, database: int, timeout_s: float) -> str:
         environment = self._node.environment
         name, now = environment.entropy(_ID_BYTES).hex(), environment.now()
-        head = await ask(self._node, "ordered", ReadHead(database, KEEP_S, name), timeout_s)
+        head = await ask(ordered_ref(self._node), ReadHead(database, KEEP_S, name), timeout_s)
         snapshot = Snapshot(self._cache, head, environment.wall_ms())
         self._exports[name] = _Export(database, snapshot, now)
         if len(self._exports) > EXPORTS_MAX:
@@ -172,7 +172,7 @@ class OrderedTopics:
         """Read a database. A page that is gone was freed, unless the next commit needs it, too."""
         gone, cache = set[bytes](), PageCache()
         for _ in range(ATTEMPTS_MAX):
-            head = await ask(self._node, "ordered", ReadHead(database), timeout_s)
+            head = await ask(ordered_ref(self._node), ReadHead(database), timeout_s)
             snapshot = Snapshot(cache, head, self._node.environment.wall_ms())
             try:
                 return await self._loaded(database, cache, read(snapshot), timeout_s)
@@ -193,7 +193,7 @@ class OrderedTopics:
             except StopIteration as stop:
                 result: T = stop.value
                 return result
-            pages = await ask(self._node, "ordered", ReadPages(database, ids), timeout_s)
+            pages = await ask(ordered_ref(self._node), ReadPages(database, ids), timeout_s)
             if ids[0] not in pages:
                 raise _PageGoneError(ids[0])
             for page_id, data in pages.items():

@@ -22,7 +22,7 @@ from cluster.redis.core.ordered.transactions import (
     TransactionKind,
     TransactionOutcome,
 )
-from cluster.redis.ordered.messages import RunTransaction
+from cluster.redis.messages import RunTransaction, ordered_ref
 from cluster.redis.topics.reading import database_in
 from cluster.services.asking import ask
 from cluster.services.node_context import NodeContext
@@ -119,7 +119,9 @@ class OrderedImport:
     async def _run(
         self, database: int, transaction: Transaction, timeout_s: float
     ) -> TransactionOutcome:
-        outcome = await ask(self._node, "ordered", RunTransaction(database, transaction), timeout_s)
+        outcome = await ask(
+            ordered_ref(self._node), RunTransaction(database, transaction), timeout_s
+        )
         if outcome.ending is Ending.CHANGED:
             raise Unavailable(f"ordered database {database}: its leader has changed")
         if outcome.ending is not Ending.DONE:

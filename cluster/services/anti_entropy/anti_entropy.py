@@ -9,19 +9,19 @@ tombstones.
 A crash of this actor loses only marks: peers are then compared soon, and completely.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
-from actors import AskError, Behaviour, Context, Ref
+from actors import AskError, Behaviour, Context
 from cluster.core.anti_entropy.compared import is_plausible
 from cluster.core.anti_entropy.comparison import Limits
 from cluster.core.anti_entropy.differences import PurgeAges
 from cluster.core.anti_entropy.digest_queries import Action, Geometry
 from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.anti_entropy.schedule import RepairSchedule
-from cluster.core.messages.digests import Compared, shared_with_all
+from cluster.core.messages.digests import Compared, Question, shared_with_all
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import root_sum
 from cluster.core.telemetry.spans import Attribute
@@ -30,6 +30,8 @@ from cluster.services.anti_entropy.forced_syncs import UNREACHABLE, ForcedSync, 
 from cluster.services.anti_entropy.metrics import AntiEntropyMetrics
 from cluster.services.anti_entropy.repair_actions import RepairActions
 from cluster.services.decisions import DecisionSums, SumsDue
+from cluster.services.following import FollowedPeers, FollowedRing
+from cluster.services.inboxes import ToAntiEntropy
 from cluster.services.messages.anti_entropy import (
     Burst,
     DigestHeard,
@@ -50,7 +52,7 @@ from cluster.services.messages.replicator import (
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
-from cluster.wire.client_messages import FrameHeader
+from cluster.services.timer import Timer
 
 CHECK_TIMEOUT_S: Final = 1.0
 """How long the replicator may take to report the sums of its roots; sessions wait meanwhile."""
@@ -83,10 +85,11 @@ class _UnderWay:
     """The peer's clock in its last answer."""
 
 
-_WAKE: Final = _Wake()
+AntiEntropyMessage: TypeAlias = ToAntiEntropy | _Wake | SumsDue
+_Context: TypeAlias = Context[AntiEntropyMessage]
 
 
-class AntiEntropy(Behaviour[Any]):
+class AntiEntropy(Behaviour[AntiEntropyMessage]):
     """The actor that compares copies with other owners, and repairs them; see the module."""
 
     def __init__(self, node: NodeContext, options: AntiEntropyOptions) -> None:
@@ -105,58 +108,80 @@ class AntiEntropy(Behaviour[Any]):
             node.registry, lambda: self._schedule.longest_gap_s(environment.now())
         )
         self._repair_actions: Final = RepairActions(node, self._send, self._metrics.refused.add)
-        self._links: dict[str, Ref[Any]] = {}
-        self._view: RingView | None = None
+        self._peers: Final = FollowedPeers()
+        self._ring: Final = FollowedRing()
+        self._timer: Final = Timer(_Wake())
         self._shared: dict[str, Geometry] = {}
         self._under_way: dict[str, _UnderWay] = {}
         self._syncs: Final = ForcedSyncs()
         self._decisions: Final = DecisionSums(node.trace)
         self._in_doubt: Final[set[str]] = set()
         """Members that were lost, or whose copies differed, since they were last found equal."""
-        self._wake_at: float | None = None
         self._limits = Limits()
         if environment.buggify("repair_does_little"):
             self._limits = BUGGIFIED_LIMITS
-        self._handlers: Final[dict[type, Callable[[Context[Any], Any], None]]] = {
-            PeerUp: self._on_peer_up,
-            PeerDown: self._on_peer_down,
-            PeersReset: self._on_peers_reset,
-            RingChanged: self._on_ring,
-            HintsHeld: self._on_hints,
-            Burst: self._on_burst,
-            MarkDirty: self._on_mark,
-            Missed: self._on_missed,
-            UncertainWrites: self._on_doubtful,
-            SyncNow: self._on_sync,
-            SumsDue: self._decisions.on_due,
-        }
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Ask which peers are reachable, for the ring, and for the peers that have hints."""
-        for source in self._node.present("peers", "ring_keeper", "hint_queue"):
-            source.tell_control(Republish(ctx.ref))
+        refs = self._node.refs
+        self._peers.catch_up(ctx, refs)
+        self._ring.catch_up(ctx, refs)
+        if refs.hint_queue is not None:
+            refs.hint_queue.tell_control(Republish(ctx.ref))
 
-    async def stopping(self, ctx: Context[Any]) -> None:
+    async def receive(self, ctx: _Context, message: AntiEntropyMessage) -> None:  # noqa: C901, PLR0912
+        """Pass a message to the schedule or to a session, which may have to ask the replicator."""
+        match message:
+            case DigestHeard():
+                await self._on_heard(ctx, message)
+            case Delivered():
+                await self._on_delivered(ctx, message)
+            case HintsHeld():
+                self._hints = message
+            case MarkDirty():
+                self._mark(ctx, message.node_id, message.partitions)
+            case Missed():
+                self._on_missed(ctx, message)
+            case UncertainWrites():
+                self._on_uncertain(ctx, message)
+            case Burst():
+                self._schedule.in_burst = message.goes_on
+            case PeerUp():
+                self._stop(ctx, message.node_id, "lost", f"{message.node_id} has a new connection")
+                self._peers.add(message)
+                self._schedule.peer_up(message.node_id, message.boot, ctx.now())
+            case PeerDown() | PeersReset():
+                for node in self._peers.remove(message):
+                    self._on_lost(ctx, node)
+            case RingChanged():
+                self._on_ring(ctx, message.view)
+            case SyncNow():
+                self._on_sync(ctx, message)
+            case _Wake():
+                self._timer.fired()
+                await self._tick(ctx)
+            case SumsDue():
+                self._decisions.on_due(ctx)
+            case _:
+                assert_never(message)
+
+    async def settled(self, ctx: _Context) -> None:
+        """Do the check and begin the sessions that are due, answer forced ones, set the timer."""
+        if equal := self._schedule.begin_check(ctx.now()):
+            self._schedule.checked(equal, await self._root_sums(ctx, equal))
+        now = ctx.now()
+        for node, marked in self._schedule.begin(now):
+            await self._begin(ctx, node, marked)
+        self._syncs.answer_due(now)
+        self._timer.set(ctx, self._wake_at())
+
+    async def stopping(self, ctx: _Context) -> None:
         """Record the last decisions."""
         self._decisions.flush(ctx)
 
-    async def receive(self, ctx: Context[Any], message: Any) -> None:
-        """Pass a message to the schedule or to a session, and carry out their output."""
-        if isinstance(message, _Wake):
-            self._wake_at = None
-            await self._tick(ctx)
-        elif isinstance(message, DigestHeard):
-            await self._on_heard(ctx, message)
-        elif isinstance(message, Delivered):
-            await self._on_delivered(ctx, message)
-        else:
-            self._handlers[type(message)](ctx, message)
-        await self._go_on(ctx)
-        self._arm(ctx)
-
     # ------------------------------------------------------------------ time
 
-    async def _tick(self, ctx: Context[Any]) -> None:
+    async def _tick(self, ctx: _Context) -> None:
         """Resend unanswered questions, end rests of sessions, and end sessions that take too long.
 
         Mostly it ends short rests. It runs on the timer only, so that no session gets a second
@@ -167,41 +192,25 @@ class AntiEntropy(Behaviour[Any]):
             if under_way.session.wake_at <= now:
                 await self._do(ctx, node, under_way.session.tick(now))
 
-    async def _go_on(self, ctx: Context[Any]) -> None:
-        """Do the check and begin the sessions that are due, and answer forced comparisons."""
-        now = ctx.now()
-        if equal := self._schedule.begin_check(now):
-            self._schedule.checked(equal, await self._root_sums(ctx, equal))
-            now = ctx.now()
-        for node, marked in self._schedule.begin(now):
-            await self._begin(ctx, node, marked)
-        self._syncs.answer_due(now)
-
-    async def _root_sums(self, ctx: Context[Any], nodes: Sequence[str]) -> dict[str, int]:
+    async def _root_sums(self, ctx: _Context, nodes: Sequence[str]) -> dict[str, int]:
         """Return the sums of the roots that are shared with peers, as far as they are known."""
         shared = {node: each.shared for node in nodes if (each := self._geometry(node))}
         try:
-            replicator = self._node.actor("replicator")
+            replicator = self._node.refs.replicator
             return await ctx.ask(replicator, GetRootSums(shared), timeout_s=CHECK_TIMEOUT_S)
         except AskError:
             return {}  # these peers are compared then, and their sessions report what is wrong
 
-    def _arm(self, ctx: Context[Any]) -> None:
+    def _wake_at(self) -> float | None:
+        """When a session, the schedule or a forced comparison has work next; None: never."""
         times = [each.session.wake_at for each in self._under_way.values()]
         others = self._syncs.wake_at, self._schedule.wake_at, self._schedule.check_at
         times += [each for each in others if each]
-        wanted = min(times, default=None)
-        if wanted is not None and wanted != self._wake_at:
-            if self._wake_at is not None and wanted > self._wake_at:
-                # Moving the timer would leave a needless wake-up at its old time after every
-                # comparison.
-                ctx.cancel_timer("wake")
-            self._wake_at = wanted
-            ctx.set_timer("wake", max(0.0, wanted - ctx.now()), _WAKE)
+        return min(times, default=None)
 
     # ------------------------------------------------------------------ sessions
 
-    async def _begin(self, ctx: Context[Any], node: str, marked: list[int]) -> None:
+    async def _begin(self, ctx: _Context, node: str, marked: list[int]) -> None:
         geometry, boot = self._geometry(node), self._schedule.boot_of(node)
         options = self._options
         if geometry is None or not geometry.shared or boot is None:
@@ -222,14 +231,14 @@ class AntiEntropy(Behaviour[Any]):
         self._under_way[node] = _UnderWay(session, marked, self._syncs.waiting_for(node))
         await self._do(ctx, node, session.start())
 
-    async def _do(self, ctx: Context[Any], node: str, actions: list[Action]) -> None:
+    async def _do(self, ctx: _Context, node: str, actions: list[Action]) -> None:
         """Carry out the actions of a session. If it has ended, process its result."""
         session = self._under_way[node].session
         await self._repair_actions.do(ctx, session, actions)
         if session.has_ended:
             self._ended(ctx, node)
 
-    async def _on_heard(self, ctx: Context[Any], heard: DigestHeard) -> None:
+    async def _on_heard(self, ctx: _Context, heard: DigestHeard) -> None:
         """Take a peer's answer, or its report of a comparison."""
         if isinstance(heard.message, Compared):
             self._on_compared(ctx, heard)
@@ -240,14 +249,14 @@ class AntiEntropy(Behaviour[Any]):
             actions = under_way.session.on_peer(heard.message, ctx.now())
             await self._do(ctx, heard.sender, actions)
 
-    async def _on_delivered(self, ctx: Context[Any], done: Delivered) -> None:
+    async def _on_delivered(self, ctx: _Context, done: Delivered) -> None:
         node = self._repair_actions.whose(done.token)
         under_way = self._under_way.get(node)
         if under_way is not None:
             await self._repair_actions.delivered(ctx, under_way.session, done)
             await self._do(ctx, node, [])
 
-    def _ended(self, ctx: Context[Any], node: str) -> None:
+    def _ended(self, ctx: _Context, node: str) -> None:
         """Count a session, report its result, and plan the next one."""
         under_way = self._under_way.pop(node)
         result = under_way.session.result
@@ -297,7 +306,7 @@ class AntiEntropy(Behaviour[Any]):
             self._node.spans.work("MerkleSync", now - result.took_s, now, told_of)
         self._report(row, under_way.syncs)
 
-    def _record(self, ctx: Context[Any], node: str, under_way: _UnderWay) -> None:
+    def _record(self, ctx: _Context, node: str, under_way: _UnderWay) -> None:
         """Record the result of a session, unless it is routine: equal copies, as expected."""
         result = under_way.session.result
         add = self._decisions.add
@@ -312,7 +321,7 @@ class AntiEntropy(Behaviour[Any]):
         if result.outcome != "repaired":
             add(ctx, f"ends comparisons early ({result.outcome}) with", node, 1)
 
-    def _on_compared(self, ctx: Context[Any], heard: DigestHeard) -> None:
+    def _on_compared(self, ctx: _Context, heard: DigestHeard) -> None:
         sender, told = heard.sender, heard.message
         assert isinstance(told, Compared), "all else is an answer"
         geometry = self._geometry(sender)
@@ -327,64 +336,51 @@ class AntiEntropy(Behaviour[Any]):
         self._tell_equal(ctx, sender, heard.boot, told, at_ms, their_ms)
 
     def _tell_equal(
-        self, ctx: Context[Any], node: str, boot: int, told: Compared, at_ms: int, told_ms: int
+        self, ctx: _Context, node: str, boot: int, told: Compared, at_ms: int, told_ms: int
     ) -> None:
         """Tell the replicator which copies a comparison found equal."""
         equal, but, lacking = told.partitions, told.except_leaves, told.lacking_leaves
         ctx.tell(
-            self._node.actor("replicator"),
+            self._node.refs.replicator,
             ComparedEqual(node, at_ms, equal, but, boot, lacking, told_ms, told.purges_early),
         )
 
-    def _stop(self, ctx: Context[Any], node: str, outcome: str, reason: str) -> None:
+    def _stop(self, ctx: _Context, node: str, outcome: str, reason: str) -> None:
         under_way = self._under_way.get(node)
         if under_way is not None:
             under_way.session.end(outcome, reason)
             self._ended(ctx, node)
 
-    def _send(self, ctx: Context[Any], node: str, message: Any) -> None:
-        link, view = self._links.get(node), self._view
-        if link is not None and view is not None:
-            ctx.tell(link, Outgoing(FrameHeader(0, view.epoch, view.digest), [message]))
+    def _send(self, ctx: _Context, node: str, message: Question | Compared) -> None:
+        peer = self._peers.up.get(node)
+        if peer is not None and self._ring.view is not None:
+            ctx.tell(peer.link, Outgoing(self._ring.header, [message]))
 
     # ------------------------------------------------------------------ peers and ring
 
-    def _on_peer_up(self, ctx: Context[Any], message: PeerUp) -> None:
-        self._stop(ctx, message.node_id, "lost", f"{message.node_id} has a new connection")
-        self._links[message.node_id] = message.link
-        self._schedule.peer_up(message.node_id, message.boot, ctx.now())
-
-    def _on_hints(self, _: Context[Any], hints: HintsHeld) -> None:
-        self._hints = hints
-
-    def _on_peer_down(self, ctx: Context[Any], message: PeerDown) -> None:
-        self._lose(ctx, message.node_id)
-
-    def _on_peers_reset(self, ctx: Context[Any], _: PeersReset) -> None:
-        for node in list(self._links):
-            self._lose(ctx, node)
-
-    def _lose(self, ctx: Context[Any], node: str) -> None:
-        self._links.pop(node, None)
+    def _on_lost(self, ctx: _Context, node: str) -> None:
+        """End all work with a peer that is no longer reachable."""
         self._schedule.peer_down(node)
         if (geometry := self._geometry(node)) and geometry.shared:
             self._in_doubt.add(node)
         self._stop(ctx, node, "lost", f"{node} cannot be reached any more")
         self._report(SyncRow(node, UNREACHABLE), self._syncs.waiting_for(node))
 
-    def _on_ring(self, ctx: Context[Any], message: RingChanged) -> None:
-        before, self._view = self._view, message.view
-        if before is not None and before.digest == message.view.digest:
+    def _on_ring(self, ctx: _Context, view: RingView) -> None:
+        """Stop all sessions if the owners have changed: they compare other partitions now."""
+        before = self._ring.view
+        self._ring.use(view)
+        if before is not None and before.digest == view.digest:
             return  # only the address of a member has changed
-        self._schedule.keep(each.id for each in message.view.everyone())
+        self._schedule.keep(each.id for each in view.everyone())
         self._shared.clear()
         for node in list(self._under_way):
             self._stop(ctx, node, "stopped", "the ring has changed")
-        self._in_doubt.intersection_update(each.id for each in message.view.everyone())
+        self._in_doubt.intersection_update(each.id for each in view.everyone())
 
     def _geometry(self, node: str) -> Geometry | None:
         """Return the partitions that this node and a peer both own; None without a ring."""
-        view = self._view
+        view = self._ring.view
         if view is None:
             return None
         if not self._shared:
@@ -394,31 +390,25 @@ class AntiEntropy(Behaviour[Any]):
             }
         return self._shared.get(node) or Geometry((), view.shift)
 
-    # ------------------------------------------------------------------ marks and bursts
+    # ------------------------------------------------------------------ marks
 
-    def _on_burst(self, _: Context[Any], message: Burst) -> None:
-        self._schedule.in_burst = message.goes_on
-
-    def _on_mark(self, ctx: Context[Any], message: MarkDirty) -> None:
-        self._mark(ctx, message.node_id, message.partitions)
-
-    def _on_missed(self, ctx: Context[Any], message: Missed) -> None:
-        view = self._view
+    def _on_missed(self, ctx: _Context, message: Missed) -> None:
+        view = self._ring.view
         if self._options.marks_missed and view is not None:
             partitions = dict.fromkeys(view.partition_of(key) for key in message.keys)
             self._mark(ctx, message.node_id, (*message.partitions, *partitions))
 
-    def _on_doubtful(self, ctx: Context[Any], message: UncertainWrites) -> None:
+    def _on_uncertain(self, ctx: _Context, message: UncertainWrites) -> None:
         """Mark the partitions for every peer.
 
         Any owner may lack the writes, most likely one that is unreachable.
         """
-        members = () if self._view is None else self._view.everyone()
+        members = () if self._ring.view is None else self._ring.view.everyone()
         for member in members:
             if member.id != self._node.node_id:
                 self._mark(ctx, member.id, message.partitions)
 
-    def _mark(self, ctx: Context[Any], node: str, partitions: Sequence[int]) -> None:
+    def _mark(self, ctx: _Context, node: str, partitions: Sequence[int]) -> None:
         """Mark the partitions that this node shares with a peer; other owners compare the rest."""
         geometry = self._geometry(node)
         if geometry is not None:
@@ -432,8 +422,8 @@ class AntiEntropy(Behaviour[Any]):
 
     # ------------------------------------------------------------------ forced comparisons
 
-    def _on_sync(self, ctx: Context[Any], message: SyncNow) -> None:
-        now, view = ctx.now(), self._view
+    def _on_sync(self, ctx: _Context, message: SyncNow) -> None:
+        now, view = ctx.now(), self._ring.view
         members = [] if view is None else [each.id for each in view.everyone()]
         peers = [each for each in members if each != self._node.node_id]
         reached = [node for node in peers if self._schedule.force(node, now)]

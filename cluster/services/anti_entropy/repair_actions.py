@@ -17,6 +17,7 @@ from cluster.core.anti_entropy.digest_queries import (
     PushThere,
 )
 from cluster.core.anti_entropy.repair_session import RepairSession
+from cluster.core.messages.digests import Question
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.storage.memory.limit import NoRoomError
 from cluster.core.values import CoreError
@@ -40,7 +41,7 @@ class RepairActions:
     def __init__(
         self,
         node: NodeContext,
-        send: Callable[[Context[Any], str, Any], None],
+        send: Callable[[Context[Any], str, Question], None],
         on_refused: Callable[[], None],
     ) -> None:
         """Start without deliveries.
@@ -55,7 +56,9 @@ class RepairActions:
         self._on_refused: Final = on_refused
         self._pushes: dict[int, str] = {}
 
-    async def do(self, ctx: Context[Any], session: RepairSession, actions: list[Action]) -> None:
+    async def do(
+        self, ctx: Context[Delivered], session: RepairSession, actions: list[Action]
+    ) -> None:
         """Carry out actions until the session waits for an answer or has ended."""
         while actions and not session.has_ended:
             action, *actions = actions
@@ -68,7 +71,9 @@ class RepairActions:
             else:
                 self._push(ctx, session, action)
 
-    async def delivered(self, ctx: Context[Any], session: RepairSession, done: Delivered) -> None:
+    async def delivered(
+        self, ctx: Context[Delivered], session: RepairSession, done: Delivered
+    ) -> None:
         """Tell a session that a delivery to its peer has ended."""
         reason = "" if done.ok else done.reason
         if done.code == FailureCode.FULL:
@@ -82,22 +87,22 @@ class RepairActions:
         return self._pushes.pop(token, "")
 
     async def _ask_own(
-        self, ctx: Context[Any], session: RepairSession, action: AskOwn
+        self, ctx: Context[Delivered], session: RepairSession, action: AskOwn
     ) -> list[Action]:
         asked = DigestQuestion(session.peer, action.request, session.ring)
         try:
-            answer = await ctx.ask(self._node.actor("replicator"), asked, timeout_s=OWN_TIMEOUT_S)
+            answer = await ctx.ask(self._node.refs.replicator, asked, timeout_s=OWN_TIMEOUT_S)
         except AskError as error:
             session.end("refused", f"the replicator of this node: {error}")
             return []
         return session.on_own(answer)
 
     async def _merge(
-        self, ctx: Context[Any], session: RepairSession, action: MergeHere
+        self, ctx: Context[Delivered], session: RepairSession, action: MergeHere
     ) -> list[Action]:
         merge = MergeRecords(action.keys, action.records, session.ring)
         try:
-            news = await ctx.ask(self._node.actor("replicator"), merge, timeout_s=OWN_TIMEOUT_S)
+            news = await ctx.ask(self._node.refs.replicator, merge, timeout_s=OWN_TIMEOUT_S)
         except AskError as error:
             if isinstance(error, AskFailed) and isinstance(error.error, NoRoomError):
                 return session.on_full(action.exchange_id, str(error.error), here=True)
@@ -111,7 +116,7 @@ class RepairActions:
             return []
         return session.on_merged(action.exchange_id, news)
 
-    def _push(self, ctx: Context[Any], session: RepairSession, action: PushThere) -> None:
+    def _push(self, ctx: Context[Delivered], session: RepairSession, action: PushThere) -> None:
         token = action.exchange_id
         deliver = Deliver(
             ctx.ref,
@@ -123,7 +128,7 @@ class RepairActions:
             DELIVER_TIMEOUT_S,
             session.ring,
         )
-        if ctx.tell(self._node.actor("replicator"), deliver):
+        if ctx.tell(self._node.refs.replicator, deliver):
             self._pushes[token] = session.peer
         else:
             session.end("refused", "the replicator of this node is overloaded")

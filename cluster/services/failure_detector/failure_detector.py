@@ -7,7 +7,7 @@ node exits.
 """
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
@@ -18,6 +18,8 @@ from cluster.core.messages.swim import Ack, Ping, SwimMessage
 from cluster.core.values import NodeId
 from cluster.services.decisions import record_decision
 from cluster.services.failure_detector.metrics import DetectorMetrics
+from cluster.services.following import FollowedRing
+from cluster.services.inboxes import ToFailureDetector
 from cluster.services.messages.failure_detector import (
     ForgetMember,
     Leave,
@@ -31,7 +33,7 @@ from cluster.services.messages.peers import PeersReset
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
-from cluster.wire.client_messages import FrameHeader
+from cluster.services.timer import Timer
 
 BUGGIFIED_LOSS_RATE: Final = 0.1
 """Part of the messages of other detectors that is lost when buggify loses some."""
@@ -62,10 +64,11 @@ class _Wake:
     """A probe or a deadline is due."""
 
 
-_WAKE: Final = _Wake()
+FailureDetectorMessage: TypeAlias = ToFailureDetector | _Wake
+_Context: TypeAlias = Context[FailureDetectorMessage]
 
 
-class FailureDetector(Behaviour[Any]):
+class FailureDetector(Behaviour[FailureDetectorMessage]):
     """The actor that probes members, and reports their state; see the module."""
 
     def __init__(self, node: NodeContext, settings: SwimSettings) -> None:
@@ -73,96 +76,104 @@ class FailureDetector(Behaviour[Any]):
         self._node: Final = node
         self._settings: Final = settings
         self._metrics: Final = DetectorMetrics(node.registry)
-        self._swim: Swim | None = None
-        self._links: dict[NodeId, Ref[Any]] = {}
-        self._header = FrameHeader(0, 0, 0)
-        self._verdicts: dict[NodeId, MemberChange] = {}
-        self._armed_for = -1.0
-        self._leaving: list[Reply[None]] = []
+        self._swim: Swim
+        """Made in `started`, since it needs the actor's clock and random numbers."""
+        self._links: Final[dict[NodeId, Ref[Outgoing]]] = {}
+        """The links to members. It cannot follow `PeerUp`, which rests on its own verdicts."""
+        self._ring: Final = FollowedRing()
+        self._timer: Final = Timer(_Wake(), self._late_s)
+        self._wake_at: float | None = None
+        """When the core has work next, by its last output."""
+        self._verdicts: Final[dict[NodeId, MemberChange]] = {}
+        self._leaving: Final[list[Reply[None]]] = []
 
-    async def started(self, ctx: Context[Any]) -> None:
-        """Start the core without members, and set the first timer."""
+    async def started(self, ctx: _Context) -> None:
+        """Start the core without members, and ask for the ring."""
         now = ctx.now()
         self._swim = Swim(self._node.node_id, self._node.boot, self._settings, ctx.rng, now=now)
         self._metrics.follow(self._swim)
-        self._node.actor("ring_keeper").tell_control(Republish(ctx.ref))
+        self._ring.catch_up(ctx, self._node.refs)
         self._do(ctx, self._swim.begin(now))
+        self.settled(ctx)
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: FailureDetectorMessage) -> None:  # noqa: C901
         """Pass a message to the core, and carry out its output."""
-        swim = self._swim
-        assert swim is not None, "made when the actor started"
-        if isinstance(message, SwimHeard):
-            self._on_heard(ctx, swim, message)
-        elif isinstance(message, _Wake):
-            self._armed_for = -1.0
-            self._do(ctx, swim.wake(ctx.now()))
-        else:
-            self._on_event(ctx, swim, message)
+        match message:
+            case SwimHeard():
+                self._on_heard(ctx, message)
+            case LinkTo():
+                self._on_link(ctx, message)
+            case ForgetMember():
+                self._on_forget(ctx, message.node_id)
+            case ProbeNow():
+                self._do(ctx, self._swim.probe_now(message.node_id, ctx.now()))
+            case PeersReset():
+                for node in list(self._links):
+                    self._unlink(ctx, node)
+            case RingChanged():
+                self._ring.use(message.view)
+                self._node.environment.set_members(each.id for each in message.view.members)
+            case Republish():
+                for verdict in self._verdicts.values():
+                    message.to.tell_control(_told(verdict), cause=ctx.message_id)
+            case Leave():
+                self._leaving.append(ctx.take_reply())
+                self._do(ctx, self._swim.leave(ctx.now()))
+            case _Wake():
+                self._timer.fired()
+                self._do(ctx, self._swim.wake(ctx.now()))
+            case _:
+                assert_never(message)
 
-    def _on_event(self, ctx: Context[Any], swim: Swim, message: Any) -> None:
-        if isinstance(message, LinkTo):
-            self._on_link(ctx, swim, message)
-        elif isinstance(message, ForgetMember):
-            self._links.pop(message.node_id, None)
-            self._verdicts.pop(message.node_id, None)
-            self._do(ctx, swim.forget(message.node_id, ctx.now()))
-        elif isinstance(message, ProbeNow):
-            self._do(ctx, swim.probe_now(message.node_id, ctx.now()))
-        elif isinstance(message, RingChanged):
-            self._header = FrameHeader(0, message.view.epoch, message.view.digest)
-            self._node.environment.set_members(each.id for each in message.view.members)
-        elif isinstance(message, PeersReset):
-            for node in list(self._links):
-                self._unlink(ctx, swim, node)
-        elif isinstance(message, Republish):
-            for verdict in self._verdicts.values():
-                message.to.tell_control(_told(verdict), cause=ctx.message_id)
-        elif isinstance(message, Leave):
-            self._leaving.append(ctx.take_reply())
-            self._do(ctx, swim.leave(ctx.now()))
+    def settled(self, ctx: _Context) -> None:
+        """Set the timer for the next probe or deadline."""
+        self._timer.set(ctx, self._wake_at)
 
-    def _on_heard(self, ctx: Context[Any], swim: Swim, heard: SwimHeard) -> None:
+    # ------------------------------------------------------------------ mail
+
+    def _on_heard(self, ctx: _Context, heard: SwimHeard) -> None:
         now, wall_ms = ctx.now(), self._node.environment.wall_ms()
         for message in heard.messages:
             if self._node.environment.buggify("detector_loses_messages", BUGGIFIED_LOSS_RATE):
                 continue
             if isinstance(message, Ack):
                 self._node.environment.answered(heard.sender, message.seq, message.wall_ms)
-            self._do(ctx, swim.on_message(heard.sender, heard.boot, message, now, wall_ms))
+            self._do(ctx, self._swim.on_message(heard.sender, heard.boot, message, now, wall_ms))
 
-    def _on_link(self, ctx: Context[Any], swim: Swim, message: LinkTo) -> None:
-        self._do(ctx, swim.introduce(message.node_id, message.boot, ctx.now()))
+    def _on_link(self, ctx: _Context, message: LinkTo) -> None:
+        self._do(ctx, self._swim.introduce(message.node_id, message.boot, ctx.now()))
         if message.link is not None:
             self._links[message.node_id] = message.link
-            self._do(ctx, swim.linked(message.node_id, message.link_boot, ctx.now()))
+            self._do(ctx, self._swim.linked(message.node_id, message.link_boot, ctx.now()))
         elif message.node_id in self._links:
-            self._unlink(ctx, swim, message.node_id)
+            self._unlink(ctx, message.node_id)
 
-    def _unlink(self, ctx: Context[Any], swim: Swim, node: NodeId) -> None:
+    def _on_forget(self, ctx: _Context, node: NodeId) -> None:
+        self._links.pop(node, None)
+        self._verdicts.pop(node, None)
+        self._do(ctx, self._swim.forget(node, ctx.now()))
+
+    def _unlink(self, ctx: _Context, node: NodeId) -> None:
         del self._links[node]
-        self._do(ctx, swim.unlinked(node, ctx.now()))
+        self._do(ctx, self._swim.unlinked(node, ctx.now()))
 
     # ------------------------------------------------------------------ what the core says
 
-    def _do(self, ctx: Context[Any], output: SwimOutput) -> None:
+    def _do(self, ctx: _Context, output: SwimOutput) -> None:
         self._send(output.sends)
         for verdict in output.verdicts:
             self._tell(ctx, verdict)
         for took_s in output.probe_times_s:
             self._metrics.probe_times.observe(took_s)
-        if output.has_left and self._leaving:
-            waiting, self._leaving = self._leaving, []
-            for reply in waiting:
+        if output.has_left:
+            for reply in self._leaving:
                 reply.send(None)
-        if output.wake_at != self._armed_for:
-            if output.wake_at > self._armed_for:
-                # Moving the timer would leave a needless wake-up at its old time, once a second.
-                ctx.cancel_timer("wake")
-            self._armed_for = output.wake_at
-            late = self._node.environment.buggify("detector_wakes_late")
-            late_s = BUGGIFIED_LATE_S if late else 0.0
-            ctx.set_timer("wake", output.wake_at - ctx.now() + late_s, _WAKE)
+            self._leaving.clear()
+        self._wake_at = output.wake_at
+
+    def _late_s(self) -> float:
+        is_late = self._node.environment.buggify("detector_wakes_late")
+        return BUGGIFIED_LATE_S if is_late else 0.0
 
     def _send(self, sends: Sequence[tuple[NodeId, SwimMessage]]) -> None:
         """Send each member its messages as one batch. Drop them if there is no link to it."""
@@ -172,7 +183,7 @@ class FailureDetector(Behaviour[Any]):
         for node, messages in by_node.items():
             link = self._links.get(node)
             if link is not None:
-                link.hand_over(Outgoing(self._header, messages, urgent=True, heartbeat=True))
+                link.hand_over(Outgoing(self._ring.header, messages, urgent=True, heartbeat=True))
 
     def _with_clock(self, node: NodeId, message: SwimMessage) -> SwimMessage:
         """Add this machine's clock to an answer, and note when a ping leaves."""
@@ -182,11 +193,11 @@ class FailureDetector(Behaviour[Any]):
             self._node.environment.asked(node, message.seq)
         return message
 
-    def _tell(self, ctx: Context[Any], verdict: MemberChange) -> None:
+    def _tell(self, ctx: _Context, verdict: MemberChange) -> None:
         node, standing = verdict.node_id, verdict.observed_state
         before = self._verdicts.get(node)
         self._verdicts[node] = verdict
-        self._node.actor("peers").tell_control(_told(verdict), cause=ctx.message_id)
+        self._node.refs.peers.tell_control(_told(verdict), cause=ctx.message_id)
         self._metrics.changed(standing)
         if before is None and standing is ObservedState.ALIVE:
             return  # this is its start, which `peers` reports

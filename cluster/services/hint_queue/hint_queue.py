@@ -7,8 +7,7 @@ crash it marks all partitions for which it had hints; it knows them from the led
 an incarnation.
 """
 
-from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
 
@@ -19,14 +18,17 @@ from cluster.core.hint_queue.store import HintLedger, HintLimits
 from cluster.core.messages.operations import DirectMissed, FailureCode, Origin
 from cluster.core.telemetry.spans import Attribute
 from cluster.services.decisions import DecisionSums, SumsDue
+from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.hint_queue.metrics import HintMetrics
+from cluster.services.inboxes import ToHintQueue
 from cluster.services.messages.anti_entropy import MarkDirty
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, HintStatus, WaitDrained
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp, SendTo
-from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
+from cluster.services.messages.replicator import Deliver, Delivered, Missed
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
+from cluster.services.timer import Timer
 
 SLICE_KEYS: Final = 250
 """Hints queued in one step; the rest waits for its turn."""
@@ -41,9 +43,6 @@ class _Tick:
     """A replay or a retry is due."""
 
 
-_TICK: Final = _Tick()
-
-
 def weigh(message: Any) -> int:
     """Return how many bytes a message holds while it waits for the hint queue."""
     if not isinstance(message, Missed):
@@ -51,7 +50,11 @@ def weigh(message: Any) -> int:
     return sum(map(len, message.keys)) + sum(map(len, message.records))
 
 
-class HintQueue(Behaviour[Any]):
+HintQueueMessage: TypeAlias = ToHintQueue | _Tick | SumsDue
+_Context: TypeAlias = Context[HintQueueMessage]
+
+
+class HintQueue(Behaviour[HintQueueMessage]):
     """The actor that keeps hints for peers, and replays them; see the module."""
 
     def __init__(
@@ -82,45 +85,65 @@ class HintQueue(Behaviour[Any]):
         self._decisions: Final = DecisionSums(node.trace)
         self._told: HintsHeld | None = None
         self._waiting: list[tuple[str | None, Reply[None]]] = []
-        self._armed_for: float | None = None
-        self._handlers: Final[dict[type, Callable[[Context[Any], Any], None]]] = {
-            Missed: self._on_missed,
-            Delivered: self._on_delivered,
-            PeerUp: lambda ctx, message: self._hints.peer_up(
-                message.node_id, ctx.now(), keeps_hints=message.keeps_hints
-            ),
-            PeerDown: lambda _, message: self._hints.peer_down(message.node_id),
-            PeersReset: lambda _ctx, _message: self._hints.peers_reset(),
-            RingChanged: lambda _, message: self._hints.set_view(message.view),
-            UncertainWrites: lambda _ctx, _message: None,  # this concerns anti-entropy only
-            Republish: self._on_republish,
-            GetHints: self._on_get,
-            WaitDrained: self._on_wait,
-            _Tick: self._on_tick,
-            SumsDue: self._decisions.on_due,
-        }
+        self._peers: Final = FollowedPeers()
+        self._ring: Final = FollowedRing()
+        self._timer: Final = Timer(_Tick(), self._late_s)
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Mark the partitions of lost hints, and ask for the current peers and ring."""
         self._hints.start()
-        for source in ("peers", "ring_keeper"):
-            self._node.actor(source).tell_control(Republish(ctx.ref))
-        self._do(ctx)
+        self._peers.catch_up(ctx, self._node.refs)
+        self._ring.catch_up(ctx, self._node.refs)
+        self.settled(ctx)
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: HintQueueMessage) -> None:  # noqa: C901
         """Pass a message to the core; its output leaves in `settled`."""
-        self._handlers[type(message)](ctx, message)
+        match message:
+            case Missed():
+                self._on_missed(ctx, message)
+            case Delivered():
+                self._on_delivered(ctx, message)
+            case PeerUp():
+                self._peers.add(message)
+                self._hints.peer_up(message.node_id, ctx.now(), keeps_hints=message.keeps_hints)
+            case PeerDown() | PeersReset():
+                for node in self._peers.remove(message):
+                    self._hints.peer_down(node)
+            case RingChanged():
+                self._ring.use(message.view)
+                self._hints.set_view(message.view)
+            case Republish():
+                self._told = None  # `settled` publishes
+            case GetHints():
+                ctx.reply(self._status(ctx.now()))
+            case WaitDrained():
+                self._on_wait(ctx, message)
+            case _Tick():
+                self._timer.fired()
+            case SumsDue():
+                self._decisions.on_due(ctx)
+            case _:
+                assert_never(message)
 
-    def settled(self, ctx: Context[Any]) -> None:
-        """Do the work that is due, and send the output of the last batch of mail."""
-        self._do(ctx)
+    def settled(self, ctx: _Context) -> None:
+        """Do the work that is due, send the output of the last batch of mail, and set the timer."""
+        self._hints.tick(ctx.now())
+        output = self._hints.take_output()
+        self._send_hints(ctx, output)
+        self._tell_held()
+        self._tell_marks(output)
+        self._record(ctx, output)
+        if output.drained and self._waiting:
+            self._answer_drained()
+        self._timer.set(ctx, self._hints.wake_at)
 
-    def _on_tick(self, _ctx: Context[Any], _message: _Tick) -> None:
-        self._armed_for = None  # `settled` does the work that is due
+    async def stopping(self, ctx: _Context) -> None:
+        """Record the last replays, which are a part of a clean shutdown."""
+        self._decisions.flush(ctx)
 
     # ------------------------------------------------------------------ mail
 
-    def _on_missed(self, ctx: Context[Any], missed: Missed) -> None:
+    def _on_missed(self, ctx: _Context, missed: Missed) -> None:
         """Queue a slice of the hints.
 
         The rest goes to the end of the mailbox or, if that is full, is left to comparison.
@@ -134,7 +157,7 @@ class HintQueue(Behaviour[Any]):
             if not ctx.tell(ctx.ref, rest):
                 self._hints.refuse(rest.node_id, rest.keys)
 
-    def _on_delivered(self, ctx: Context[Any], end: Delivered) -> None:
+    def _on_delivered(self, ctx: _Context, end: Delivered) -> None:
         failure = 0 if end.ok else end.code
         now = ctx.now()
         node = self._hints.on_delivered(
@@ -145,16 +168,13 @@ class HintQueue(Behaviour[Any]):
             error = FailureCode(failure).name.lower() if failure else ""
             self._node.spans.work("HintReplay", now - end.took_s, now, told_of, error)
 
-    def _on_republish(self, _ctx: Context[Any], _: Republish) -> None:
-        self._told = None  # `settled` publishes
-
-    def _on_get(self, ctx: Context[Any], _: GetHints) -> None:
+    def _status(self, now: float) -> HintStatus:
         hints = self._hints
         targets = dict(sorted(hints.counts().items()))
-        age_s = round(hints.oldest_age_s(ctx.now()), 3)
-        ctx.reply(HintStatus(hints.count, hints.size_bytes, age_s, targets))
+        age_s = round(hints.oldest_age_s(now), 3)
+        return HintStatus(hints.count, hints.size_bytes, age_s, targets)
 
-    def _on_wait(self, ctx: Context[Any], message: WaitDrained) -> None:
+    def _on_wait(self, ctx: _Context, message: WaitDrained) -> None:
         if self._hints.is_drained(message.node_id):
             ctx.reply(None)
             return
@@ -163,9 +183,8 @@ class HintQueue(Behaviour[Any]):
 
     # ------------------------------------------------------------------ what follows
 
-    def _do(self, ctx: Context[Any]) -> None:
-        self._hints.tick(ctx.now())
-        output = self._hints.take_output()
+    def _send_hints(self, ctx: _Context, output: HintOutput) -> None:
+        """Have the replicator deliver the hints that are due, and pass others on to keepers."""
         for each in output.deliveries:
             delivery = Deliver(
                 ctx.ref,
@@ -177,28 +196,30 @@ class HintQueue(Behaviour[Any]):
                 DELIVERY_S,
                 each.ring,
             )
-            if not ctx.tell(self._node.actor("replicator"), delivery):
+            if not ctx.tell(self._node.refs.replicator, delivery):
                 self._hints.not_begun(each.token, ctx.now())
         for keepers, node, keys in output.handed_over:
             for keeper in keepers:
                 missed = DirectMissed(keys, [node])
-                self._node.actor("peers").tell(SendTo(keeper, missed))
+                self._node.refs.peers.tell(SendTo(keeper, missed))
+
+    def _tell_held(self) -> None:
+        """Publish for which peers and partitions hints wait, if that has changed."""
         held = HintsHeld(frozenset(self._ledger.buckets), self._ledger.bitmap)
-        if held != self._told:
-            self._told = held
-            for subscriber in self._node.present("replicator", "anti_entropy"):
-                subscriber.tell_control(held)
-        self._tell_marks(output)
+        if held == self._told:
+            return
+        self._told = held
+        refs = self._node.refs
+        refs.replicator.tell_control(held)
+        if refs.anti_entropy is not None:
+            refs.anti_entropy.tell_control(held)
+
+    def _record(self, ctx: _Context, output: HintOutput) -> None:
+        """Write what has happened into log, metrics and trace."""
         for reason in output.counts.dropped:
             text = f"hints are dropped ({reason}): see `hints_dropped`"
             self._node.log("warning", f"{text}; comparisons of copies will repair the difference")
         self._metrics.count(output.counts)
-        self._record(ctx, output)
-        if output.drained and self._waiting:
-            self._answer_drained()
-        self._arm(ctx)
-
-    def _record(self, ctx: Context[Any], output: HintOutput) -> None:
         add = self._decisions.add
         for node, count in output.counts.queued.items():
             add(ctx, "keeps hints for", node, count)
@@ -211,14 +232,12 @@ class HintQueue(Behaviour[Any]):
         for (node, reason), count in output.counts.dropped_for.items():
             add(ctx, f"drops hints ({reason}){' for' if node else ''}", node, count)
 
-    async def stopping(self, ctx: Context[Any]) -> None:
-        """Record the last replays, which are a part of a clean shutdown."""
-        self._decisions.flush(ctx)
-
     def _tell_marks(self, output: HintOutput) -> None:
-        for comparer in self._node.present("anti_entropy"):
+        """Have anti-entropy compare the partitions whose hints were not kept."""
+        anti_entropy = self._node.refs.anti_entropy
+        if anti_entropy is not None:
             for node, partitions in output.marks.items():
-                comparer.tell_control(MarkDirty(node, tuple(partitions)))
+                anti_entropy.tell_control(MarkDirty(node, tuple(partitions)))
 
     def _answer_drained(self) -> None:
         waiting, self._waiting = self._waiting, []
@@ -228,14 +247,6 @@ class HintQueue(Behaviour[Any]):
             elif reply.open:
                 self._waiting.append((node, reply))
 
-    def _arm(self, ctx: Context[Any]) -> None:
-        wanted = self._hints.wake_at
-        if wanted == self._armed_for:
-            return
-        self._armed_for = wanted
-        if wanted is None:
-            ctx.cancel_timer("tick")
-            return
-        late = self._node.environment.buggify("hint_queue_replays_late")
-        late_s = BUGGIFIED_LATE_S if late else 0.0
-        ctx.set_timer("tick", max(0.0, wanted - ctx.now()) + late_s, _TICK)
+    def _late_s(self) -> float:
+        is_late = self._node.environment.buggify("hint_queue_replays_late")
+        return BUGGIFIED_LATE_S if is_late else 0.0

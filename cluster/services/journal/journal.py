@@ -18,7 +18,7 @@ The rules are in `core.journal`: the files in `frames`, their meaning in `replay
 import errno
 import math
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
 import trio
@@ -40,9 +40,10 @@ from cluster.core.journal.turns import (
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import COUNTER_BITS
+from cluster.services.inboxes import ToJournal
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import JournalFiles, old_ending
-from cluster.services.messages.journal import GetJournal, JournalStatus
+from cluster.services.messages.journal import GetJournal, JournalStatus, SaveNow
 from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
 
@@ -109,7 +110,11 @@ class JournalOptions:
     inherit: Callable[[], JournalLedger]
 
 
-class Journal(Behaviour[Any]):
+JournalMessage: TypeAlias = ToJournal | _Turn
+_Context: TypeAlias = Context[JournalMessage]
+
+
+class Journal(Behaviour[JournalMessage]):
     """The actor that saves the records of this node on its disk; see the module."""
 
     def __init__(self, node: NodeContext, upkeep: Upkeep, options: JournalOptions) -> None:
@@ -176,10 +181,10 @@ class Journal(Behaviour[Any]):
     def _behind_s(self) -> float:
         return max(0.0, self._node.environment.now() - self._upkeep.saved.at)
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Begin a segment, which records that this boot has begun, and set the timer for saving."""
         self._report(at=self._upkeep.saved.at or ctx.now())
-        self._node.actor("ring_keeper").tell_control(self._upkeep.saved)
+        self._node.refs.ring_keeper.tell_control(self._upkeep.saved)
         self._is_asked = ctx.incarnation > 1  # a `SaveNow` may be lost with the crash
         try:
             await self._begin_segment()
@@ -194,30 +199,38 @@ class Journal(Behaviour[Any]):
         pause_s = pause_s or self._options.interval_s / 2 or STRICT_PAUSE_S
         self._due_at = self._node.environment.now() + pause_s
 
-    def _wait(self, ctx: Context[Any]) -> None:
+    def _wait(self, ctx: _Context) -> None:
         ctx.set_timer("turn", min(LOOK_S, max(0.0, self._due_at - ctx.now())), _TURN)
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: JournalMessage) -> None:
         """Begin a turn, which runs beside the mailbox, or pass an answer on to it."""
         upkeep = self._upkeep
-        if isinstance(message, ChangesToSave):
-            if message.question is self._question:  # else it was asked before a crash
-                # A turn covers all that the replicator has asked for before it began.
-                self._is_asked = self._is_asked and message.start is None
-                self._answer = message
-                self._answered.set()
-        elif isinstance(message, GetJournal):
-            status = self._behind_s(), upkeep.bytes, upkeep.saved.failure, upkeep.set_aside_bytes
-            ctx.reply(JournalStatus(*status))
-        elif isinstance(message, Republish):
-            message.to.tell_control(upkeep.saved, cause=ctx.message_id)
-        else:
-            self._is_asked = self._is_asked or message is not _TURN
-            if not self._is_turning:
-                self._is_turning = True
-                ctx.start_task(self._turn, ctx)
+        match message:
+            case ChangesToSave():
+                if message.question is self._question:  # else it was asked before a crash
+                    # A turn covers all that the replicator has asked for before it began.
+                    self._is_asked = self._is_asked and message.start is None
+                    self._answer = message
+                    self._answered.set()
+            case GetJournal():
+                status = (
+                    self._behind_s(),
+                    upkeep.bytes,
+                    upkeep.saved.failure,
+                    upkeep.set_aside_bytes,
+                )
+                ctx.reply(JournalStatus(*status))
+            case Republish():
+                message.to.tell_control(upkeep.saved, cause=ctx.message_id)
+            case SaveNow() | _Turn():
+                self._is_asked = self._is_asked or message is not _TURN
+                if not self._is_turning:
+                    self._is_turning = True
+                    ctx.start_task(self._turn, ctx)
+            case _:
+                assert_never(message)
 
-    async def _turn(self, ctx: Context[Any]) -> None:
+    async def _turn(self, ctx: _Context) -> None:
         async with self._saving:
             is_due = ctx.now() + TIMER_SLACK_S >= self._due_at
             if not (is_due or self._is_asked):
@@ -229,7 +242,7 @@ class Journal(Behaviour[Any]):
         self._is_turning = False
         self._wait(ctx)
 
-    async def stopping(self, ctx: Context[Any]) -> None:
+    async def stopping(self, ctx: _Context) -> None:
         """Save the rest. The replicator has ended, so its ledger answers in its place."""
         ctx.cancel_timer("turn")
         ledger = self._options.inherit()
@@ -240,11 +253,11 @@ class Journal(Behaviour[Any]):
             async with self._saving:
                 await self._save(ctx, is_last=True)
 
-    async def _ask(self, ctx: Context[Any], question: JournalQuestion) -> ChangesToSave | None:
+    async def _ask(self, ctx: _Context, question: JournalQuestion) -> ChangesToSave | None:
         """Ask the replicator. Returns None if it has crashed on the question."""
         if self._inherited is None:
             self._question, self._answered = question, trio.Event()
-            self._node.actor("replicator").tell_control(question, cause=ctx.message_id)
+            self._node.refs.replicator.tell_control(question, cause=ctx.message_id)
         await self._answered.wait()  # `stopping` sets it for good
         answer, self._answer = self._answer, None
         return answer if self._inherited is None else self._inherited.answer_open(question)
@@ -256,11 +269,11 @@ class Journal(Behaviour[Any]):
         if self._inherited is not None:
             self._inherited.note_saved(saved)
             return
-        self._node.actor("replicator").tell_control(saved)
+        self._node.refs.replicator.tell_control(saved)
         if (before.state.vote, before.failure) != (saved.state.vote, saved.failure):
-            self._node.actor("ring_keeper").tell_control(saved)
+            self._node.refs.ring_keeper.tell_control(saved)
 
-    async def _raise_ceiling(self, ctx: Context[Any]) -> None:
+    async def _raise_ceiling(self, ctx: _Context) -> None:
         """Save a higher ceiling between two turns that are far apart, if it is time."""
         told = None if self._failures or not self._number else await self._ask(ctx, GetCeiling())
         if told is None or told.ceiling < self._upkeep.saved.ceiling + RAISED_BY:
@@ -275,7 +288,7 @@ class Journal(Behaviour[Any]):
 
     # ------------------------------------------------------------------ one turn
 
-    async def _save(self, ctx: Context[Any], *, is_last: bool) -> None:
+    async def _save(self, ctx: _Context, *, is_last: bool) -> None:
         """Save what has changed. If the disk fails, it is saved in a later turn."""
         try:
             while not await self._write(ctx, is_last=is_last):
@@ -312,7 +325,7 @@ class Journal(Behaviour[Any]):
             upkeep.aside = dict.fromkeys(old, old_ending(self._node.boot)) | upkeep.aside
             upkeep.has_set_aside = True
 
-    async def _write(self, ctx: Context[Any], *, is_last: bool) -> bool:
+    async def _write(self, ctx: _Context, *, is_last: bool) -> bool:
         """Write a turn and report it. Returns False if it does not count, and has to be redone."""
         question = await self._first_question()
         began_at, began_ms = ctx.now(), self._node.environment.wall_ms()

@@ -1,11 +1,10 @@
 """Messages to the failure detector, and its verdicts about members."""
 
-from typing import Any
-
 import attrs
 
 from actors import Ref, Request
 from cluster.core.messages.swim import SwimMessage
+from cluster.services.messages.link import Outgoing
 
 
 @attrs.frozen
@@ -21,13 +20,12 @@ class SwimHeard:
 class LinkTo:
     """Tells the failure detector the current boot of a member, and the link to it.
 
-    `link` takes `Outgoing` messages for the member, and is None while there is no connection.
-    `link_boot` is the boot at the other end of the connection.
+    `link` is None while there is no connection. `link_boot` is the boot at its other end.
     """
 
     node_id: str
     boot: int
-    link: "Ref[Any] | None"
+    link: Ref[Outgoing] | None
     link_boot: int
 
 

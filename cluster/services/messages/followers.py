@@ -1,6 +1,6 @@
 """Messages about clients with a near cache, and the invalidations for their sessions."""
 
-from typing import Any, Final
+from typing import Final
 
 import attrs
 
@@ -12,10 +12,10 @@ from cluster.core.messages.following import Changed
 class Followed:
     """Tells the replicator that a client follows these partitions.
 
-    `session` takes `SendInvalidations`; `partitions` is encoded as in `Follow`.
+    `partitions` is encoded as in `Follow`.
     """
 
-    session: "Ref[Any]"
+    session: "Ref[SendInvalidations]"
     partitions: bytes
 
 

@@ -1,5 +1,7 @@
 """Messages to and from the front door, and to the sessions of clients."""
 
+from typing import TypeAlias
+
 import attrs
 
 from actors import Request
@@ -125,6 +127,10 @@ class Replies:
 @attrs.frozen
 class CloseSlowClient:
     """Tells a client session that it did not take a message: its client reads too slowly."""
+
+
+ToSession: TypeAlias = Replies | CloseSlowClient
+"""What the replicator sends to the actor that takes the replies for a client."""
 
 
 @attrs.frozen

@@ -1,6 +1,6 @@
 """Messages to the link to a peer, and its notices about the connection."""
 
-from typing import Any
+from typing import Any, TypeAlias
 
 import attrs
 
@@ -29,7 +29,7 @@ class LinkUp:
     """The link to an address is up, and the node at its other end has sent its id."""
 
     address: str
-    link: "Ref[Any]"
+    link: Ref[Outgoing]
     node_id: str
     boot: int
     roots: Roots = ()
@@ -77,3 +77,6 @@ class NodeIdTaken:
 @attrs.frozen
 class DialNow:
     """Tells a link to dial now, because its address probably answers."""
+
+
+ToLink: TypeAlias = Outgoing | DialNow

@@ -8,6 +8,7 @@ from actors import Ref, Request
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.ordered import OrderedPart
+from cluster.services.messages.link import Outgoing
 from cluster.wire.client_messages import FrameHeader
 
 STATE_ALIVE: Final = "alive"
@@ -15,11 +16,11 @@ STATE_ALIVE: Final = "alive"
 
 @attrs.frozen
 class PeerUp:
-    """A peer is reachable, in this boot; `link` takes `Outgoing`."""
+    """A peer is reachable, in this boot."""
 
     node_id: str
     boot: int
-    link: "Ref[Any]"
+    link: Ref[Outgoing]
     changes_ring: bool = True
     """Whether the peer's release supports rings that change."""
     keeps_hints: bool = True
@@ -48,6 +49,9 @@ class PeersReset:
     """No peer counts as reachable until the next `PeerUp`: the actor `peers` has restarted."""
 
 
+PeerNews: TypeAlias = PeerUp | PeerDown | PeersReset
+
+
 @attrs.frozen
 class SendTo:
     """Asks `peers` to send a message to one peer, if that is reachable."""
@@ -72,7 +76,7 @@ class ChannelsHeard:
     sender: str
     boot: int
     message: Published | PublishedReply
-    link: Ref[Any] | None
+    link: Ref[Outgoing] | None
 
 
 @attrs.frozen

@@ -1,7 +1,5 @@
 """Messages between the rebalancer and the replicator while copies are pulled."""
 
-from typing import Any
-
 import attrs
 
 from actors import Ref
@@ -14,7 +12,7 @@ from cluster.core.ring.ring import RingView
 class SubscribeToPulls:
     """Asks the replicator which partitions to pull; it sends `PullPartitions`, now and later."""
 
-    to: "Ref[Any]"
+    to: "Ref[PullPartitions]"
 
 
 @attrs.frozen
@@ -57,7 +55,7 @@ class MergePage:
         epoch: epoch of the ring in which the page was requested.
     """
 
-    reply_to: "Ref[Any]"
+    reply_to: "Ref[PageMerged]"
     token: int
     node_id: str
     page: TransferReply
@@ -69,7 +67,7 @@ class MergePage:
 class LookUpRoots:
     """Asks the replicator for digests of local copies; `RootsFound` answers, maybe not for all."""
 
-    reply_to: "Ref[Any]"
+    reply_to: "Ref[RootsFound]"
     partitions: tuple[int, ...]
 
 
@@ -105,7 +103,7 @@ class PageMerged:
 class PartitionsPulled:
     """Reports completely pulled partitions to the replicator; it answers `PartitionsJudged`."""
 
-    reply_to: "Ref[Any]"
+    reply_to: "Ref[PartitionsJudged]"
     pulled: tuple[Pulled, ...]
     epoch: int
     attempt: int = 0

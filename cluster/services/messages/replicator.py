@@ -1,7 +1,7 @@
 """Messages to the replicator, and its notices about records."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 import attrs
 
@@ -33,6 +33,7 @@ from cluster.core.owners.known_boots import BootRows
 from cluster.core.replicator.recovery.majority import PossibleLoss
 from cluster.core.storage.counting import KeyCount, KeySelection
 from cluster.core.telemetry.slow_requests import SlowRequest
+from cluster.services.messages.front_door import ToSession
 from cluster.wire.client_messages import FrameHeader
 
 # --------------------------------------------------------------------------- frames
@@ -47,10 +48,10 @@ PeerMessage: TypeAlias = (
 
 @attrs.define  # made for every frame: frozen ones cost three times as much
 class ClientBatch:
-    """The requests of one turn of a client. `reply_to` takes `Replies`."""
+    """The requests of one turn of a client."""
 
     session_id: int
-    reply_to: "Ref[Any]"
+    reply_to: Ref[ToSession]
     header: FrameHeader
     requests: list[ClientRequest | DirectRequest | Settled]
     size_bytes: int
@@ -124,7 +125,7 @@ class Deliver:
         ring: digest of the ring by which the receiver owns the keys; None: any ring.
     """
 
-    reply_to: "Ref[Any]"
+    reply_to: "Ref[Delivered]"
     token: int
     node_id: str
     keys: list[bytes]

@@ -15,7 +15,7 @@ the reason of each failure immediately. The log gets one line once the link has 
 """
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
 
@@ -43,6 +43,7 @@ from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError
 from cluster.net.handshake import dial_handshake
 from cluster.net.interface import Connection
 from cluster.services.asking import ask
+from cluster.services.inboxes import ToPeers
 from cluster.services.messages.link import (
     DialNow,
     GetIntroduction,
@@ -52,6 +53,7 @@ from cluster.services.messages.link import (
     LinkUp,
     NodeIdTaken,
     Outgoing,
+    ToLink,
 )
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.outbox import Outbox
@@ -147,12 +149,16 @@ def weigh(message: Any) -> int:
     return total
 
 
-class Link(Behaviour[Any]):
+LinkMessage: TypeAlias = ToLink | _Dial | _Connected | _Ended | _GoOn
+_Context: TypeAlias = Context[LinkMessage]
+
+
+class Link(Behaviour[LinkMessage]):
     """The actor that dials one peer, and writes to that connection; see the module."""
 
     never_waits = True
 
-    def __init__(self, address: str, peers: Ref[Any], options: LinkOptions) -> None:
+    def __init__(self, address: str, peers: Ref[ToPeers], options: LinkOptions) -> None:
         self._address: Final = address
         self._peers: Final = peers
         self._options: Final = options
@@ -167,7 +173,7 @@ class Link(Behaviour[Any]):
         self._dials = False
         self._outbox = Outbox(options.codec, options.traffic, self._tell_dropped)
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Dial at once; a connection of an earlier incarnation ended with it."""
         if ctx.incarnation > 1:
             self._tell_peers(ctx, LinkDown(self._address, "the link crashed"))
@@ -175,30 +181,37 @@ class Link(Behaviour[Any]):
         self._backoff_refused = RetryDelays(REDIAL_FIRST_S, REDIAL_REFUSED_MAX_S, ctx.rng)
         ctx.set_timer("dial", 0.0, _Dial())
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: LinkMessage) -> None:
         """Encode messages that are to be sent, or follow the connection."""
-        if isinstance(message, Outgoing):
-            if self._connection is None:
-                self._options.traffic.dropped.value += len(message.messages)
-                return
-            self._outbox.put(
-                message.header,
-                self._without_repeats(message.messages) if message.has_parts else message.messages,
-                ctx.now(),
-                urgent=message.urgent,
-                heartbeat=message.heartbeat,
-                at_once=_are_requests_or_answers(message.messages),
-            )
-        elif isinstance(message, _Dial):
-            self._dials = True
-            ctx.start_task(self._converse, ctx, then=_Ended, name="converse")
-        elif isinstance(message, DialNow):
-            if not self._dials:
-                ctx.set_timer("dial", 0.0, _Dial())
-        elif isinstance(message, _Connected):
-            self._on_connected(ctx, message)
-        elif isinstance(message, _Ended):
-            self._on_ended(ctx, message)
+        match message:
+            case Outgoing():
+                if self._connection is None:
+                    self._options.traffic.dropped.value += len(message.messages)
+                    return
+                self._outbox.put(
+                    message.header,
+                    self._without_repeats(message.messages)
+                    if message.has_parts
+                    else message.messages,
+                    ctx.now(),
+                    urgent=message.urgent,
+                    heartbeat=message.heartbeat,
+                    at_once=_are_requests_or_answers(message.messages),
+                )
+            case _Dial():
+                self._dials = True
+                ctx.start_task(self._converse, ctx, then=_Ended, name="converse")
+            case DialNow():
+                if not self._dials:
+                    ctx.set_timer("dial", 0.0, _Dial())
+            case _Connected():
+                self._on_connected(ctx, message)
+            case _Ended():
+                self._on_ended(ctx, message)
+            case _GoOn():
+                pass  # `settled` writes the next slice
+            case _:
+                assert_never(message)
 
     def _without_repeats(self, parts: list[OrderedPart]) -> list[OrderedPart]:
         """Leave out large messages whose last copy still waits: copies would pile up for ever."""
@@ -212,7 +225,7 @@ class Link(Behaviour[Any]):
             "error", f"a {name} for {self._address} is dropped: {error}", peer=self._address
         )
 
-    def settled(self, ctx: Context[Any]) -> Awaitable[None] | None:
+    def settled(self, ctx: _Context) -> Awaitable[None] | None:
         """Write waiting messages, those between members first; immediately, if possible."""
         connection = self._connection
         if connection is None:
@@ -226,7 +239,7 @@ class Link(Behaviour[Any]):
                 return self._outbox.write(connection, one_by_one=True)
         return None if self._outbox.write_now(connection) else self._write_slice(ctx, connection)
 
-    async def _write_slice(self, ctx: Context[Any], connection: Connection) -> None:
+    async def _write_slice(self, ctx: _Context, connection: Connection) -> None:
         """Write one slice, then process new mail before the next slice."""
         await self._outbox.write_slice(connection)
         if self._outbox:
@@ -238,7 +251,7 @@ class Link(Behaviour[Any]):
 
     # ------------------------------------------------------------------ the connection
 
-    async def _converse(self, ctx: Context[Any]) -> None:
+    async def _converse(self, ctx: _Context) -> None:
         """Dial, make the handshake, and wait for the end of the connection."""
         try:
             await self._hold(ctx)
@@ -275,12 +288,12 @@ class Link(Behaviour[Any]):
             connection, hello, options.codec, DIAL_TIMEOUT_S, options.credential
         )
 
-    async def _hold(self, ctx: Context[Any]) -> None:
+    async def _hold(self, ctx: _Context) -> None:
         options = self._options
         transport = options.node.environment.transport
         async with transport.dial(self._address, timeout_s=DIAL_TIMEOUT_S) as connection:
             question = GetIntroduction(self._address)
-            introduction = await ask(options.node, "peers", question, DIAL_TIMEOUT_S)
+            introduction = await ask(options.node.refs.peers, question, DIAL_TIMEOUT_S)
             sent_at = options.node.environment.now()
             welcome = await self._greet(connection, introduction)
             options.node.environment.on_reading(welcome.node_id, welcome.wall_ms, sent_at)
@@ -295,7 +308,7 @@ class Link(Behaviour[Any]):
                     peer=self._address,
                 )
 
-    def _on_connected(self, ctx: Context[Any], message: _Connected) -> None:
+    def _on_connected(self, ctx: _Context, message: _Connected) -> None:
         for backoff in (self._backoff, self._backoff_refused):
             assert backoff is not None, "set when the actor started"
             backoff.reset()
@@ -323,12 +336,12 @@ class Link(Behaviour[Any]):
         return Codec(codec.name, attrs.evolve(codec.limits, frame_bytes_max=peer.frame_max))
 
     def _tell_peers(
-        self, ctx: Context[Any], message: LinkUp | LinkDown | LinkFails | LinkIsSelf | NodeIdTaken
+        self, ctx: _Context, message: LinkUp | LinkDown | LinkFails | LinkIsSelf | NodeIdTaken
     ) -> None:
         """Send a notice on the control lane: there are few, and none may be lost."""
         self._peers.tell_control(message, cause=ctx.message_id)
 
-    def _on_ended(self, ctx: Context[Any], message: _Ended) -> None:
+    def _on_ended(self, ctx: _Context, message: _Ended) -> None:
         error = message.outcome.error
         was_up, self._connection = self._connection is not None, None
         self._dials = False
@@ -360,21 +373,21 @@ class Link(Behaviour[Any]):
             node.happened("link", node.node_id, reason)
         return reason
 
-    def _on_duplicate_id(self, ctx: Context[Any], error: DuplicateNodeIdError) -> None:
+    def _on_duplicate_id(self, ctx: _Context, error: DuplicateNodeIdError) -> None:
         if error.taken:
             is_outdated = isinstance(error.__cause__, OutdatedBootError)
             self._tell_peers(ctx, NodeIdTaken(str(error), is_outdated))
         elif isinstance(error, OutdatedBootError):
             self._options.on_outdated(error.known_boot, str(error))
 
-    def _dial_later(self, ctx: Context[Any], backoff: RetryDelays | None) -> None:
+    def _dial_later(self, ctx: _Context, backoff: RetryDelays | None) -> None:
         assert backoff is not None, "set when the actor started"
         delay_s = backoff.next_delay()
         if self._options.node.environment.buggify("link_redials_late"):
             delay_s += BUGGIFIED_REDIAL_S
         ctx.set_timer("dial", delay_s, _Dial())
 
-    def _note(self, ctx: Context[Any], reason: str, *, is_refused: bool) -> None:
+    def _note(self, ctx: _Context, reason: str, *, is_refused: bool) -> None:
         """Send `peers` the reason of a failure, and log it once.
 
         A refusal is logged immediately, since it will not end by itself.

@@ -6,17 +6,18 @@ messages between members.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
 
 from actors import Behaviour, ChildSpec, Context, MailboxSpec, Overflow, Ref
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.membership.peer_directory import MemberEntry, MembershipOutput, PeerDirectory
-from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
 from cluster.core.ring.roots import Introduction, Roots, merged
 from cluster.services.decisions import record_decision
+from cluster.services.following import FollowedRing
+from cluster.services.inboxes import ToFailureDetector, ToPeers
 from cluster.services.messages.failure_detector import ForgetMember, LinkTo, MemberVerdict
 from cluster.services.messages.front_door import Bound, PeerConnection, RootsChanged
 from cluster.services.messages.link import (
@@ -28,6 +29,7 @@ from cluster.services.messages.link import (
     LinkUp,
     NodeIdTaken,
     Outgoing,
+    ToLink,
 )
 from cluster.services.messages.peers import (
     GetMembers,
@@ -36,6 +38,7 @@ from cluster.services.messages.peers import (
     MembersHeard,
     MemberStatus,
     PeerDown,
+    PeerNews,
     PeersReset,
     PeerUp,
     SendTo,
@@ -47,7 +50,6 @@ from cluster.services.messages.seed_names import SeedStandsFor
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.dial_failures import DialFailures
 from cluster.services.peers.link import Link, LinkOptions, weigh
-from cluster.wire.client_messages import FrameHeader
 from cluster.wire.messages import MembersUpdate
 
 OUTBOX_MESSAGES: Final = 4096
@@ -63,12 +65,6 @@ SEEK_AGAIN: Final = ExponentialBackoff(1.0, 15.0)
 
 MINUTE_S: Final = 60.0
 """How often to forget gone members, dial misleading addresses, and log counts of repeated lines."""
-
-SUBSCRIBERS: Final = (
-    *("replicator", "front_door", "rebalancer", "ring_keeper"),
-    *("hint_queue", "anti_entropy", "ordered"),
-)
-"""The actors that get `PeerUp` and `PeerDown`."""
 
 NO_BOOT: Final = 0
 """The boot of a member that is known only from the ring: any real boot is newer."""
@@ -91,7 +87,11 @@ class _Minute:
     """Time for what is done every `MINUTE_S`."""
 
 
-class Peers(Behaviour[Any]):
+PeersMessage: TypeAlias = ToPeers | _IntroduceAgain | _SeekAgain | _Minute
+_Context: TypeAlias = Context[PeersMessage]
+
+
+class Peers(Behaviour[PeersMessage]):
     """The actor that knows the peers, and keeps a link to each; see the module."""
 
     def __init__(
@@ -136,53 +136,77 @@ class Peers(Behaviour[Any]):
         ).follow(lambda: 0 if self._members is None else self._members.refused)
         self._members: PeerDirectory | None = None
         self._options: LinkOptions | None = None
-        self._view: RingView | None = None
-        self._links: dict[str, Ref[Any]] = {}
+        self._ring: Final = FollowedRing()
+        self._links: dict[str, Ref[ToLink]] = {}
         self._connected: dict[str, None] = {}
         self._up: dict[str, PeerUp] = {}
-        self._header = FrameHeader(0, 0, 0)
         self._links_made = 0
         self._behind: dict[str, Sequence[str]] = {}
         """The addresses behind the names of seeds; they may be known before this node listens."""
         self._dial_failures: Final = DialFailures(node.log)
-        self._linked: dict[str, tuple[int, Ref[Any] | None, int]] = {}
+        self._linked: dict[str, tuple[int, Ref[ToLink] | None, int]] = {}
         self._supports: dict[str, tuple[bool, bool, bool, int, bool]] = {}
         """By connected peer: what its release supports, as the last fields of `PeerUp`."""
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Publish that no peer is reachable yet, and ask for the current ring and connections."""
         self._publish(ctx, PeersReset())
-        self._node.actor("ring_keeper").tell_control(Republish(ctx.ref))
-        self._node.actor("front_door").tell_control(Republish(ctx.ref))
+        self._ring.catch_up(ctx, self._node.refs)
+        self._node.refs.front_door.tell_control(Republish(ctx.ref))
         self._tell_detector(ctx, PeersReset())
         ctx.set_timer("introduce", INTRODUCE_INTERVAL_S, _IntroduceAgain())
 
-    async def receive(self, ctx: Context[Any], message: Any) -> None:
+    async def receive(self, ctx: _Context, message: PeersMessage) -> None:  # noqa: C901, PLR0912
         """Pass a message to the core, and carry out its output."""
-        if isinstance(message, (Bound, SeedStandsFor)):
-            await self._locate(ctx, message)
-        elif isinstance(message, RingChanged):
-            self._view = message.view
-            self._header = FrameHeader(0, message.view.epoch, message.view.digest)
-            await self._meet_ring(ctx)
-        elif isinstance(message, _IntroduceAgain):
-            self._introduce_again(ctx)
-        elif isinstance(message, SendTo):
-            self._send(ctx, message.node_id, message.message)
-        elif isinstance(message, Republish):
-            self._tell_again(ctx, message.to)
-        elif isinstance(message, GetIntroduction):
-            ctx.reply(self._introduction(message.address))
-        elif isinstance(message, (GetMembers, GetUnreachable)):
-            ctx.reply(self._statuses() if isinstance(message, GetMembers) else self._all_silent())
-        elif self._members is not None:
-            await self._on_event(ctx, self._members, message)
+        members = self._members
+        match message:
+            case Bound() | SeedStandsFor():
+                await self._locate(ctx, message)
+            case RingChanged():
+                self._ring.use(message.view)
+                await self._meet_ring(ctx)
+            case SendTo():
+                self._send(ctx, message.node_id, message.message)
+            case Republish():
+                self._tell_again(ctx, message.to)
+            case GetIntroduction():
+                ctx.reply(self._introduction(message.address))
+            case GetMembers():
+                ctx.reply(self._statuses())
+            case GetUnreachable():
+                ctx.reply(self._all_silent())
+            case _IntroduceAgain():
+                self._introduce_again(ctx)
+            case _ if members is None:
+                pass  # This node has no address yet. Connections and verdicts are told again.
+            case LinkUp() | LinkDown() | LinkIsSelf() | LinkFails():
+                await self._on_link(ctx, members, message)
+            case PeerConnection():
+                await self._on_session(ctx, members, message)
+            case MembersHeard():
+                self._introduce(ctx, members, message)
+                await self._hear(ctx, members, message.sender, message.members)
+            case MemberVerdict():
+                verdict = message.node_id, message.boot, message.state, message.counter
+                await self._do(ctx, members.set_verdict(*verdict))
+            case RootsChanged():
+                self._merge_roots(ctx, message.roots)
+            case NodeIdTaken():
+                self._on_name_taken(message)
+            case _SeekAgain():
+                await self._seek_again(ctx, members, message.before + 1)
+            case _Minute():
+                self._log_held()
+                await self._forget_gone(ctx, members)
+                await self._do(ctx, members.dial_misleading())
+            case _:
+                assert_never(message)
 
-    def _tell_again(self, ctx: Context[Any], to: Ref[Any]) -> None:
+    def _tell_again(self, ctx: _Context, to: Ref[PeerUp]) -> None:
         for up in self._up.values():
             to.tell_control(up, cause=ctx.message_id)
         self._tell_members(ctx)
-        if to == self._node.actor("front_door"):
+        if to == self._node.refs.front_door:
             self._tell_roots(ctx)
 
     def _introduction(self, address: str) -> Introduction:
@@ -190,30 +214,30 @@ class Peers(Behaviour[Any]):
             return Introduction(self._roots)
         return self._members.introduction(address, self._roots)
 
-    def _merge_roots(self, ctx: Context[Any], others: Roots) -> None:
+    def _merge_roots(self, ctx: _Context, others: Roots) -> None:
         roots = merged(self._roots, others)
         if roots != self._roots:
             self._roots = roots
             self._tell_roots(ctx)
 
-    def _tell_roots(self, ctx: Context[Any]) -> None:
+    def _tell_roots(self, ctx: _Context) -> None:
         """Send the roots to the front door for handshakes, and to the replicator for its disk."""
         if self._members is not None:
             changed = RootsChanged(self._members.address, self._roots)
-            for actor in self._node.present("front_door", "replicator"):
-                actor.tell_control(changed, cause=ctx.message_id)
+            self._node.refs.front_door.tell_control(changed, cause=ctx.message_id)
+            self._node.refs.replicator.tell_control(changed, cause=ctx.message_id)
 
-    async def _locate(self, ctx: Context[Any], message: Bound | SeedStandsFor) -> None:
+    async def _locate(self, ctx: _Context, message: Bound | SeedStandsFor) -> None:
         """Learn the address of this node, or those of seeds."""
         if isinstance(message, SeedStandsFor):
             self._behind[message.seed] = message.addresses
             is_one = list(message.addresses) == [message.seed]
-            if self._members is not None and not (is_one and self._view is not None):
+            if self._members is not None and not (is_one and self._ring.view is not None):
                 await self._do(ctx, self._members.resolve_seed(message.seed, message.addresses))
         elif self._members is None:
             await self._begin(ctx, message.address)
 
-    async def _begin(self, ctx: Context[Any], address: str) -> None:
+    async def _begin(self, ctx: _Context, address: str) -> None:
         self._options = self._make_options(address)
         own = self._make_own(address)
         self._members = PeerDirectory(own, self._seeds, self._clock_offset_max_ms)
@@ -225,32 +249,8 @@ class Peers(Behaviour[Any]):
         await self._meet_ring(ctx)
         self._tell_detector(ctx, Republish(ctx.ref))  # earlier verdicts could not be kept
 
-    async def _on_event(self, ctx: Context[Any], members: PeerDirectory, message: Any) -> None:
-        if isinstance(message, (LinkUp, LinkDown, LinkIsSelf, LinkFails)):
-            await self._on_link(ctx, members, message)
-        elif isinstance(message, MemberVerdict):
-            await self._do(
-                ctx,
-                members.set_verdict(message.node_id, message.boot, message.state, message.counter),
-            )
-        elif isinstance(message, RootsChanged):
-            self._merge_roots(ctx, message.roots)
-        elif isinstance(message, NodeIdTaken):
-            self._on_name_taken(message)
-        elif isinstance(message, _SeekAgain):
-            await self._seek_again(ctx, members, message.before + 1)
-        elif isinstance(message, _Minute):
-            self._log_held()
-            await self._forget_gone(ctx, members)
-            await self._do(ctx, members.dial_misleading())
-        elif isinstance(message, MembersHeard):
-            self._introduce(ctx, members, message)
-            await self._hear(ctx, members, message.sender, message.members)
-        elif isinstance(message, PeerConnection):
-            await self._on_session(ctx, members, message)
-
     async def _on_session(
-        self, ctx: Context[Any], members: PeerDirectory, message: PeerConnection
+        self, ctx: _Context, members: PeerDirectory, message: PeerConnection
     ) -> None:
         if not message.up:
             await self._do(ctx, members.session_ended(message.node_id, message.boot))
@@ -268,7 +268,7 @@ class Peers(Behaviour[Any]):
 
     async def _on_link(
         self,
-        ctx: Context[Any],
+        ctx: _Context,
         members: PeerDirectory,
         message: LinkUp | LinkDown | LinkIsSelf | LinkFails,
     ) -> None:
@@ -285,7 +285,7 @@ class Peers(Behaviour[Any]):
         elif address in self._links:
             self._dial_failures.fails(address, message.reason)
 
-    async def _on_link_up(self, ctx: Context[Any], members: PeerDirectory, message: LinkUp) -> None:
+    async def _on_link_up(self, ctx: _Context, members: PeerDirectory, message: LinkUp) -> None:
         if self._links.get(message.address) != message.link:
             return
         self._connected[message.address] = None
@@ -298,11 +298,11 @@ class Peers(Behaviour[Any]):
         await self._do(ctx, output)
         ctx.tell(message.link, self._outgoing(MembersUpdate(members.entries())))
 
-    async def _forget_gone(self, ctx: Context[Any], members: PeerDirectory) -> None:
+    async def _forget_gone(self, ctx: _Context, members: PeerDirectory) -> None:
         ctx.set_timer("minute", MINUTE_S, _Minute())
-        if self._view is None:
+        if self._ring.view is None:
             return
-        owners = frozenset(each.id for each in self._view.everyone())
+        owners = frozenset(each.id for each in self._ring.view.everyone())
         gone, output = members.forget_gone(owners, ctx.now())
         for node in gone:
             self._linked.pop(node, None)
@@ -318,7 +318,7 @@ class Peers(Behaviour[Any]):
     def _on_name_taken(self, message: NodeIdTaken) -> None:
         """Exit if this node has no ring or is outdated; else log that another node has its id."""
         assert self._options is not None, "a link told it"
-        if self._view is None or message.is_outdated:
+        if self._ring.view is None or message.is_outdated:
             self._options.on_outdated(0, message.reason)
         else:
             text = f"another node uses the id of this one: {message.reason}"
@@ -326,24 +326,24 @@ class Peers(Behaviour[Any]):
 
     async def _hear(
         self,
-        ctx: Context[Any],
+        ctx: _Context,
         members: PeerDirectory,
         sender: str,
         entries: Sequence[MemberEntry],
     ) -> None:
         await self._do(ctx, members.introduced(sender, entries, self._node.environment.wall_ms()))
 
-    def _introduce(self, ctx: Context[Any], members: PeerDirectory, message: MembersHeard) -> None:
+    def _introduce(self, ctx: _Context, members: PeerDirectory, message: MembersHeard) -> None:
         for entry in message.members:
             if entry.id == message.sender:
                 there = frozenset(each.id for each in message.members)
                 here = there.union(each.id for each in members.entries())
                 met = MemberMet(entry, message.header.epoch, message.header.digest, there, here)
-                ctx.tell(self._node.actor("ring_keeper"), met)
+                ctx.tell(self._node.refs.ring_keeper, met)
 
-    def _introduce_again(self, ctx: Context[Any]) -> None:
+    def _introduce_again(self, ctx: _Context) -> None:
         """Send the known members to all peers at intervals, until the cluster has a ring."""
-        if self._view is not None:
+        if self._ring.view is not None:
             return
         if self._members is not None:
             update = MembersUpdate(self._members.entries())
@@ -352,24 +352,24 @@ class Peers(Behaviour[Any]):
             self._dial_failures.check(self._members, ctx.now())
         ctx.set_timer("introduce", INTRODUCE_INTERVAL_S, _IntroduceAgain())
 
-    async def _meet_ring(self, ctx: Context[Any]) -> None:
+    async def _meet_ring(self, ctx: _Context) -> None:
         """Add every node that the ring names, even if none has introduced it."""
-        if self._view is not None and self._members is not None:
+        if self._ring.view is not None and self._members is not None:
             named = [
                 MemberEntry(each.id, each.address, NO_BOOT, each.zone, each.weight)
-                for each in self._view.everyone()
+                for each in self._ring.view.everyone()
             ]
             await self._hear(ctx, self._members, "", named)
             self._tell_members(ctx)
             if self._members.members_at(UNKNOWN_ADDRESS):
                 ctx.set_timer("seek", SEEK_AGAIN.pause_s(0), _SeekAgain(0))
 
-    async def _seek_again(self, ctx: Context[Any], members: PeerDirectory, count: int) -> None:
+    async def _seek_again(self, ctx: _Context, members: PeerDirectory, count: int) -> None:
         if members.members_at(UNKNOWN_ADDRESS):
             ctx.set_timer("seek", SEEK_AGAIN.pause_s(count), _SeekAgain(count))
             await self._do(ctx, members.dial_seeds_again())
 
-    async def _do(self, ctx: Context[Any], output: MembershipOutput) -> None:
+    async def _do(self, ctx: _Context, output: MembershipOutput) -> None:
         for address in output.hang_up:
             self._connected.pop(address, None)
             self._dial_failures.succeeded(address)
@@ -388,25 +388,26 @@ class Peers(Behaviour[Any]):
         for node, boot, address in output.up:
             self._up[node] = PeerUp(node, boot, self._links[address], *self._supports[node])
             self._node.log("info", f"{node} can be reached", peer=node)
-            if self._view is not None:  # else this node starts, and meets all others
+            if self._ring.view is not None:  # else this node starts, and meets all others
                 record_decision(self._node.trace, ctx, "reaches", [node])
             self._transitions.labels("alive").value += 1
             self._publish(ctx, self._up[node])
-        if output.up or output.down or self._view is None:
+        if output.up or output.down or self._ring.view is None:
             self._tell_members(ctx)
         if output.news and self._members is not None:
-            update = MembersUpdate(self._members.take_news(has_ring=self._view is not None))
+            update = MembersUpdate(self._members.take_news(has_ring=self._ring.view is not None))
             for link in self._links.values():
                 ctx.tell(link, self._outgoing(update))
         if self._members is not None:
             self._tell_links(ctx, self._members)
 
-    def _tell_members(self, ctx: Context[Any]) -> None:
-        for port in self._node.present("resp", "http"):
-            changed = MembersChanged(self._statuses(), tuple(self._up.values()))
-            port.tell_control(changed, cause=ctx.message_id)
+    def _tell_members(self, ctx: _Context) -> None:
+        for port in (self._node.refs.resp, self._node.refs.http):
+            if port is not None:
+                changed = MembersChanged(self._statuses(), tuple(self._up.values()))
+                port.tell_control(changed, cause=ctx.message_id)
 
-    def _tell_links(self, ctx: Context[Any], members: PeerDirectory) -> None:
+    def _tell_links(self, ctx: _Context, members: PeerDirectory) -> None:
         """Send changes of members and links to the failure detector."""
         for node, (boot, way) in members.links().items():
             link, link_boot = (None, 0) if way is None else (self._links[way[0]], way[1])
@@ -414,13 +415,12 @@ class Peers(Behaviour[Any]):
                 self._linked[node] = (boot, link, link_boot)
                 self._tell_detector(ctx, LinkTo(node, boot, link, link_boot))
 
-    def _tell_detector(
-        self, ctx: Context[Any], message: LinkTo | ForgetMember | PeersReset | Republish
-    ) -> None:
-        for detector in self._node.present("failure_detector"):
+    def _tell_detector(self, ctx: _Context, message: ToFailureDetector) -> None:
+        detector = self._node.refs.failure_detector
+        if detector is not None:
             detector.tell_control(message, cause=ctx.message_id)
 
-    def _start_link(self, ctx: Context[Any], address: str) -> Ref[Any]:
+    def _start_link(self, ctx: _Context, address: str) -> Ref[ToLink]:
         assert self._options is not None, "nobody is dialled before the node listens"
         options = self._options
         self._links_made += 1
@@ -437,23 +437,34 @@ class Peers(Behaviour[Any]):
             )
         )
 
-    def _publish(self, ctx: Context[Any], message: PeerUp | PeerDown | PeersReset) -> None:
+    def _publish(self, ctx: _Context, message: PeerNews) -> None:
         """Send a notice to all subscribers on the control lane: in order, and never lost."""
-        for subscriber in self._node.present(*SUBSCRIBERS):
-            subscriber.tell_control(message, cause=ctx.message_id)
+        refs = self._node.refs
+        subscribers: tuple[Ref[PeerNews] | None, ...] = (
+            refs.replicator,
+            refs.front_door,
+            refs.rebalancer,
+            refs.ring_keeper,
+            refs.hint_queue,
+            refs.anti_entropy,
+            refs.ordered,
+        )
+        for subscriber in subscribers:
+            if subscriber is not None:
+                subscriber.tell_control(message, cause=ctx.message_id)
 
-    def _send(self, ctx: Context[Any], node: str, message: Any) -> None:
+    def _send(self, ctx: _Context, node: str, message: Any) -> None:
         up = self._up.get(node)
         if up is not None:
             ctx.tell(up.link, self._outgoing(message))
 
     def _outgoing(self, message: Any) -> Outgoing:
-        return Outgoing(self._header, [message], urgent=True)
+        return Outgoing(self._ring.header, [message], urgent=True)
 
     def _all_silent(self) -> tuple[UnreachableAddress, ...]:
         if self._members is None:
             return ()
-        return self._dial_failures.rows(self._members, has_ring=self._view is not None)
+        return self._dial_failures.rows(self._members, has_ring=self._ring.view is not None)
 
     def _statuses(self) -> tuple[MemberStatus, ...]:
         if self._members is None:
@@ -468,7 +479,8 @@ class Peers(Behaviour[Any]):
                 weight=status.entry.weight,
                 warming=0,
                 counter=status.counter,
-                is_owner=self._view is None or self._view.member(status.entry.id) is not None,
+                is_owner=self._ring.view is None
+                or self._ring.view.member(status.entry.id) is not None,
             )
             for status in self._members.statuses()
         )

@@ -8,7 +8,7 @@ fail in any way: then the known addresses stay.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Final
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
@@ -35,7 +35,11 @@ class _FoundSeeds:
     outcome: Outcome[list[SeedStandsFor]]
 
 
-class SeedResolver(Behaviour[Any]):
+SeedResolverMessage: TypeAlias = _LookUpNow | _FoundSeeds
+_Context: TypeAlias = Context[SeedResolverMessage]
+
+
+class SeedResolver(Behaviour[SeedResolverMessage]):
     """The actor that looks up the names of seeds. It takes no messages from other actors."""
 
     def __init__(self, node: NodeContext, names: Sequence[str], look_up: LookUp) -> None:
@@ -50,19 +54,22 @@ class SeedResolver(Behaviour[Any]):
         self._look_up: Final = look_up
         self._node: Final = node
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Look up the names at once."""
         ctx.set_timer("look up", 0.0, _LookUpNow(0))
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: SeedResolverMessage) -> None:
         """Look up the names again and again, and send the addresses to `peers`."""
-        if isinstance(message, _LookUpNow):
-            ctx.start_task(self._look_up_all, then=_FoundSeeds, name="look up")
-            pause_s = LOOK_UP.pause_s(message.before)
-            ctx.set_timer("look up", pause_s, _LookUpNow(message.before + 1))
-        elif isinstance(message, _FoundSeeds):
-            for each in message.outcome.unwrap():
-                self._node.actor("peers").tell_control(each, cause=ctx.message_id)
+        match message:
+            case _LookUpNow():
+                ctx.start_task(self._look_up_all, then=_FoundSeeds, name="look up")
+                pause_s = LOOK_UP.pause_s(message.before)
+                ctx.set_timer("look up", pause_s, _LookUpNow(message.before + 1))
+            case _FoundSeeds():
+                for each in message.outcome.unwrap():
+                    self._node.refs.peers.tell_control(each, cause=ctx.message_id)
+            case _:
+                assert_never(message)
 
     async def _look_up_all(self) -> list[SeedStandsFor]:
         found = []

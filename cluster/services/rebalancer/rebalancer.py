@@ -7,17 +7,19 @@ pages. It reports completely pulled partitions to the replicator, which decides 
 All its state is known to the replicator: after a crash it asks again which partitions to pull.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Any, Final
+from collections.abc import Sequence
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
-from actors import Behaviour, Context, Ref
+from actors import Behaviour, Context
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.rebalancer.pace import MovePace
 from cluster.core.rebalancer.pulls import SOURCES_MAX, Pulls
 from cluster.core.rebalancer.wanted import Pulled
 from cluster.services.decisions import DecisionSums, SumsDue, record_decision
+from cluster.services.following import FollowedPeers, FollowedRing
+from cluster.services.inboxes import ToRebalancer
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import (
@@ -31,9 +33,8 @@ from cluster.services.messages.rebalancer import (
     SubscribeToPulls,
     TransferHeard,
 )
-from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
-from cluster.wire.client_messages import FrameHeader
+from cluster.services.timer import Timer
 
 BUGGIFIED_PAGE_BYTES: Final = 64
 """Size of a page when buggify makes pages as short as possible."""
@@ -86,11 +87,11 @@ class _TellLoss:
     """Possible losses were collected for long enough: log them."""
 
 
-_WAKE: Final = _Wake()
-_TELL_LOSS: Final = _TellLoss()
+RebalancerMessage: TypeAlias = ToRebalancer | _Wake | _TellLoss | SumsDue
+_Context: TypeAlias = Context[RebalancerMessage]
 
 
-class Rebalancer(Behaviour[Any]):
+class Rebalancer(Behaviour[RebalancerMessage]):
     """The actor that pulls the copies that this node lacks; see the module."""
 
     def __init__(self, node: NodeContext, options: RebalancerOptions) -> None:
@@ -104,11 +105,13 @@ class Rebalancer(Behaviour[Any]):
             page_bytes=BUGGIFIED_PAGE_BYTES if is_short else options.page_bytes,
             sources_max=options.sources_max,
             pace=MovePace(options.bytes_per_s or 0, yields=options.bytes_per_s is not None),
-            has_journal="journal" not in node.absent,
+            has_journal=node.refs.journal is not None,
         )
         self._attempt = 0
-        self._header = FrameHeader(0, 0, 0)
-        self._links: dict[str, Ref[Any]] = {}
+        self._peers: Final = FollowedPeers()
+        self._ring: Final = FollowedRing()
+        """It comes from the replicator, together with the partitions to pull."""
+        self._timer: Final = Timer(_Wake())
         self._merging: dict[int, str] = {}
         self._lost: list[int] = []
         """Partitions with a possible loss of records that is not logged yet."""
@@ -127,54 +130,66 @@ class Rebalancer(Behaviour[Any]):
             "Estimated time until all missing copies are here; it grows while no data arrives. "
             "0: unknown or none missing.",
         ).follow(self._left_s)
-        self._handlers: Final[dict[type, Callable[[Context[Any], Any], None]]] = {
-            PullPartitions: self._on_pull_these,
-            TransferHeard: self._on_heard,
-            PageMerged: self._on_merged,
-            RootsFound: self._on_roots,
-            PartitionsJudged: self._on_judged,
-            PeerUp: self._on_peer_up,
-            PeerDown: self._on_peer_down,
-            PeersReset: self._on_peers_reset,
-            _Wake: lambda _ctx, _message: None,
-            _TellLoss: lambda _ctx, _message: self._tell_loss(),
-            SumsDue: self._decisions.on_due,
-        }
 
-    async def started(self, ctx: Context[Any]) -> None:
-        """Ask which partitions to pull, and which peers are reachable."""
-        self._node.actor("peers").tell_control(Republish(ctx.ref))
-        self._node.actor("replicator").tell_control(SubscribeToPulls(ctx.ref))
+    async def started(self, ctx: _Context) -> None:
+        """Ask which peers are reachable, and which partitions to pull."""
+        self._peers.catch_up(ctx, self._node.refs)
+        self._node.refs.replicator.tell_control(SubscribeToPulls(ctx.ref))
 
-    async def stopping(self, ctx: Context[Any]) -> None:
-        """Record the last decisions."""
-        self._decisions.flush(ctx)
-
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: RebalancerMessage) -> None:  # noqa: C901
         """Pass a message to the core; `settled` sends the requests that follow from it."""
-        self._handlers[type(message)](ctx, message)
+        match message:
+            case PullPartitions():
+                self._on_pull_these(ctx, message)
+            case TransferHeard():
+                self._on_heard(ctx, message)
+            case PageMerged():
+                self._on_merged(ctx, message)
+            case RootsFound():
+                self._on_roots(ctx, message)
+            case PartitionsJudged():
+                self._on_judged(ctx, message)
+            case PeerUp():
+                self._peers.add(message)
+                self._pulls.peer_up(message.node_id, message.boot, ctx.now())
+            case PeerDown() | PeersReset():
+                for node in self._peers.remove(message):
+                    self._pulls.peer_down(node)
+            case _Wake():
+                self._timer.fired()
+            case _TellLoss():
+                self._tell_loss()
+            case SumsDue():
+                self._decisions.on_due(ctx)
+            case _:
+                assert_never(message)
 
-    def settled(self, ctx: Context[Any]) -> None:
-        """Send the requests that are due now, and set a timer for the next ones."""
+    def settled(self, ctx: _Context) -> None:
+        """Send the requests that are due now, and set the timer for the next ones."""
         now = ctx.now()
         for node, request in self._pulls.requests(now):
-            ctx.tell(self._links[node], Outgoing(self._header, [request]))
+            ctx.tell(self._peers.up[node].link, Outgoing(self._ring.header, [request]))
         self._report(ctx, self._pulls.to_report_again(now))
         if to_look_up := self._pulls.to_look_up(now):
             look_up = LookUpRoots(ctx.ref, tuple(to_look_up))
-            self._node.actor("replicator").tell_control(look_up)
-        wake_at = self._pulls.wake_at
-        if wake_at is not None:
-            ctx.set_timer("wake", max(0.0, wake_at - now), _WAKE)
+            self._node.refs.replicator.tell_control(look_up)
+        self._timer.set(ctx, self._pulls.wake_at)
+
+    async def stopping(self, ctx: _Context) -> None:
+        """Record the last decisions."""
+        self._decisions.flush(ctx)
 
     # ------------------------------------------------------------------ what is to be pulled
 
-    def _on_pull_these(self, ctx: Context[Any], message: PullPartitions) -> None:
-        view, is_idle = message.view, not self._pulls.unpulled_count
-        from_start, self._attempt = message.attempt != self._attempt, message.attempt
+    def _on_pull_these(self, ctx: _Context, message: PullPartitions) -> None:
+        """Pull exactly these partitions from now on."""
+        view = message.view
+        is_idle = not self._pulls.unpulled_count
+        from_start = message.attempt != self._attempt
+        self._attempt = message.attempt
         if from_start:
             self._merging.clear()
-        if view.epoch != self._header.epoch:
+        if view.epoch != self._ring.header.epoch:
             self._merging.clear()
             if message.moves and not self._moves:
                 self._node.log(
@@ -184,7 +199,7 @@ class Rebalancer(Behaviour[Any]):
                 )
                 what = "refuses to pull partitions (--no-rebalance)"
                 record_decision(self._node.trace, ctx, what, amount=len(message.moves))
-        self._header = FrameHeader(0, view.epoch, view.digest)
+        self._ring.use(view)
         moves = message.moves if self._moves else ()
         pulled = self._pulls.set_wanted(
             view, message.partitions, moves, message.held, ctx.now(), from_start=from_start
@@ -194,20 +209,20 @@ class Rebalancer(Behaviour[Any]):
             record_decision(self._node.trace, ctx, "begins to pull partitions", amount=self._total)
         self._report(ctx, pulled)
 
-    def _report(self, ctx: Context[Any], pulled: Sequence[Pulled]) -> None:
+    def _report(self, ctx: _Context, pulled: Sequence[Pulled]) -> None:
         for start in range(0, len(pulled), JUDGED_AT_ONCE):
             # On the control lane: if a report were lost, its partitions would stay recovering.
             some = tuple(pulled[start : start + JUDGED_AT_ONCE])
-            message = PartitionsPulled(ctx.ref, some, self._header.epoch, self._attempt)
-            self._node.actor("replicator").tell_control(message, cause=ctx.message_id)
+            message = PartitionsPulled(ctx.ref, some, self._ring.header.epoch, self._attempt)
+            self._node.refs.replicator.tell_control(message, cause=ctx.message_id)
 
-    def _on_judged(self, ctx: Context[Any], message: PartitionsJudged) -> None:
+    def _on_judged(self, ctx: _Context, message: PartitionsJudged) -> None:
         self._pulls.stop_pulling(message.whole)
         self._pulls.put_off(message.put_off, ctx.now())
         for node, boot in message.boots:
             self._pulls.learn_boot(node, boot)
         if message.lost and not self._lost:
-            ctx.set_timer("tell loss", TELL_LOSS.pause_s(self._losses_told), _TELL_LOSS)
+            ctx.set_timer("tell loss", TELL_LOSS.pause_s(self._losses_told), _TellLoss())
         self._lost += message.lost
         if not self._pulls.unpulled_count:
             self._tell_loss()
@@ -250,7 +265,7 @@ class Rebalancer(Behaviour[Any]):
 
     # ------------------------------------------------------------------ pages
 
-    def _on_heard(self, ctx: Context[Any], message: TransferHeard) -> None:
+    def _on_heard(self, ctx: _Context, message: TransferHeard) -> None:
         page = self._pulls.on_reply(message.sender, message.reply, ctx.now())
         if page is None:
             return
@@ -258,17 +273,17 @@ class Rebalancer(Behaviour[Any]):
         token = self._node.new_id()
         self._merging[token] = message.sender
         wanted = self._pulls.roots_wanted(message.sender)
-        merge = MergePage(ctx.ref, token, message.sender, page, wanted, self._header.epoch)
-        if not self._node.actor("replicator").tell(merge):
+        merge = MergePage(ctx.ref, token, message.sender, page, wanted, self._ring.header.epoch)
+        if not self._node.refs.replicator.tell(merge):
             del self._merging[token]
             self._pulls.merged(message.sender, ctx.now(), ok=False)
 
-    def _on_roots(self, ctx: Context[Any], message: RootsFound) -> None:
-        if message.epoch == self._header.epoch:
+    def _on_roots(self, ctx: _Context, message: RootsFound) -> None:
+        if message.epoch == self._ring.header.epoch:
             self._pulls.looked_up(ctx.now())
             self._pulls.learn_roots(message.roots, message.sums)
 
-    def _on_merged(self, ctx: Context[Any], message: PageMerged) -> None:
+    def _on_merged(self, ctx: _Context, message: PageMerged) -> None:
         node = self._merging.pop(message.token, None)
         if node is None:
             return  # requested by this actor before it crashed
@@ -279,18 +294,3 @@ class Rebalancer(Behaviour[Any]):
         self._pulls.learn_roots(message.roots, message.sums)
         pulled = self._pulls.merged(node, ctx.now(), ok=not message.reason, is_idle=message.is_idle)
         self._report(ctx, pulled)
-
-    # ------------------------------------------------------------------ peers
-
-    def _on_peer_up(self, ctx: Context[Any], message: PeerUp) -> None:
-        self._links[message.node_id] = message.link
-        self._pulls.peer_up(message.node_id, message.boot, ctx.now())
-
-    def _on_peer_down(self, _: Context[Any], message: PeerDown) -> None:
-        self._links.pop(message.node_id, None)
-        self._pulls.peer_down(message.node_id)
-
-    def _on_peers_reset(self, _: Context[Any], __: PeersReset) -> None:
-        links, self._links = self._links, {}
-        for node in links:
-            self._pulls.peer_down(node)

@@ -1,30 +1,18 @@
 """Makes the parts of a replicator, and connects them. No part refers back to the actor."""
 
-from collections.abc import Callable
-from typing import Any
-
-from actors import Context
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replicator.dispatch import Dispatcher
 from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
-from cluster.core.telemetry.slow_requests import SlowRequest
-from cluster.services.messages.front_door import RootsChanged
-from cluster.services.messages.replicator import (
-    ClientGone,
-    Deliver,
-    GetEvictions,
-    GetSlowRequests,
-)
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
 from cluster.services.replicator.held_replies import HeldReplies, ReservedReplies
 from cluster.services.replicator.mail import PeerMail, ReplyRoutes
-from cluster.services.replicator.memory_manager import Evict, MemoryManager
+from cluster.services.replicator.memory_manager import MemoryManager
 from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.messaging.client_frames import ClientFrames
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
@@ -38,7 +26,7 @@ from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.options import ReplicatorOptions, buggified
 from cluster.services.replicator.pushes import Pushes
 from cluster.services.replicator.record_queries import RecordQueries
-from cluster.services.replicator.replicator import Replicator
+from cluster.services.replicator.replicator import Replicator, ReplicatorParts
 from cluster.services.replicator.request_spans import RequestSpans
 
 
@@ -64,7 +52,8 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
         coordinator.pusher,
         node.new_id,
         partitions=options.partitions,
-        repair_actors=lambda: node.present("hint_queue", "anti_entropy"),
+        hint_queue=node.refs.hint_queue,
+        anti_entropy=node.refs.anti_entropy,
     )
     metrics = ReplicatorMetrics(node, coordinator.counters, context.early_sessions)
     spans = None if node.spans is None else RequestSpans(node.spans)
@@ -86,9 +75,10 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     journal = None
     if ledger is not None:
         assert held is not None, "a node with a disk holds replies"
+        assert node.refs.journal is not None, "and has the actor that writes to it"
         journal = JournalExchange(
             ledger,
-            node.actor("journal"),
+            node.refs.journal,
             held,
             on_saved=recovering.on_saved,
             send_released=outbox.send_released,
@@ -112,33 +102,25 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     )
     options.copy_reader.attach(context, metrics, ledger)
 
-    handlers: dict[type, Callable[[Context[Any], Any], None]] = {
-        ClientGone: clients.on_gone,
-        Deliver: pushes.deliver,
-        Evict: memory.evict,
-        GetEvictions: memory.tell,
-        GetSlowRequests: lambda ctx, _: ctx.reply(metrics.slow.slowest(context.wall_ms)),
-        SlowRequest: lambda _, call: metrics.slow.add(call),
-    }
-    for part in (peers, ring, timers, digests, recovering, popular, queries, followers):
-        assert handlers.keys().isdisjoint(part.handlers), "each message has one handler"
-        handlers.update(part.handlers)
-    if journal is None:
-        handlers[RootsChanged] = lambda *_: None  # roots come here only to be saved
-    else:
-        handlers.update(journal.handlers)
-    return Replicator(
-        node,
-        coordinator,
+    parts = ReplicatorParts(
         clients=clients,
+        peers=peers,
+        ring=ring,
+        mail=mail,
         outbox=outbox,
         timers=timers,
-        memory_watch=MemoryWatch(node, context, options.machine),
-        recovering=recovering,
+        pushes=pushes,
         digests=digests,
+        recovering=recovering,
+        memory=memory,
+        memory_watch=MemoryWatch(node, context, options.machine),
+        popular=popular,
+        followers=followers,
+        queries=queries,
+        metrics=metrics,
         journal=journal,
-        handlers=handlers,
     )
+    return Replicator(node, coordinator, parts)
 
 
 def _build_coordinator(node: NodeContext, options: ReplicatorOptions) -> Coordinator:
@@ -176,7 +158,8 @@ def _build_held_replies(
     """
     if ledger is None:
         return None, None
-    held = HeldReplies(ledger, node.actor("journal"))
+    assert node.refs.journal is not None, "it saves the ledger"
+    held = HeldReplies(ledger, node.refs.journal)
     if ledger.is_strict:
         return held, None
     return held, ReservedReplies(ledger, held, context)

@@ -7,7 +7,7 @@ of dropped copies are removed in slices. The journal is asked to save whatever p
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 from actors import Context, Ref
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
@@ -32,14 +32,14 @@ from cluster.services.messages.rebalancer import (
     SubscribeToPulls,
 )
 from cluster.services.messages.replicator import (
-    AcknowledgeLoss,
-    GetRecovery,
     PeerBatch,
+    RecoveryMessage,
     RecoveryStatus,
 )
 from cluster.services.messages.ring_keeper import FrameObserved, TargetProgress
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
+from cluster.services.timer import Timer
 
 BUGGIFIED_LATE_S: Final = 0.3
 """How late reports to peers are when buggify delays them."""
@@ -81,8 +81,7 @@ class _WaitOver:
     """The other owners have had their time to start."""
 
 
-_NEWS: Final = _News()
-_FREE_DROPPED: Final = _FreeDropped()
+RecoveryTimer: TypeAlias = _News | _FreeDropped | _WaitOver | SumsDue
 
 
 class CopyRecovery:
@@ -155,28 +154,16 @@ class CopyRecovery:
             journal.next_ceiling = self._next_ceiling
             coordinator.context.ceiling = journal.saved.ceiling
         self._view: RingView | None = None
-        self._keeper: Final = node.actor("ring_keeper")
+        self._keeper: Final = node.refs.ring_keeper
         self._progress: Final[dict[str, TargetProgress]] = {}
         """The last report of each node about how many partitions it lacks for a target ring."""
         self._table: Final = coordinator.context.table
-        self._is_freeing = False
-        self._puller: Ref[Any] | None = None
-        self._wake_at: float | None = None
+        self._free_timer: Final = Timer(_FreeDropped())
+        self._news_timer: Final = Timer(_News())
+        self._puller: Ref[PullPartitions] | None = None
         self._is_late = False
         """Whether buggify is delaying reports to peers, once."""
-        self._decisions: Final = DecisionSums(node.trace)
-        self.handlers: Final[dict[type, Callable[[Context[Any], Any], None]]] = {
-            _News: self._on_due,
-            _FreeDropped: self._on_free_dropped,
-            SubscribeToPulls: self._on_what_to_pull,
-            MergePage: self._on_merge,
-            LookUpRoots: self._on_look_up,
-            PartitionsPulled: self._on_pulled,
-            GetRecovery: self._on_get_warmth,
-            AcknowledgeLoss: self._on_acknowledge,
-            _WaitOver: self._on_wait_over,
-            SumsDue: self._decisions.on_due,
-        }
+        self.decisions: Final = DecisionSums(node.trace)
 
     # ------------------------------------------------------------------ the disk
 
@@ -222,16 +209,15 @@ class CopyRecovery:
         )
         if state != self._to_save:
             self._to_save = state
-            self._node.actor("journal").tell_control(SaveNow())
+            assert self._node.refs.journal is not None, "it saves the ledger"
+            self._node.refs.journal.tell_control(SaveNow())
 
-    def _on_wait_over(self, _ctx: Context[Any], _: _WaitOver) -> None:
+    def end_wait_for_owners(self) -> None:
+        """Note that the other owners have had their time to start."""
         assert self.recovery.disk is not None, "only such nodes wait"
         self.recovery.disk.copies.has_waited = True
 
-    def _on_acknowledge(self, ctx: Context[Any], _: AcknowledgeLoss) -> None:
-        ctx.reply(self.recovery.judge.acknowledge_loss())
-
-    def _log_fences(self, ctx: Context[Any]) -> None:
+    def _log_fences(self, ctx: Context[RecoveryTimer]) -> None:
         disk = self.recovery.disk
         while disk is not None and disk.fenced:
             node = disk.fenced.pop()
@@ -246,7 +232,12 @@ class CopyRecovery:
     # ------------------------------------------------------------------ the ring
 
     def enter_ring(
-        self, ctx: Context[Any], view: RingView, founding: Mapping[str, int], *, confirmed: bool
+        self,
+        ctx: Context[RecoveryTimer],
+        view: RingView,
+        founding: Mapping[str, int],
+        *,
+        confirmed: bool,
     ) -> None:
         """Work by this ring; for `confirmed`, see `RingChanged`."""
         dropped_before = self.recovery.counters.copies_dropped
@@ -263,18 +254,18 @@ class CopyRecovery:
             if said.epoch == view.epoch:
                 self._keeper.tell_control(said)
         self._tell_progress()
-        self._free_dropped(ctx)
+        self._plan_freeing(ctx)
 
-    def _free_dropped(self, ctx: Context[Any]) -> None:
-        if self._table.dropped.count and not self._is_freeing:
-            self._is_freeing = True
+    def _plan_freeing(self, ctx: Context[RecoveryTimer]) -> None:
+        if self._table.dropped.count:
             pause_s = LET_GO_PAUSE_S if self._coordinator.context.is_idle else LET_GO_REST_S
-            ctx.set_timer("let go of copies", pause_s, _FREE_DROPPED)
+            self._free_timer.set_after(ctx, pause_s)
 
-    def _on_free_dropped(self, ctx: Context[Any], _: _FreeDropped) -> None:
-        self._is_freeing = False
+    def free_dropped(self, ctx: Context[RecoveryTimer]) -> None:
+        """Remove one slice of the records of dropped copies, and plan the next one."""
+        self._free_timer.fired()
         self._table.free_dropped(FREED_SLICE)
-        self._free_dropped(ctx)
+        self._plan_freeing(ctx)
 
     def _tell_progress(self) -> None:
         """Tell the ring keeper how many target partitions this node lacks, if any are planned."""
@@ -291,11 +282,12 @@ class CopyRecovery:
             self._progress[said.node_id] = said
             self._keeper.tell_control(said)
 
-    def _on_what_to_pull(self, ctx: Context[Any], message: SubscribeToPulls) -> None:
+    def subscribe(self, ctx: Context[RecoveryTimer], message: SubscribeToPulls) -> None:
+        """Tell the rebalancer which partitions to pull, now and after each change."""
         self._puller = message.to
         self._tell_puller(ctx)
 
-    def _tell_puller(self, ctx: Context[Any]) -> None:
+    def _tell_puller(self, ctx: Context[RecoveryTimer]) -> None:
         if self._puller is not None and self._view is not None:
             partitions, moves, held = map(tuple, self.recovery.wanted())
             pull = PullPartitions(self._view, partitions, moves, held, self.recovery.attempt)
@@ -303,7 +295,8 @@ class CopyRecovery:
 
     # ------------------------------------------------------------------ pages and verdicts
 
-    def _on_merge(self, ctx: Context[Any], message: MergePage) -> None:
+    def merge_page(self, ctx: Context[RecoveryTimer], message: MergePage) -> None:
+        """Merge a page that the rebalancer has pulled, and tell it the outcome."""
         reason = self._dispatcher.merge_page(message.node_id, message.page, message.epoch)
         roots = () if reason else tuple(self.recovery.receiver.roots(message.partitions))
         sums = tuple(self.recovery.receiver.sums(roots))
@@ -312,13 +305,15 @@ class CopyRecovery:
             cause=ctx.message_id,
         )
 
-    def _on_look_up(self, ctx: Context[Any], message: LookUpRoots) -> None:
+    def look_up_roots(self, ctx: Context[RecoveryTimer], message: LookUpRoots) -> None:
+        """Tell the rebalancer the digests of local copies, so that equal ones are not sent."""
         assert self._view is not None, "nothing is pulled without a ring"
         found = tuple(self.recovery.receiver.roots(message.partitions))
         answer = RootsFound(self._view.epoch, found, tuple(self.recovery.receiver.sums(found)))
         message.reply_to.tell_control(answer, cause=ctx.message_id)
 
-    def _on_pulled(self, ctx: Context[Any], message: PartitionsPulled) -> None:
+    def judge_pulled(self, ctx: Context[RecoveryTimer], message: PartitionsPulled) -> None:
+        """Decide which of the pulled copies may vote, and tell the rebalancer."""
         if self._view is None or (message.epoch, message.attempt) != (
             self._view.epoch,
             self.recovery.attempt,
@@ -330,10 +325,10 @@ class CopyRecovery:
         if self._journal is not None and self.voting.copies != before:
             self._journal.complete_at = ctx.now()
         self._log_fences(ctx)
-        self._decisions.add(ctx, "accepts pulled partitions as complete", "", len(done.whole))
-        self._decisions.add(ctx, "may have lost writes in partitions", "", len(done.lost))
+        self.decisions.add(ctx, "accepts pulled partitions as complete", "", len(done.whole))
+        self.decisions.add(ctx, "may have lost writes in partitions", "", len(done.lost))
         if not (self.voting.recovering_bits or self.voting.unsynced):
-            self._decisions.flush(ctx)
+            self.decisions.flush(ctx)
         self._lost.value += len(done.lost)
         answer = PartitionsJudged(
             tuple(done.whole), tuple(done.lost), tuple(done.boots), tuple(done.put_off)
@@ -342,16 +337,15 @@ class CopyRecovery:
         self._tell_progress()
         self._on_change()
 
-    def _on_get_warmth(self, ctx: Context[Any], _: GetRecovery) -> None:
+    def status(self) -> RecoveryStatus:
+        """Return how many partitions are recovering, here and at peers."""
         voting = self.voting
-        ctx.reply(
-            RecoveryStatus(
-                voting.recovering_count,
-                voting.owned,
-                self._peers(),
-                self._without_quorum(),
-                self.recovery.judge.loss,
-            )
+        return RecoveryStatus(
+            voting.recovering_count,
+            voting.owned,
+            self._peers(),
+            self._without_quorum(),
+            self.recovery.judge.loss,
         )
 
     def _peers(self) -> dict[str, int]:
@@ -372,7 +366,12 @@ class CopyRecovery:
     # ------------------------------------------------------------------ peers
 
     def on_peer(
-        self, ctx: Context[Any], batch: PeerBatch, message: Any, *, same_ring: bool
+        self,
+        ctx: Context[RecoveryTimer],
+        batch: PeerBatch,
+        message: RecoveryMessage,
+        *,
+        same_ring: bool,
     ) -> list[Any]:
         """Handle a message of a peer. Returns the answers."""
         recovery, sender, boot = self.recovery, batch.sender, batch.boot
@@ -392,7 +391,7 @@ class CopyRecovery:
             self._on_change()
         return answers
 
-    def _on_discarded(self, ctx: Context[Any], peer: str) -> None:
+    def _on_discarded(self, ctx: Context[RecoveryTimer], peer: str) -> None:
         text = (
             f"{peer} has gone on without the last writes of this node: its copies of these "
             "partitions are pulled again, so that those writes do not come back"
@@ -401,15 +400,16 @@ class CopyRecovery:
         record_decision(self._node.trace, ctx, "discards copies in favour of those of", [peer])
         self._tell_puller(ctx)
         self._tell_progress()
-        self._free_dropped(ctx)
+        self._plan_freeing(ctx)
 
-    def settled(self, ctx: Context[Any]) -> None:
+    def settled(self, ctx: Context[RecoveryTimer]) -> None:
         """Send new reports to peers, now or when they are due; called if there are any."""
         recovery = self.recovery
         recovery.announcer.refresh()
         self._save_soon()
         wake_at = recovery.announcer.wake_at
-        if wake_at is None or (self._wake_at is not None and self._wake_at <= wake_at):
+        set_for = self._news_timer.due
+        if wake_at is None or (set_for is not None and set_for <= wake_at):
             return
         if self._is_late:
             return
@@ -418,20 +418,18 @@ class CopyRecovery:
             self._tell(ctx)
         else:
             self._is_late = late
-            self._wake(ctx, wake_at + (BUGGIFIED_LATE_S if late else 0.0))
+            self._news_timer.set(ctx, wake_at + (BUGGIFIED_LATE_S if late else 0.0))
 
-    def _on_due(self, ctx: Context[Any], _: _News) -> None:
-        self._wake_at, self._is_late = None, False
+    def announce(self, ctx: Context[RecoveryTimer]) -> None:
+        """Send the reports to peers for which the timer was set."""
+        self._news_timer.fired()
+        self._is_late = False
         self._tell(ctx)
 
-    def _tell(self, ctx: Context[Any]) -> None:
+    def _tell(self, ctx: Context[RecoveryTimer]) -> None:
         header = self._mail.header()
         for node, message in self.recovery.announcer.due():
             self._mail.send(node, Outgoing(header, [message], urgent=True))
         wake_at = self.recovery.announcer.wake_at
-        if wake_at is not None and (self._wake_at is None or wake_at < self._wake_at):
-            self._wake(ctx, wake_at)
-
-    def _wake(self, ctx: Context[Any], at: float) -> None:
-        self._wake_at = at
-        ctx.set_timer("warm news", max(0.0, at - ctx.now()), _NEWS)
+        if wake_at is not None:
+            self._news_timer.set_by(ctx, wake_at)

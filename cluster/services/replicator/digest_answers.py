@@ -7,9 +7,9 @@ and no record is deleted or expires, no timer is set.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import attrs
 
@@ -28,12 +28,12 @@ from cluster.services.messages.replicator import (
     ComparedEqual,
     DigestQuestion,
     GetDigests,
-    GetMarkerBytes,
     GetRootSums,
 )
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.options import ReplicatorOptions
+from cluster.services.timer import Timer
 
 BUILD_DELAY_S: Final = 0.01
 """Pause between two slices that rebuild digests for which no question is waiting."""
@@ -102,10 +102,7 @@ class _Asked:
     partitions: Iterator[int] | None = None
 
 
-_CALM: Final = _Calm()
-_BUILD: Final = _Build()
-_PURGE: Final = _Purge()
-_ANSWER: Final = _Answer()
+DigestTimer: TypeAlias = _Calm | _Build | _Purge | _Answer
 
 
 class DigestAnswers:
@@ -170,25 +167,9 @@ class DigestAnswers:
         given_up.follow(lambda: table.retired_registers.count)
         registry.follow(self.purge.counters, _PURGED)
         self._waiting: deque[_Asked] = deque()
-        self.watches = False
-        """Whether the timer of `watch` is set."""
-        self._build_is_set = False
-        self._purge_is_set = False
-        self.handlers: Final = self._all_handlers()
-
-    def _all_handlers(self) -> Mapping[type, Callable[[Context[Any], Any], None]]:
-        return {
-            HintsHeld: self._on_hints,
-            _Calm: self._on_calm,
-            _Build: self._on_build,
-            _Purge: self._on_purge,
-            _Answer: self._on_answer,
-            ComparedEqual: self._on_compared,
-            DigestQuestion: self._on_own_question,
-            GetDigests: self._on_get_digests,
-            GetMarkerBytes: self._on_get_marker_bytes,
-            GetRootSums: self._on_get_root_sums,
-        }
+        self._calm_timer: Final = Timer(_Calm())
+        self._build_timer: Final = Timer(_Build())
+        self._purge_timer: Final = Timer(_Purge())
 
     def set_view(self, view: RingView) -> None:
         """Use another ring from now on."""
@@ -196,7 +177,11 @@ class DigestAnswers:
         self.purge.set_view(view, self._context.wall_ms)
 
     def ask(
-        self, ctx: Context[Any], sender: str, question: DigestRequest | RecordsRequest, ring: int
+        self,
+        ctx: Context[DigestTimer],
+        sender: str,
+        question: DigestRequest | RecordsRequest,
+        ring: int,
     ) -> None:
         """Queue a peer's question; it is answered in a turn of its own."""
         if any(each.asker == sender and each.question == question for each in self._waiting):
@@ -206,15 +191,14 @@ class DigestAnswers:
             return
         self._answer(sender, self._responder.refuse(question, FailureCode.OVERLOADED))
 
-    def _enqueue(self, ctx: Context[Any], asked: _Asked) -> None:
+    def _enqueue(self, ctx: Context[DigestTimer], asked: _Asked) -> None:
         if not self._waiting:
-            ctx.set_timer("answer", 0.0, _ANSWER)
+            ctx.set_timer("answer", 0.0, _Answer())
         self._waiting.append(asked)
 
-    def watch(self, ctx: Context[Any]) -> None:
+    def watch(self, ctx: Context[DigestTimer]) -> None:
         """Set the timer that checks for new deletes and expiries, and whether a burst has ended."""
-        self.watches = True
-        ctx.set_timer("calm", BURST_CHECK_S, _CALM)
+        self._calm_timer.set_after(ctx, BURST_CHECK_S)
 
     def statistics(self) -> dict[str, int]:
         """Return counters and gauges by name.
@@ -242,38 +226,40 @@ class DigestAnswers:
         self.purge.note_new_markers(self._context.wall_ms)
         return self._context.wall_ms
 
-    def _on_calm(self, ctx: Context[Any], _: _Calm) -> None:
-        self.watches = False
-        digests, was_burst = self._table.digests, self._table.digests.in_burst
+    def check_calm(self, ctx: Context[DigestTimer]) -> None:
+        """Notice that a burst of writes has begun or ended, and plan rebuilding and purging."""
+        self._calm_timer.fired()
+        digests = self._table.digests
+        was_burst = digests.in_burst
         digests.check_burst()
-        if digests.in_burst != was_burst:
-            for comparer in self._node.present("anti_entropy"):
-                comparer.tell_control(Burst(digests.in_burst))
-        if not digests.in_burst and digests.stale and not self._build_is_set:
-            self._build_is_set = True
-            ctx.set_timer("build", 0.0, _BUILD)
+        anti_entropy = self._node.refs.anti_entropy
+        if digests.in_burst != was_burst and anti_entropy is not None:
+            anti_entropy.tell_control(Burst(digests.in_burst))
+        if not digests.in_burst and digests.stale:
+            self._build_timer.set_after(ctx, 0.0)
         self._look()
-        if not self.purge.idle and not self._purge_is_set:
-            self._purge_is_set = True
-            ctx.set_timer("purge", self._purge_interval_s(), _PURGE)
+        if not self.purge.idle and self._purge_timer.due is None:
+            self._purge_timer.set_after(ctx, self._purge_interval_s())
 
-    def _on_build(self, ctx: Context[Any], _: _Build) -> None:
+    def rebuild_some(self, ctx: Context[DigestTimer]) -> None:
+        """Rebuild one slice of the stale digests, and plan the next one."""
+        self._build_timer.fired()
         every = iter(range(self._table.partitions))
-        self._build_is_set = not self._table.digests.refresh(every, SLICE_RECORDS)
-        if self._build_is_set:
-            ctx.set_timer("build", BUILD_DELAY_S, _BUILD)
+        are_current = self._table.digests.refresh(every, SLICE_RECORDS)
+        if not are_current:
+            self._build_timer.set_after(ctx, BUILD_DELAY_S)
 
-    def _on_purge(self, ctx: Context[Any], _: _Purge) -> None:
+    def purge_some(self, ctx: Context[DigestTimer]) -> None:
         """Run one slice of purging, and plan the next pass if anything may be left to purge."""
-        more = self.purge.work(self._look(), PURGE_SLICE)
-        self._purge_is_set = more or not self.purge.idle
-        if self._purge_is_set:
-            ctx.set_timer("purge", 0.0 if more else self._purge_interval_s(), _PURGE)
+        self._purge_timer.fired()
+        has_more = self.purge.work(self._look(), PURGE_SLICE)
+        if has_more:
+            self._purge_timer.set_after(ctx, 0.0)
+        elif not self.purge.idle:
+            self._purge_timer.set_after(ctx, self._purge_interval_s())
 
-    def _on_get_marker_bytes(self, ctx: Context[Any], _: GetMarkerBytes) -> None:
-        ctx.reply(self._table.marker_bytes)
-
-    def _on_hints(self, _: Context[Any], hints: HintsHeld) -> None:
+    def note_hints(self, hints: HintsHeld) -> None:
+        """Note the partitions for which this node keeps hints."""
         self._hints = hints
 
     def _hinted(self) -> int:
@@ -289,7 +275,8 @@ class DigestAnswers:
         often = self._node.environment.buggify("purge_often")
         return BUGGIFIED_PURGE_S if often else PURGE_INTERVAL_S
 
-    def _on_compared(self, _: Context[Any], told: ComparedEqual) -> None:
+    def note_equal(self, told: ComparedEqual) -> None:
+        """Note that a comparison has found copies equal, which allows purging in them."""
         wall_ms = self._look()
         if told.partitions:
             self._context.routes.known_boots.note_comparison(told.node_id, told.boot, told.told_ms)
@@ -306,7 +293,7 @@ class DigestAnswers:
 
     # ------------------------------------------------------------------ questions
 
-    def _on_answer(self, ctx: Context[Any], _: _Answer) -> None:
+    def answer_some(self, ctx: Context[DigestTimer]) -> None:
         """Run one slice of the work, in which at least one question makes progress."""
         one_only = self._node.environment.buggify("digests_one_by_one")
         limit = SLICE_RECORDS
@@ -319,7 +306,7 @@ class DigestAnswers:
                     break
             limit -= self._looked - before
         if self._waiting:
-            ctx.set_timer("answer", 0.0, _ANSWER)
+            ctx.set_timer("answer", 0.0, _Answer())
 
     @property
     def _looked(self) -> int:
@@ -351,14 +338,17 @@ class DigestAnswers:
         rows = [digests.leaves(question.partition, each) for each in range(FAN_OUT)]
         return [leaf for row in rows for leaf in row]
 
-    def _on_own_question(self, ctx: Context[Any], asked: DigestQuestion) -> None:
+    def ask_own(self, ctx: Context[DigestTimer], asked: DigestQuestion) -> None:
+        """Queue a question of this node's anti-entropy."""
         answer = ctx.take_reply().send
         self._enqueue(ctx, _Asked(asked.node_id, asked.request, asked.ring, answer))
 
-    def _on_get_digests(self, ctx: Context[Any], asked: GetDigests) -> None:
+    def get_digests(self, ctx: Context[DigestTimer], asked: GetDigests) -> None:
+        """Queue a question for all roots, or for the leaves of one partition."""
         self._enqueue(ctx, _Asked("", asked, None, ctx.take_reply().send))
 
-    def _on_get_root_sums(self, ctx: Context[Any], asked: GetRootSums) -> None:
+    def get_root_sums(self, ctx: Context[DigestTimer], asked: GetRootSums) -> None:
+        """Answer with the sums of the roots that are shared with some peers."""
         digests, waiting = self._table.digests, self.purge.waiting(self._look())
         ctx.reply(
             {

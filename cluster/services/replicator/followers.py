@@ -9,9 +9,9 @@ A slow client does not delay the others: once its session refuses a message, it 
 message (`OVER`) and no more invalidations. When its connection ends, all its state is dropped.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
 import attrs
 
@@ -43,7 +43,7 @@ class _Tell:
 class _Gone:
     """A session has ended."""
 
-    session: "Ref[Any]"
+    session: "Ref[SendInvalidations]"
 
 
 _TELL: Final = _Tell()
@@ -60,15 +60,10 @@ class Followers:
             registry: the node's metrics.
         """
         self._table: Final = table
-        self._watched: Final[set[Ref[Any]]] = set()
+        self._watched: Final[set[Ref[SendInvalidations]]] = set()
         """Sessions that have ever followed partitions, until they end."""
-        self._left: Iterator[tuple[Ref[Any], int, bytes]] = iter(())
+        self._left: Iterator[tuple[Ref[SendInvalidations], int, bytes]] = iter(())
         """Invalidations that are collected and not sent yet."""
-        self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
-            Followed: self._on_followed,
-            _Tell: self._on_tell,
-            _Gone: self._on_gone,
-        }
         registry.gauge(
             "hypercache_dist_followers", "Clients with a near cache that receive invalidations."
         ).follow(lambda: 0 if table.changes is None else len(table.changes))
@@ -81,22 +76,27 @@ class Followers:
             "Clients that get no more invalidations because they read too slowly.",
         ).labels()
 
-    def _on_followed(self, ctx: Context[Any], message: Followed) -> None:
+    def follow(self, ctx: Context[_Tell | _Gone], message: Followed) -> None:
+        """Begin to send a client the changes of some partitions."""
         changes, session = self._table.changes, message.session
         if changes is None:
-            changes = self._table.changes = KeyChanges[Ref[Any]](self._table.partitions)
+            changes = self._table.changes = KeyChanges[Ref[SendInvalidations]](
+                self._table.partitions
+            )
             ctx.set_timer("changes", PAUSE_S, _TELL)
         changes.follow(session, message.partitions)
         if session not in self._watched:
             self._watched.add(session)
             ctx.watch(session, _Gone(session))
 
-    def _on_gone(self, _ctx: Context[Any], message: _Gone) -> None:
+    def on_gone(self, message: _Gone) -> None:
+        """Forget a client whose session has ended."""
         self._watched.discard(message.session)
         if self._table.changes is not None:
             self._table.changes.leave(message.session)
 
-    def _on_tell(self, ctx: Context[Any], _: _Tell) -> None:
+    def send_next(self, ctx: Context[_Tell | _Gone]) -> None:
+        """Send some clients their invalidations, and plan the next turn."""
         changes = self._table.changes
         assert changes is not None, "it goes with the last turn of the timer"
         if not len(changes):

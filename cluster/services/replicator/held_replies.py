@@ -85,7 +85,7 @@ class ReplyBatch:
 class HeldReplies:
     """The replies of one node that wait for its disk."""
 
-    def __init__(self, ledger: JournalLedger, journal: Ref[Any]) -> None:
+    def __init__(self, ledger: JournalLedger, journal: Ref[SaveNow]) -> None:
         """Start without replies.
 
         Args:

@@ -4,7 +4,8 @@ from typing import Any, Final
 
 from actors import Ref
 from cluster.core.replicator.replication.context import CoordinatorContext
-from cluster.core.ring.ring import RingView
+from cluster.services.following import FollowedPeers, FollowedRing
+from cluster.services.messages.front_door import ToSession
 from cluster.services.messages.link import Outgoing
 from cluster.wire.client_messages import FrameHeader
 
@@ -21,16 +22,10 @@ class PeerMail:
 
     def __init__(self, context: CoordinatorContext) -> None:
         self._context: Final = context
-        self.links: Final[dict[str, Ref[Any]]] = {}
-        self._epoch = 0
-        self.ring_digest = 0
-        """Digest of the current ring; 0: there is none."""
+        self.peers: Final = FollowedPeers()
+        self.ring: Final = FollowedRing()
         self.answers: dict[str, list[Any]] = {}
         """Waiting answers by node. The caller that sends them replaces the dict by an empty one."""
-
-    def set_view(self, view: RingView) -> None:
-        """Name this ring in headers from now on."""
-        self._epoch, self.ring_digest = view.epoch, view.digest
 
     def header(self) -> FrameHeader:
         """Return the header for messages that leave now."""
@@ -38,7 +33,8 @@ class PeerMail:
         reading = (
             context.clock.read(context.wall_ms) if context.is_clock_sure else context.clock.last
         )
-        return FrameHeader(reading, self._epoch, self.ring_digest)
+        ring = self.ring.header
+        return FrameHeader(reading, ring.epoch, ring.digest)
 
     def answer(self, node: str, message: Any) -> None:
         """Queue an answer; it leaves with other messages for the node after this batch of mail."""
@@ -46,9 +42,9 @@ class PeerMail:
 
     def send(self, node: str, message: Outgoing) -> None:
         """Pass a message to the link of a peer, if the peer is reachable."""
-        link = self.links.get(node)
-        if link is not None:
-            link.hand_over(message)
+        peer = self.peers.up.get(node)
+        if peer is not None:
+            peer.link.hand_over(message)
 
 
 class ReplyRoutes:
@@ -61,19 +57,19 @@ class ReplyRoutes:
     """
 
     def __init__(self) -> None:
-        self._open: dict[int, tuple[int, Ref[Any]]] = {}
+        self._open: dict[int, tuple[int, Ref[ToSession]]] = {}
         self._ended: dict[int, int] = {}
         """Recently ended connections, by session."""
 
     def __len__(self) -> int:
         return len(self._open)
 
-    def get(self, session_id: int) -> Ref[Any] | None:
+    def get(self, session_id: int) -> Ref[ToSession] | None:
         """Return the actor that takes the session's replies; None if it has disconnected."""
         known = self._open.get(session_id)
         return None if known is None else known[1]
 
-    def heard(self, session_id: int, connection: int, reply_to: Ref[Any]) -> bool:
+    def heard(self, session_id: int, connection: int, reply_to: Ref[ToSession]) -> bool:
         """Register a frame's connection; False if it has ended or is not the session's newest."""
         known = self._open.get(session_id)
         if known is not None and known[0] >= connection:

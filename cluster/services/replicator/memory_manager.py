@@ -18,6 +18,7 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Registry
 from cluster.services.messages.replicator import Eviction, EvictionPage, GetEvictions
 from cluster.services.node_context import NodeContext
+from cluster.services.timer import Timer
 
 PAUSE_S: Final = 0.002
 """Pause between two slices of eviction, in which messages are processed, here and in other
@@ -55,8 +56,6 @@ _REFUSED: Final = {
     )
 }
 
-_EVICT: Final = Evict()
-
 
 class MemoryManager:
     """Runs eviction and publishes metrics; see the module."""
@@ -84,7 +83,7 @@ class MemoryManager:
         )
         self._memory_limit: Final = memory_limit
         self._node: Final = node
-        self._is_set = False
+        self._timer: Final = Timer(Evict(), self._late_s)
         self._has_begun = False
         self._coordinator: Final = coordinator
         self._show(node.registry, table)
@@ -117,24 +116,23 @@ class MemoryManager:
         """Count values that were removed after they expired."""
         self._expired.value += count
 
-    def arm(self, ctx: Context[Any]) -> None:
+    def arm(self, ctx: Context[Evict]) -> None:
         """Set the timer for eviction if memory must be freed; call it only with an evictor."""
         evictor = self.evictor
         assert evictor is not None, "without one there is nothing to arm"
-        if self._is_set or not evictor.is_due():
-            return
-        self._is_set = True
-        late_s = (
-            BUGGIFIED_LATE_S if self._node.environment.buggify("replicator_evicts_late") else 0.0
-        )
-        ctx.set_timer("evict", PAUSE_S + late_s, _EVICT)
+        if self._timer.due is None and evictor.is_due():
+            self._timer.set_after(ctx, PAUSE_S)
 
-    def evict(self, _ctx: Context[Any], _: Evict) -> None:
+    def _late_s(self) -> float:
+        is_late = self._node.environment.buggify("replicator_evicts_late")
+        return BUGGIFIED_LATE_S if is_late else 0.0
+
+    def evict(self) -> None:
         """Run one slice of eviction."""
         evictor, memory_limit = self.evictor, self._memory_limit
         assert evictor is not None, "who evicts has an evictor"
         assert memory_limit is not None, "and a room"
-        self._is_set = False
+        self._timer.fired()
         count = evictor.step()
         if count and not self._has_begun:
             self._has_begun = True
@@ -145,7 +143,7 @@ class MemoryManager:
                 "line is logged once",
             )
 
-    def tell(self, ctx: Context[Any], question: GetEvictions) -> None:
+    def list_evictions(self, ctx: Context[Any], question: GetEvictions) -> None:
         """Answer which records were evicted."""
         evictor = self.evictor
         if evictor is None:

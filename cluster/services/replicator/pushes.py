@@ -20,7 +20,7 @@ from cluster.services.node_context import NodeContext
 
 def record_missed(node: NodeContext, ctx: Context[Any], output: Effects) -> None:
     """Add to the trace of each write the owners that have missed it."""
-    what = "gives up writing to" if "hint_queue" in node.absent else "asks for a hint for"
+    what = "gives up writing to" if node.refs.hint_queue is None else "asks for a hint for"
     for owner, missed in output.missed.items():
         for chain in missed.chains:
             node.trace.add(
@@ -37,7 +37,8 @@ class Pushes:
         new_id: Callable[[], int],
         *,
         partitions: int,
-        repair_actors: Callable[[], Sequence[Ref[Any]]],
+        hint_queue: Ref[Missed] | None,
+        anti_entropy: Ref[Missed | UncertainWrites] | None,
     ) -> None:
         """Start without deliveries.
 
@@ -45,12 +46,14 @@ class Pushes:
             pusher: sends the records.
             new_id: makes numbers that are unique in this node.
             partitions: number of partitions of the ring.
-            repair_actors: returns the actors that get `Missed` and `UncertainWrites`.
+            hint_queue: is told of missed writes; None: it is switched off.
+            anti_entropy: is told of those, and of writes that ended without completing.
         """
         self._pusher: Final = pusher
         self._new_id: Final = new_id
         self._shift: Final = partition_shift(partitions)
-        self._repair_actors: Final = repair_actors
+        self._hint_queue: Final = hint_queue
+        self._anti_entropy: Final = anti_entropy
         self._under_way: dict[int, Deliver] = {}
         self.untold: dict[str, dict[NodeId, dict[int, None]]] = {}
         """By actor that repairs copies, then by node: partitions of which the node missed a write
@@ -74,9 +77,13 @@ class Pushes:
         """Report ended deliveries, and the writes that owners missed or that are incomplete."""
         for done in output.delivered:
             self._tell_end(done)
-        if output.missed or output.doubtful or self.untold:
-            for actor in self._repair_actors():
-                self._tell_missed(actor, output)
+        if self._hint_queue is not None:
+            self._tell_missed(self._hint_queue, output)
+        if self._anti_entropy is not None:
+            self._tell_missed(self._anti_entropy, output)
+            if output.doubtful:
+                partitions = dict.fromkeys(self._partitions(output.doubtful))
+                self._anti_entropy.tell_control(UncertainWrites(tuple(partitions)))
 
     def _tell_end(self, done: PendingRequest) -> None:
         delivery = self._under_way.pop(done.request_id)
@@ -93,7 +100,8 @@ class Pushes:
             )
         )
 
-    def _tell_missed(self, actor: Ref[Any], output: Effects) -> None:
+    def _tell_missed(self, actor: Ref[Missed], output: Effects) -> None:
+        """Report missed writes. If the mailbox is full, keep their partitions for the next time."""
         untold = self.untold.pop(actor.path, {})
         for node, missed in output.missed.items():
             behind = untold.pop(node, {})
@@ -105,9 +113,6 @@ class Pushes:
                 del untold[node]
         if untold:
             self.untold[actor.path] = untold
-        if output.doubtful:
-            partitions = dict.fromkeys(self._partitions(output.doubtful))
-            actor.tell_control(UncertainWrites(tuple(partitions)))
 
     def _partitions(self, keys: Sequence[bytes]) -> list[int]:
         return [partition_of(key, self._shift) for key in keys]

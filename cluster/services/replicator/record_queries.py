@@ -1,6 +1,5 @@
 """Answers questions about a replicator's own records, and merges records that an owner has sent."""
 
-from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 import attrs
@@ -19,7 +18,6 @@ from cluster.services.messages.replicator import (
     CountKeys,
     FindLargeKeys,
     GetRecord,
-    GetReplicatorStatistics,
     LargeKeys,
     MergeRecords,
     RecordPage,
@@ -46,19 +44,13 @@ class RecordQueries:
         self._recovery_counters: Final = recovery_counters
         self._voting: Final = voting
         self._counter: Final = KeyCounter(self._context.table)
-        self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
-            GetRecord: self._on_get_record,
-            ScanKeys: self._on_scan,
-            CountKeys: self._on_count,
-            FindLargeKeys: self._on_find_large,
-            MergeRecords: self._on_merge,
-            GetReplicatorStatistics: self._on_statistics,
-        }
 
-    def _on_get_record(self, ctx: Context[Any], message: GetRecord) -> None:
+    def get_record(self, ctx: Context[Any], message: GetRecord) -> None:
+        """Answer with the record of a key, if the table has one."""
         ctx.reply(self._context.table.get(message.key))
 
-    def _on_scan(self, ctx: Context[Any], message: ScanKeys) -> None:
+    def scan_keys(self, ctx: Context[Any], message: ScanKeys) -> None:
+        """Answer with a page of keys."""
         context = self._context
         try:
             page = scan(
@@ -75,7 +67,8 @@ class RecordQueries:
             return
         ctx.reply(RecordPage(page.keys, page.cursor, *self._state_of_copies()))
 
-    def _on_count(self, ctx: Context[Any], message: CountKeys) -> None:
+    def count_keys(self, ctx: Context[Any], message: CountKeys) -> None:
+        """Answer with the number of keys in some partitions."""
         counts = self._counter.count(message.selection, message.partition, self._context.wall_ms)
         ctx.reply(CountedKeys(counts, *self._state_of_copies()))
 
@@ -87,12 +80,14 @@ class RecordQueries:
         voting = self._voting.copies.current & ~recovering
         return epoch, bool(recovering), voting
 
-    def _on_find_large(self, ctx: Context[Any], message: FindLargeKeys) -> None:
+    def find_large_keys(self, ctx: Context[Any], message: FindLargeKeys) -> None:
+        """Answer with the largest records of some partitions."""
         limits = message.limit, self._context.wall_ms, message.over
         found = largest(self._context.table, message.partition, *limits)
         ctx.reply(LargeKeys(*found))
 
-    def _on_merge(self, ctx: Context[Any], message: MergeRecords) -> None:
+    def merge_records(self, ctx: Context[Any], message: MergeRecords) -> None:
+        """Merge records that anti-entropy has fetched from another owner."""
         view = self._context.routes.view
         if view is None or message.ring not in {None, view.digest}:
             ctx.fail(OtherRingError("the ring has changed: who owns what is compared anew"))
@@ -102,7 +97,7 @@ class RecordQueries:
         except CoreError as error:
             ctx.fail(error)  # a mistake of the peer, not of this actor
 
-    def _on_statistics(self, ctx: Context[Any], _: GetReplicatorStatistics) -> None:
+    def statistics(self, ctx: Context[Any]) -> None:
         """Answer with the counters of all parts, and two of its own.
 
         Returns:

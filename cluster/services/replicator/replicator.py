@@ -8,29 +8,82 @@ All guarantees depend on the state of this actor, so if it crashes, the node exi
 without restarts.
 """
 
-from collections.abc import Callable, Mapping
 from enum import Enum, auto
-from typing import Any, Final
+from typing import Any, Final, TypeAlias, assert_never
+
+import attrs
 
 from actors import Behaviour, Context, Reply
+from cluster.core.journal.turns import BeginTurn, ChangesSaved, ContinueTurn, GetCeiling
 from cluster.core.replicator.requests.coordinator import Coordinator
-from cluster.services.messages.front_door import BootProven
+from cluster.core.telemetry.slow_requests import SlowRequest
+from cluster.services.decisions import SumsDue
+from cluster.services.inboxes import ToReplicator
+from cluster.services.messages.followers import Followed
+from cluster.services.messages.front_door import BootProven, RootsChanged
+from cluster.services.messages.hint_queue import HintsHeld
+from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.messages.rebalancer import (
+    LookUpRoots,
+    MergePage,
+    PartitionsPulled,
+    SubscribeToPulls,
+)
 from cluster.services.messages.replicator import (
+    AcknowledgeLoss,
     BootsKnown,
     ClientBatch,
+    ClientGone,
+    ComparedEqual,
+    CountKeys,
+    Deliver,
+    DigestQuestion,
+    FindLargeKeys,
+    GetDigests,
+    GetEvictions,
+    GetMarkerBytes,
+    GetRecord,
+    GetRecovery,
+    GetReplicatorStatistics,
+    GetRootSums,
+    GetSlowRequests,
+    MergeRecords,
     PeerBatch,
+    ScanKeys,
     WaitIdle,
 )
 from cluster.services.messages.republish import Republish
-from cluster.services.messages.ring_keeper import RingChanged
+from cluster.services.messages.ring_keeper import RingChanged, VoteCast
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.copy_recovery import CopyRecovery
-from cluster.services.replicator.digest_answers import DigestAnswers
+from cluster.services.replicator.copy_recovery import (
+    CopyRecovery,
+    RecoveryTimer,
+    _FreeDropped,
+    _News,
+    _WaitOver,
+)
+from cluster.services.replicator.digest_answers import (
+    DigestAnswers,
+    DigestTimer,
+    _Answer,
+    _Build,
+    _Calm,
+    _Purge,
+)
+from cluster.services.replicator.followers import Followers, _Gone, _Tell
+from cluster.services.replicator.mail import PeerMail
+from cluster.services.replicator.memory_manager import Evict, MemoryManager
 from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.messaging.client_frames import ClientFrames
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox
-from cluster.services.replicator.messaging.timers import ReplicatorTimers
+from cluster.services.replicator.messaging.peer_frames import PeerFrames
+from cluster.services.replicator.messaging.popularity_reports import PopularityReports, _Report
+from cluster.services.replicator.messaging.ring_follower import RingFollower
+from cluster.services.replicator.messaging.timers import ReplicatorTimers, _Expire, _Tick
+from cluster.services.replicator.metrics import ReplicatorMetrics
+from cluster.services.replicator.pushes import Pushes
+from cluster.services.replicator.record_queries import RecordQueries
 
 
 class _Phase(Enum):
@@ -49,67 +102,59 @@ def weigh(message: Any) -> int:
     return message.size_bytes if isinstance(message, (ClientBatch, PeerBatch)) else 0
 
 
-class Replicator(Behaviour[Any]):
-    """Runs each batch of mail through the parts that `building` has made; see the module."""
+@attrs.frozen(kw_only=True)
+class ReplicatorParts:
+    """The parts of the shell, which `building` makes. A node without a disk has no `journal`."""
+
+    clients: ClientFrames
+    peers: PeerFrames
+    ring: RingFollower
+    mail: PeerMail
+    outbox: ReplicatorOutbox
+    timers: ReplicatorTimers
+    pushes: Pushes
+    digests: DigestAnswers
+    recovering: CopyRecovery
+    memory: MemoryManager
+    memory_watch: MemoryWatch
+    popular: PopularityReports
+    followers: Followers
+    queries: RecordQueries
+    metrics: ReplicatorMetrics
+    journal: JournalExchange | None
+
+
+ReplicatorMessage: TypeAlias = (
+    ToReplicator | _Tick | _Expire | Evict | _Report | _Tell | _Gone | DigestTimer | RecoveryTimer
+)
+_Context: TypeAlias = Context[ReplicatorMessage]
+
+
+class Replicator(Behaviour[ReplicatorMessage]):
+    """The actor that owns the records, and coordinates requests; see the module."""
 
     never_waits = True
 
-    def __init__(
-        self,
-        node: NodeContext,
-        coordinator: Coordinator,
-        *,
-        clients: ClientFrames,
-        outbox: ReplicatorOutbox,
-        timers: ReplicatorTimers,
-        memory_watch: MemoryWatch,
-        recovering: CopyRecovery,
-        digests: DigestAnswers,
-        journal: JournalExchange | None,
-        handlers: Mapping[type, Callable[[Context[Any], Any], None]],
-    ) -> None:
-        """Take the parts that act in each batch, and the `handlers` of all parts by message."""
+    def __init__(self, node: NodeContext, coordinator: Coordinator, parts: ReplicatorParts) -> None:
         self._node: Final = node
         self._coordinator: Final = coordinator
         self._context: Final = coordinator.context
         self._table: Final = coordinator.context.table
-        self._clients: Final = clients
-        self._outbox: Final = outbox
-        self._timers: Final = timers
-        self._memory_watch: Final = memory_watch
-        self._recovering: Final = recovering
-        self._digests: Final = digests
-        self._journal: Final = journal
-        self._handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
-            **handlers,
-            WaitIdle: self._on_wait_idle,
-            BootProven: self._on_boot_proven,
-        }
+        self._parts: Final = parts
         self._phase = _Phase.IDLE
         self._boots_told = self._context.routes.known_boots.as_rows()
         """The boots of peers that the front door knows of."""
         self._idle_waiters: list[Reply[None]] = []
         """The callers that wait until every request is answered, for a clean shutdown."""
 
-    async def started(self, ctx: Context[Any]) -> None:
-        """Restore the state that the disk has, if there is one, and ask for the ring."""
-        if self._journal is not None:
-            self._restore(ctx, self._journal)
-        self._node.actor("ring_keeper").tell_control(Republish(ctx.ref))
+    async def started(self, ctx: _Context) -> None:
+        """Restore the state that the disk has, if there is one, and ask for peers and ring."""
+        if self._parts.journal is not None:
+            self._restore(ctx, self._parts.journal)
+        self._parts.mail.peers.catch_up(ctx, self._node.refs)
+        self._parts.mail.ring.catch_up(ctx, self._node.refs)
 
-    def _restore(self, ctx: Context[Any], journal: JournalExchange) -> None:
-        """Begin with the ring that this node used last.
-
-        By comparing that with the ring that it gets, it finds out which of its copies belong there.
-        """
-        view = journal.last_ring()
-        if view is not None:
-            self.receive(ctx, RingChanged(view, (), confirmed=False))
-            self._recovering.recovery.restored(is_whole=journal.was_found_whole)
-            self.settled(ctx)
-        journal.allow_turns()
-
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: _Context, message: ReplicatorMessage) -> None:  # noqa: C901, PLR0912, PLR0915
         """Pass a message to the part that handles it; the output leaves in `settled`."""
         if self._phase is _Phase.IDLE:
             # The clocks are read once for the whole batch.
@@ -117,53 +162,183 @@ class Replicator(Behaviour[Any]):
             now = ctx.now()
             self._context.now = now
             self._context.wall_ms = self._node.environment.wall_ms(now)
-        if type(message) is ClientBatch:
-            self._clients.serve(ctx, message, self._before_change)
-        else:
+        if type(message) is not ClientBatch:  # which may have only reads
             self._before_change()
-            self._handlers[type(message)](ctx, message)
+        parts = self._parts
+        match message:
+            # Clients and peers. These two are nearly all mail, so they come first.
+            case ClientBatch():
+                parts.clients.serve(ctx, message, self._before_change)
+            case PeerBatch():
+                parts.peers.serve(ctx, message)
+            case _Tick():
+                parts.timers.tick(ctx)
+            case ClientGone():
+                parts.clients.on_gone(message)
+            case BootProven():
+                self._context.routes.known_boots.note_proven(message.node_id, message.boot)
+
+            # The journal.
+            case BeginTurn() | ContinueTurn() | GetCeiling():
+                self._journal.keep_question(ctx, message)
+            case ChangesSaved():
+                self._journal.on_saved(ctx, message)
+            case VoteCast():
+                self._journal.save_vote(ctx, message)
+            case RootsChanged():
+                if parts.journal is not None:  # roots come here only to be saved
+                    parts.journal.note_roots(message)
+
+            # Peers and ring.
+            case PeerUp():
+                parts.peers.peer_up(message)
+            case PeerDown() | PeersReset():
+                parts.peers.peers_down(message)
+            case RingChanged():
+                parts.ring.enter(ctx, message)
+            case Republish():
+                parts.ring.republish(ctx, message)
+
+            # The hint queue and anti-entropy.
+            case Deliver():
+                parts.pushes.deliver(ctx, message)
+            case HintsHeld():
+                parts.digests.note_hints(message)
+            case DigestQuestion():
+                parts.digests.ask_own(ctx, message)
+            case GetRootSums():
+                parts.digests.get_root_sums(ctx, message)
+            case MergeRecords():
+                parts.queries.merge_records(ctx, message)
+            case ComparedEqual():
+                parts.digests.note_equal(message)
+            case _Answer():
+                parts.digests.answer_some(ctx)
+            case _Calm():
+                parts.digests.check_calm(ctx)
+            case _Build():
+                parts.digests.rebuild_some(ctx)
+
+            # The rebalancer, and the recovery of copies.
+            case SubscribeToPulls():
+                parts.recovering.subscribe(ctx, message)
+            case LookUpRoots():
+                parts.recovering.look_up_roots(ctx, message)
+            case MergePage():
+                parts.recovering.merge_page(ctx, message)
+            case PartitionsPulled():
+                parts.recovering.judge_pulled(ctx, message)
+            case _News():
+                parts.recovering.announce(ctx)
+            case _WaitOver():
+                parts.recovering.end_wait_for_owners()
+            case SumsDue():
+                parts.recovering.decisions.on_due(ctx)
+
+            # Freeing memory.
+            case _Expire():
+                parts.timers.sweep_expired(ctx)
+            case Evict():
+                parts.memory.evict()
+            case _Report():
+                parts.popular.report()
+            case _Purge():
+                parts.digests.purge_some(ctx)
+            case _FreeDropped():
+                parts.recovering.free_dropped(ctx)
+
+            # Clients with a near cache.
+            case Followed():
+                parts.followers.follow(ctx, message)
+            case _Tell():
+                parts.followers.send_next(ctx)
+            case _Gone():
+                parts.followers.on_gone(message)
+
+            # People who look in, and the clean shutdown.
+            case GetRecord():
+                parts.queries.get_record(ctx, message)
+            case ScanKeys():
+                parts.queries.scan_keys(ctx, message)
+            case CountKeys():
+                parts.queries.count_keys(ctx, message)
+            case FindLargeKeys():
+                parts.queries.find_large_keys(ctx, message)
+            case GetReplicatorStatistics():
+                parts.queries.statistics(ctx)
+            case GetDigests():
+                parts.digests.get_digests(ctx, message)
+            case GetEvictions():
+                parts.memory.list_evictions(ctx, message)
+            case GetMarkerBytes():
+                ctx.reply(self._table.marker_bytes)
+            case GetRecovery():
+                ctx.reply(parts.recovering.status())
+            case AcknowledgeLoss():
+                ctx.reply(parts.recovering.recovery.judge.acknowledge_loss())
+            case SlowRequest():
+                parts.metrics.slow.add(message)
+            case GetSlowRequests():
+                ctx.reply(parts.metrics.slow.slowest(self._context.wall_ms))
+            case WaitIdle():
+                self._idle_waiters.append(ctx.take_reply())
+            case _:
+                assert_never(message)
+
+    def settled(self, ctx: _Context) -> None:
+        """Send all output of the last batch of mail, one item per receiver."""
+        self._context.now = ctx.now()  # includes the time that the mail took
+        reached = self._phase
+        self._phase = _Phase.IDLE
+        if reached is not _Phase.CHANGING:
+            self._parts.outbox.flush(ctx)
+            return
+        while self._coordinator.flush():
+            self._parts.outbox.flush(ctx)  # other nodes work on it while this one continues
+        if self._idle_waiters:
+            self._coordinator.send_background_work()
+        self._parts.outbox.flush(ctx)
+        self._follow_changes(ctx)
+
+    def _restore(self, ctx: _Context, journal: JournalExchange) -> None:
+        """Begin with the ring that this node used last.
+
+        By comparing that with the ring that it gets, it finds out which of its copies belong there.
+        """
+        view = journal.last_ring()
+        if view is not None:
+            self.receive(ctx, RingChanged(view, (), confirmed=False))
+            self._parts.recovering.recovery.restored(is_whole=journal.was_found_whole)
+            self.settled(ctx)
+        journal.allow_turns()
 
     def _before_change(self) -> None:
         """Enter the phase CHANGING, with a memory limit that is up to date."""
         if self._phase is _Phase.CHANGING:
             return
         self._phase = _Phase.CHANGING
-        if self._context.now >= self._memory_watch.look_at:
-            self._memory_watch.look()
+        if self._context.now >= self._parts.memory_watch.look_at:
+            self._parts.memory_watch.look()
 
-    def settled(self, ctx: Context[Any]) -> None:
-        """Send all output of the last batch of mail, one item per receiver."""
-        self._context.now = ctx.now()  # includes the time that the mail took
-        reached = self._phase
-        self._phase = _Phase.IDLE
-        if reached is not _Phase.CHANGING:
-            self._outbox.flush(ctx)
-            return
-        while self._coordinator.flush():
-            self._outbox.flush(ctx)  # other nodes work on it while this one continues
-        if self._idle_waiters:
-            self._coordinator.send_background_work()
-        self._outbox.flush(ctx)
-        self._follow_changes(ctx)
+    @property
+    def _journal(self) -> JournalExchange:
+        assert self._parts.journal is not None, "only a node with a disk has such messages"
+        return self._parts.journal
 
-    def _follow_changes(self, ctx: Context[Any]) -> None:
+    def _follow_changes(self, ctx: _Context) -> None:
         """Tell other actors what a batch has changed, and plan the work that follows from it."""
-        if self._recovering.recovery.announcer.has_news:
-            self._recovering.settled(ctx)
-        if self._journal is not None:
-            self._journal.answer_question()
+        if self._parts.recovering.recovery.announcer.has_news:
+            self._parts.recovering.settled(ctx)
+        if self._parts.journal is not None:
+            self._parts.journal.answer_question()
         # The rows stay the same object until a boot changes.
         if self._context.routes.known_boots.as_rows() is not self._boots_told:
             self._tell_new_boots()
-        self._timers.arm(ctx)
-        if not self._digests.watches and self._table.digests.has_news:
-            self._digests.watch(ctx)
+        self._parts.timers.arm(ctx)
+        if self._table.digests.has_news:
+            self._parts.digests.watch(ctx)
         if self._idle_waiters:
             self._reply_if_idle()
-
-    def _on_boot_proven(self, _ctx: Context[Any], message: BootProven) -> None:
-        """Note the boot of a peer that a handshake has proven."""
-        self._context.routes.known_boots.note_proven(message.node_id, message.boot)
 
     def _tell_new_boots(self) -> None:
         """Send the front door the boots of peers that it has not been told of."""
@@ -171,15 +346,11 @@ class Replicator(Behaviour[Any]):
         rows = self._context.routes.known_boots.as_rows()
         news = tuple(row for row in rows if row not in told)
         self._boots_told = rows
-        self._node.actor("front_door").tell_control(BootsKnown(news))
-
-    def _on_wait_idle(self, ctx: Context[Any], _: WaitIdle) -> None:
-        """Keep the caller waiting until a batch of mail leaves no request unanswered."""
-        self._idle_waiters.append(ctx.take_reply())
+        self._node.refs.front_door.tell_control(BootsKnown(news))
 
     def _reply_if_idle(self) -> None:
         """Answer `WaitIdle` if no request is under way and no reply waits for the disk."""
-        if self._coordinator.pending or self._outbox.waits_for_disk:
+        if self._coordinator.pending or self._parts.outbox.waits_for_disk:
             return
         waiters = self._idle_waiters
         self._idle_waiters = []

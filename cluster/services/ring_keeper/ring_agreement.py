@@ -23,8 +23,9 @@ from cluster.core.ring_keeper.change_driver import ChangeDriver
 from cluster.core.ring_keeper.ring_consensus import Ballot, RingConsensus
 from cluster.core.ring_keeper.ring_propagation import RingPropagation
 from cluster.core.values import CoreError, NodeId, quorum
+from cluster.services.following import FollowedPeers
 from cluster.services.messages.link import Outgoing
-from cluster.services.messages.peers import PeerDown, PeerUp
+from cluster.services.messages.peers import PeerUp
 from cluster.services.messages.ring_keeper import (
     CancelChange,
     ChangeAnswer,
@@ -34,6 +35,7 @@ from cluster.services.messages.ring_keeper import (
     VoteHeard,
 )
 from cluster.services.node_context import NodeContext
+from cluster.services.timer import Timer
 from cluster.wire.client_messages import FrameHeader, RingRequest, RingState
 
 DECIDE_S: Final = 10.0
@@ -55,9 +57,6 @@ class AskAgain:
     """Time to resend unanswered messages, and to check whether the ring change can end."""
 
 
-_ASK_AGAIN: Final = AskAgain()
-
-
 @attrs.frozen
 class _PendingChange:
     """A requested decision whose requester waits for the answer."""
@@ -74,6 +73,7 @@ class RingAgreement:
         self,
         node: NodeContext,
         register: RingConsensus,
+        peers: FollowedPeers,
         adopt: Callable[[Context[Any], RingSpec, NodeId], None],
     ) -> None:
         """Start without a ring.
@@ -81,6 +81,7 @@ class RingAgreement:
         Args:
             node: the node that decides.
             register: its votes. They outlive the actor, so that no promise is forgotten.
+            peers: the reachable peers; the ring keeper keeps them up to date.
             adopt: called with a ring that was decided; has to call `enter`. The last argument is
                 the id of this node if the ring begins a change that this node was asked for, or
                 else empty.
@@ -95,7 +96,7 @@ class RingAgreement:
         self._adopt: Final = adopt
         self.change_driver: Final = ChangeDriver(node.node_id, node.boot)
         self._propagation: Final = RingPropagation(node.node_id)
-        self._links: Final[dict[NodeId, PeerUp]] = {}
+        self._links: Final = peers.up
         self._asked: Any = None
         """The last question that was sent to voters."""
         self._pending_change: _PendingChange | None = None
@@ -103,15 +104,14 @@ class RingAgreement:
         self._pauses: RetryDelays | None = None
         self._pauses_for: Ballot = b""
         """The last ballot of this node that a higher one has preempted."""
-        self._is_timed = False
-        """Whether the timer is set."""
+        self._timer: Final = Timer(AskAgain())
         self._decided_at: float | None = None
         """When a majority had accepted the next ring; None: it has not yet."""
 
     # ------------------------------------------------------------------ the ring in force
 
     def enter(
-        self, ctx: Context[Any], ring: RingSpec, state: RingState | None, *, founded: bool
+        self, ctx: Context[AskAgain], ring: RingSpec, state: RingState | None, *, founded: bool
     ) -> None:
         """Work by this ring from now on.
 
@@ -149,17 +149,9 @@ class RingAgreement:
 
     # ------------------------------------------------------------------ peers
 
-    def on_peer(
-        self, ctx: Context[Any], message: PeerUp | PeerDown, state: RingState | None
-    ) -> None:
-        """Send the ring and open votes to a newly reachable peer, or drop an unreachable one."""
+    def on_peer_up(self, ctx: Context[AskAgain], message: PeerUp, state: RingState | None) -> None:
+        """Send the ring and open votes to a peer that has become reachable."""
         node = message.node_id
-        if isinstance(message, PeerDown):
-            self._links.pop(node, None)
-            self._propagation.down(node)
-            self.change_driver.down(node, ctx.now())
-            return
-        self._links[node] = message
         self.change_driver.up(node, message.boot)
         self.register.note_boot(node, message.boot)
         ring = self.register.ring
@@ -168,10 +160,10 @@ class RingAgreement:
         self._ask(only=node)
         self._go_on(ctx)
 
-    def on_reset(self, ctx: Context[Any]) -> None:
-        """Treat all peers as unreachable until the next `PeerUp`."""
-        for node in list(self._links):
-            self.on_peer(ctx, PeerDown(node, 0, ""), None)
+    def on_peer_down(self, ctx: Context[AskAgain], node: NodeId) -> None:
+        """Stop waiting for a peer that is no longer reachable."""
+        self._propagation.down(node)
+        self.change_driver.down(node, ctx.now())
 
     def _send(self, ring: RingSpec, nodes: Iterable[NodeId], message: Any) -> None:
         """Send to those of these nodes that are reachable and support such messages."""
@@ -183,7 +175,7 @@ class RingAgreement:
 
     # ------------------------------------------------------------------ votes
 
-    def on_vote(self, ctx: Context[Any], message: VoteHeard) -> None:
+    def on_vote(self, ctx: Context[AskAgain], message: VoteHeard) -> None:
         """Vote, or count a vote.
 
         Raises:
@@ -200,13 +192,16 @@ class RingAgreement:
             register.on_answer(message.sender, said)
         self._go_on(ctx)
 
-    def save_vote(self, ctx: Context[Any]) -> None:
+    def save_vote(self, ctx: Context[AskAgain]) -> None:
         """Have the vote of this node saved, if it has changed."""
-        if self._node.present("journal") and (row := self.register.vote_row()) != self._vote_cast:
+        if self._node.refs.journal is None:
+            return
+        row = self.register.vote_row()
+        if row != self._vote_cast:
             self._vote_cast = row
-            self._node.actor("replicator").tell_control(VoteCast(row), cause=ctx.message_id)
+            self._node.refs.replicator.tell_control(VoteCast(row), cause=ctx.message_id)
 
-    def on_saved(self, ctx: Context[Any], saved: ChangesSaved) -> None:
+    def on_saved(self, ctx: Context[AskAgain], saved: ChangesSaved) -> None:
         """Answer the questions whose answers have waited for the disk."""
         self._disk_failure = saved.failure
         self.register.note_saved(saved.state.vote)
@@ -215,12 +210,12 @@ class RingAgreement:
             self.on_vote(ctx, message)
         self._go_on(ctx)
 
-    def on_startup_wait_over(self, ctx: Context[Any]) -> None:
+    def on_startup_wait_over(self, ctx: Context[AskAgain]) -> None:
         """Note that other nodes have had time to send a later ring."""
         self.register.end_startup_wait()
         self._go_on(ctx)
 
-    def _go_on(self, ctx: Context[Any]) -> None:
+    def _go_on(self, ctx: Context[AskAgain]) -> None:
         """Continue the decision and the ring change as far as the known answers allow."""
         register = self.register
         for up in self._links.values():
@@ -238,7 +233,7 @@ class RingAgreement:
             self._ask()
         self._look_again(ctx)
 
-    def _are_ready(self, ctx: Context[Any]) -> bool:
+    def _are_ready(self, ctx: Context[AskAgain]) -> bool:
         """Whether every reachable member has accepted the ring, or was waited for long enough.
 
         A member that accepts it can work by it immediately. While only some owners do, requests
@@ -263,26 +258,25 @@ class RingAgreement:
             if only in ("", node):
                 self._send(ring, [node], question)
 
-    def _look_again(self, ctx: Context[Any]) -> None:
+    def _look_again(self, ctx: Context[AskAgain]) -> None:
         """Set the timer while the node waits for anything; messages do not postpone it."""
         register = self.register
         ring, proposal = register.ring, register.proposal
         if proposal is not None and register.is_preempted and proposal.ballot != self._pauses_for:
             if self._pauses is None:
                 self._pauses = RetryDelays(PREEMPTED_FIRST_S, OUTDONE_MAX_S, ctx.rng)
-            self._pauses_for, self._is_timed = proposal.ballot, True
-            ctx.set_timer("decide", self._pauses.next_delay(), _ASK_AGAIN)
-        elif not self._is_timed and (
+            self._pauses_for = proposal.ballot
+            self._timer.set(ctx, ctx.now() + self._pauses.next_delay())
+        elif self._timer.due is None and (
             register.question is not None
             or (ring is not None and ring.is_changing)
             or self._propagation.lacking(self._links)
         ):
-            self._is_timed = True
-            ctx.set_timer("decide", ASK_AGAIN_S, _ASK_AGAIN)
+            self._timer.set_after(ctx, ASK_AGAIN_S)
 
-    def on_ask_again(self, ctx: Context[Any]) -> None:
+    def on_ask_again(self, ctx: Context[AskAgain]) -> None:
         """Resend unanswered messages, and end the ring change if it is time."""
-        self._is_timed = False
+        self._timer.fired()
         register = self.register
         if self._pending_change is not None and ctx.now() >= self._pending_change.until:
             unsaved = ", ".join(register.unsaved_members())
@@ -299,7 +293,7 @@ class RingAgreement:
             self._send(register.ring, self._propagation.lacking(self._links), RingRequest())
         self._drive(ctx)
 
-    def _drive(self, ctx: Context[Any]) -> None:
+    def _drive(self, ctx: Context[AskAgain]) -> None:
         """Finish or cancel the ring change, if this node is its change driver and it is time."""
         register = self.register
         if register.confirmed and register.proposal is None:
@@ -310,14 +304,14 @@ class RingAgreement:
 
     # ------------------------------------------------------------------ wishes
 
-    def on_progress(self, ctx: Context[Any], message: TargetProgress) -> None:
+    def on_progress(self, ctx: Context[AskAgain], message: TargetProgress) -> None:
         """Note how many partitions a target member still lacks."""
         self.change_driver.progress(message.epoch, message.node_id, message.boot, message.unsynced)
         self.change_driver.note_saving(message.node_id, ctx.now(), is_saving=message.waits_for_disk)
         if not message.unsynced:
             self._drive(ctx)
 
-    def on_change_request(self, ctx: Context[Any], message: ChangeRing | CancelChange) -> None:
+    def on_change_request(self, ctx: Context[AskAgain], message: ChangeRing | CancelChange) -> None:
         """Propose the requested ring, or answer why not."""
         ring = self.register.ring
         try:

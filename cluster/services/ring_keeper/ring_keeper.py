@@ -6,13 +6,12 @@ all actors that route by it. The module `ring_agreement` agrees with other nodes
 """
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
 
-from actors import Behaviour, Context
+from actors import Behaviour, Context, Ref
 from cluster.core.journal.turns import ChangesSaved
-from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.messages import RingAccept
 from cluster.core.ring.plan import change_text
 from cluster.core.ring.ring import RingView
@@ -23,6 +22,8 @@ from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
 from cluster.core.values import CoreError
 from cluster.services.background_work import run_in_slices
 from cluster.services.decisions import record_decision
+from cluster.services.following import FollowedPeers
+from cluster.services.inboxes import ToRingKeeper
 from cluster.services.messages.front_door import Bound
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp, SendTo
 from cluster.services.messages.republish import Republish
@@ -46,14 +47,6 @@ from cluster.wire.client_messages import RingRequest, RingState
 
 WAITING_S: Final = 10.0
 """How often to check whether there is a ring."""
-
-
-RING_SUBSCRIBERS: Final = (
-    *("replicator", "front_door", "failure_detector", "peers"),
-    *("hint_queue", "anti_entropy", "ordered"),
-)
-"""The actors that are notified of every new ring. The failure detector comes before `peers`, so
-that its frames do not name an older ring than those of `peers`."""
 
 
 AT_ONCE_MAX: Final = 2_000
@@ -107,7 +100,11 @@ class _StillWaiting:
     """Time to log which nodes this node still waits for, if any."""
 
 
-class RingKeeper(Behaviour[Any]):
+RingKeeperMessage: TypeAlias = ToRingKeeper | AskAgain | _Placed | _StartupWaitOver | _StillWaiting
+_Context: TypeAlias = Context[RingKeeperMessage]
+
+
+class RingKeeper(Behaviour[RingKeeperMessage]):
     """The actor that owns the ring, and publishes views of it; see the module."""
 
     def __init__(
@@ -161,10 +158,11 @@ class RingKeeper(Behaviour[Any]):
             "hypercache_dist_rings_refused_total", "Malformed rings received."
         ).labels()
         self._state: RingTracker | None = None
-        self._agreement: Final = RingAgreement(node, register, self._adopt)
+        self._peers: Final = FollowedPeers()
+        self._agreement: Final = RingAgreement(node, register, self._peers, self._adopt)
         self._last_read: tuple[Any, RingSpec] | None = None
         """The last ring that was heard, as sent and as read: each peer that connects sends it."""
-        self._placing: Final[dict[int, dict[tuple[type, str], Any]]] = {}
+        self._placing: Final[dict[int, dict[tuple[type, str], VoteHeard | _Learned]]] = {}
         """By digest of a large ring whose owners are being computed: the messages that wait for
         that, the last one of each type and sender."""
         self._placed: Final[dict[int, None]] = {}
@@ -179,11 +177,96 @@ class RingKeeper(Behaviour[Any]):
         self._conflicts: dict[str, str] = {}
         """By peer: how its ring contradicts this node's."""
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: _Context) -> None:
         """Ask for the address, the ring and the peers that were published before."""
         self._ask_sources(ctx)
 
-    def _say_waiting(self, ctx: Context[Any], state: RingTracker) -> None:
+    def receive(self, ctx: _Context, message: RingKeeperMessage) -> None:  # noqa: C901, PLR0912
+        """Pass a message to the core, and publish its output."""
+        state = self._state
+        agreement = self._agreement
+        match message:
+            case Bound():
+                self._on_bound(ctx, message.address)
+            case PeerUp():
+                self._peers.add(message)
+                agreement.on_peer_up(ctx, message, self._ring_for_peers())
+            case PeerDown() | PeersReset():
+                for node in self._peers.remove(message):
+                    self._on_lost(ctx, node)
+            case Republish():
+                self._republish(ctx, message.to)
+            case GetRing():
+                ctx.reply(self._status(ctx))
+            case ChangeRing() | CancelChange():
+                agreement.on_change_request(ctx, message)
+            case WaitRingHeard():
+                agreement.wait_end(ctx.take_reply())
+            case _ if state is None:
+                pass  # This node has no address yet. `_on_bound` asks for all news again.
+            case MemberMet():
+                self._on_met(ctx, state, message)
+            case FrameObserved():
+                self._on_frame(ctx, state, message)
+            case RingHeard():
+                self._on_ring(ctx, state, message)
+            case RingAsked():
+                self._answer(ctx, RingOutput(tell=True), message.sender)
+            case VoteHeard():
+                self._on_vote(ctx, state, message)
+            case TargetProgress():
+                agreement.on_progress(ctx, message)
+            case ChangesSaved():
+                agreement.on_saved(ctx, message)
+            case AskAgain():
+                agreement.on_ask_again(ctx)
+            case _Placed():
+                self._on_placed(ctx, state, message.digest)
+            case _StartupWaitOver():
+                self._on_startup_wait_over(ctx, state)
+            case _StillWaiting():
+                self._say_waiting(ctx, state)
+            case _:
+                assert_never(message)
+
+    def settled(self, ctx: _Context) -> None:
+        """Publish the ring again if the last batch of mail has confirmed it."""
+        if self._state is not None and self._agreement.register.confirmed != self._confirmed:
+            self._tell_ring(ctx, self._state)
+
+    # ------------------------------------------------------------------ the start
+
+    def _ask_sources(self, ctx: _Context) -> None:
+        """Ask for the address, the ring in use, the peers, and what the disk has saved."""
+        refs = self._node.refs
+        refs.front_door.tell_control(Republish(ctx.ref), cause=ctx.message_id)
+        refs.replicator.tell_control(Republish(ctx.ref), cause=ctx.message_id)
+        self._peers.catch_up(ctx, refs)
+        if refs.journal is not None:
+            refs.journal.tell_control(Republish(ctx.ref), cause=ctx.message_id)
+
+    def _on_bound(self, ctx: _Context, address: str) -> None:
+        """Start the core, the first time that the address of this node is told."""
+        if self._state is not None:
+            return
+        self._state = state = self._make_state(address)
+        if self._saved is not None:
+            # Before any other one. Mostly the replicator has computed its owners already.
+            self._do(ctx, state.learn(self._node.node_id, self._saved), "")
+        self._do(ctx, state.start(), "")
+        ctx.set_timer("waiting", WAITING_S, _StillWaiting())
+        listen_s = FIRST_STARTUP_WAIT_S if self._founds_alone else STARTUP_WAIT_S
+        ctx.set_timer("listened", listen_s, _StartupWaitOver())
+        # A ring that was sent before this could not be judged yet.
+        self._ask_sources(ctx)
+
+    def _on_startup_wait_over(self, ctx: _Context, state: RingTracker) -> None:
+        self._has_waited = True
+        if self._founds_alone:
+            self._do(ctx, state.bootstrap_alone(), "")
+        self._agreement.on_startup_wait_over(ctx)
+
+    def _say_waiting(self, ctx: _Context, state: RingTracker) -> None:
         """Log why there is no ring or no confirmation yet.
 
         The missing founders have no addresses that could be named, so the log names the known ones.
@@ -208,44 +291,15 @@ class RingKeeper(Behaviour[Any]):
             self._node.log("warning", state.obstacle)
         ctx.set_timer("waiting", WAITING_S, _StillWaiting())
 
-    def _ask_sources(self, ctx: Context[Any]) -> None:
-        for source in self._node.present("front_door", "replicator", "peers", "journal"):
-            source.tell_control(Republish(ctx.ref), cause=ctx.message_id)
+    # ------------------------------------------------------------------ questions
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
-        """Pass a message to the core, and publish its output."""
+    def _republish(self, ctx: _Context, to: Ref[RingChanged]) -> None:
         state = self._state
-        if isinstance(message, Bound):
-            if state is None:
-                state = self._begin(ctx, message.address)
-        elif isinstance(message, Republish):
-            if state is not None and state.view is not None:
-                message.to.tell_control(self._changed(state, state.view), cause=ctx.message_id)
-        elif isinstance(message, GetRing):
-            ctx.reply(self._status(ctx, state))
-        elif isinstance(message, (PeerUp, PeerDown, PeersReset)):
-            self._on_peer(ctx, state, message)
-        elif state is not None:
-            self._on_event(ctx, state, message)
-        elif isinstance(message, (ChangeRing, CancelChange, WaitRingHeard)):
-            self._on_decision(ctx, message)
-        if state is not None and self._agreement.register.confirmed != self._confirmed:
-            self._tell_ring(ctx, state)
+        if state is not None and state.view is not None:
+            to.tell_control(self._changed(state, state.view), cause=ctx.message_id)
 
-    def _begin(self, ctx: Context[Any], address: str) -> RingTracker:
-        self._state = state = self._make_state(address)
-        if self._saved is not None:
-            # Before any other one. Mostly the replicator has computed its owners already.
-            self._do(ctx, state.learn(self._node.node_id, self._saved), "")
-        self._do(ctx, state.start(), "")
-        ctx.set_timer("waiting", WAITING_S, _StillWaiting())
-        listen_s = FIRST_STARTUP_WAIT_S if self._founds_alone else STARTUP_WAIT_S
-        ctx.set_timer("listened", listen_s, _StartupWaitOver())
-        # A ring that was sent before this could not be judged yet.
-        self._ask_sources(ctx)
-        return state
-
-    def _status(self, ctx: Context[Any], state: RingTracker | None) -> RingStatus:
+    def _status(self, ctx: _Context) -> RingStatus:
+        state = self._state
         conflict = next(iter(self._conflicts.values()), "")
         if state is None:
             return RingStatus(None, self._expected, 1, conflict, confirmed=False)
@@ -270,64 +324,22 @@ class RingKeeper(Behaviour[Any]):
             return state.obstacle
         return STARTUP_WAIT if self._founds_alone and state.view is None else ""
 
-    def _on_peer(
-        self, ctx: Context[Any], state: RingTracker | None, message: PeerUp | PeerDown | PeersReset
-    ) -> None:
-        if isinstance(message, PeersReset):
-            self._agreement.on_reset(ctx)
-            return
-        ring = None if state is None or state.view is None else self._as_told(state, state.view)
-        self._agreement.on_peer(ctx, message, ring)
-        if isinstance(message, PeerDown):
-            self._conflicts.pop(message.node_id, None)
-            if state is not None:
-                state.peer_down(message.node_id)
+    # ------------------------------------------------------------------ what peers say
 
-    def _on_event(self, ctx: Context[Any], state: RingTracker, message: Any) -> None:
-        if isinstance(message, MemberMet):
-            self._on_met(ctx, state, message.entry, message)
-        elif isinstance(message, FrameObserved):
-            heard = state.compare_ring(message.sender, message.epoch, message.digest)
-            self._do(ctx, heard, message.sender)
-            self._agreement.heard(message.sender, message.epoch)
-        elif isinstance(message, RingHeard):
-            self._on_ring(ctx, state, message)
-        elif isinstance(message, _StartupWaitOver):
-            self._on_startup_wait_over(ctx, state)
-        elif isinstance(message, _Learned):
-            self._learn(ctx, state, message)
-        elif isinstance(message, _Placed):
-            self._on_placed(ctx, state, message.digest)
-        elif isinstance(message, RingAsked):
-            self._answer(ctx, RingOutput(tell=True), message.sender)
-        elif isinstance(message, _StillWaiting):
-            self._say_waiting(ctx, state)
-        elif isinstance(message, VoteHeard):
-            self._on_vote(ctx, state, message)
-        else:
-            self._on_decision(ctx, message)
+    def _on_lost(self, ctx: _Context, node: str) -> None:
+        """Forget what was known about a peer that is no longer reachable."""
+        self._agreement.on_peer_down(ctx, node)
+        self._conflicts.pop(node, None)
+        if self._state is not None:
+            self._state.peer_down(node)
 
-    def _on_startup_wait_over(self, ctx: Context[Any], state: RingTracker) -> None:
-        self._has_waited = True
-        if self._founds_alone:
-            self._do(ctx, state.bootstrap_alone(), "")
-        self._agreement.on_startup_wait_over(ctx)
+    def _on_frame(self, ctx: _Context, state: RingTracker, frame: FrameObserved) -> None:
+        """Compare the ring that a peer's frame has named with that of this node."""
+        compared = state.compare_ring(frame.sender, frame.epoch, frame.digest)
+        self._do(ctx, compared, frame.sender)
+        self._agreement.heard(frame.sender, frame.epoch)
 
-    def _on_decision(self, ctx: Context[Any], message: Any) -> None:
-        """Pass on a message about the next ring."""
-        deciding = self._agreement
-        if isinstance(message, TargetProgress):
-            deciding.on_progress(ctx, message)
-        elif isinstance(message, (ChangeRing, CancelChange)):
-            deciding.on_change_request(ctx, message)
-        elif isinstance(message, WaitRingHeard):
-            deciding.wait_end(ctx.take_reply())
-        elif isinstance(message, AskAgain):
-            deciding.on_ask_again(ctx)
-        elif isinstance(message, ChangesSaved):
-            deciding.on_saved(ctx, message)
-
-    def _on_ring(self, ctx: Context[Any], state: RingTracker, message: RingHeard) -> None:
+    def _on_ring(self, ctx: _Context, state: RingTracker, message: RingHeard) -> None:
         try:
             if self._last_read is None or self._last_read[0] != message.view:
                 self._last_read = message.view, RingSpec.from_wire(message.view)
@@ -339,7 +351,7 @@ class RingKeeper(Behaviour[Any]):
         if message.sender != self._node.node_id:
             self._agreement.heard(message.sender, ring.epoch)
 
-    def _is_placed(self, ctx: Context[Any], ring: RingSpec, sender: str, message: Any) -> bool:
+    def _is_placed(self, ctx: _Context, ring: RingSpec, message: VoteHeard | _Learned) -> bool:
         """Whether the owners in a ring are computed; if not, `message` is processed once they are.
 
         Computing the owners in a large ring takes a while.
@@ -349,21 +361,24 @@ class RingKeeper(Behaviour[Any]):
         if ring.digest not in self._placing:
             self._placing[ring.digest] = {}
             ctx.start_task(self._place, ctx, ring)
-        self._placing[ring.digest][type(message), sender] = message
+        self._placing[ring.digest][type(message), message.sender] = message
         return False
 
-    async def _place(self, ctx: Context[Any], ring: RingSpec) -> None:
+    async def _place(self, ctx: _Context, ring: RingSpec) -> None:
         await run_in_slices(RingView.making(ring))
         ctx.ref.tell_control(_Placed(ring.digest))
 
-    def _on_placed(self, ctx: Context[Any], state: RingTracker, digest: int) -> None:
+    def _on_placed(self, ctx: _Context, state: RingTracker, digest: int) -> None:
         self._placed[digest] = None
         if len(self._placed) > PLACED_MAX:
             del self._placed[next(iter(self._placed))]
         for message in self._placing.pop(digest, {}).values():
-            self._on_event(ctx, state, message)
+            if isinstance(message, VoteHeard):
+                self._on_vote(ctx, state, message)
+            else:
+                self._learn(ctx, state, message)
 
-    def _on_vote(self, ctx: Context[Any], state: RingTracker, message: VoteHeard) -> None:
+    def _on_vote(self, ctx: _Context, state: RingTracker, message: VoteHeard) -> None:
         """Vote, or count a vote; compare the sender's ring with this node's first.
 
         If they differ, the sender is sent this node's ring, or is asked for its own. A node accepts
@@ -375,7 +390,7 @@ class RingKeeper(Behaviour[Any]):
         try:
             if isinstance(said, RingAccept) and self._agreement.register.is_about(said):
                 ring = RingSpec.from_wire(said.ring)
-                if not self._is_placed(ctx, ring, message.sender, message):
+                if not self._is_placed(ctx, ring, message):
                     return
             self._agreement.on_vote(ctx, message)
         except CoreError as error:
@@ -385,24 +400,22 @@ class RingKeeper(Behaviour[Any]):
         self._refused.value += 1
         self._node.log("warning", text)
 
-    def _adopt(self, ctx: Context[Any], ring: RingSpec, driver: str) -> None:
+    def _adopt(self, ctx: _Context, ring: RingSpec, driver: str) -> None:
         """Use a ring that was decided here."""
         if self._state is not None:
             self._learn(ctx, self._state, _Learned(self._node.node_id, ring, [], driver))
 
-    def _learn(self, ctx: Context[Any], state: RingTracker, told: "_Learned") -> None:
+    def _learn(self, ctx: _Context, state: RingTracker, told: "_Learned") -> None:
         """Use a ring if this node has none or an earlier one."""
         ring = told.ring
-        if state.would_adopt(told.sender, ring) and not self._is_placed(
-            ctx, ring, told.sender, told
-        ):
+        if state.would_adopt(told.sender, ring) and not self._is_placed(ctx, ring, told):
             return
         learned = state.learn(told.sender, ring, told.founding)
         self._do(ctx, learned, told.sender, told.driver)
 
-    def _on_met(
-        self, ctx: Context[Any], state: RingTracker, entry: MemberEntry, message: MemberMet
-    ) -> None:
+    def _on_met(self, ctx: _Context, state: RingTracker, message: MemberMet) -> None:
+        """Pass a member's description of itself to the core, which may bootstrap the ring."""
+        entry = message.entry
         try:
             member = RingMember(entry.id, entry.address, entry.weight, entry.zone)
         except CoreError as error:
@@ -412,7 +425,10 @@ class RingKeeper(Behaviour[Any]):
         met = state.introduced(member, message.epoch, message.digest, entry.boot, *known)
         self._do(ctx, met, entry.id)
 
-    def _do(self, ctx: Context[Any], output: RingOutput, other: str, driver: str = "") -> None:
+    # ------------------------------------------------------------------ what the core says
+
+    def _do(self, ctx: _Context, output: RingOutput, other: str, driver: str = "") -> None:
+        """Carry out what follows from a message of the node `other`; empty: from none."""
         if output.doubt:
             self._agreement.register.mark_restarted()
             self._agreement.save_vote(ctx)
@@ -430,19 +446,22 @@ class RingKeeper(Behaviour[Any]):
                 record_decision(self._node.trace, ctx, "refuses the conflicting ring of", [other])
         self._answer(ctx, output, other)
 
-    def _answer(self, ctx: Context[Any], output: RingOutput, other: str) -> None:
+    def _answer(self, ctx: _Context, output: RingOutput, other: str) -> None:
         if output.ask:
-            ctx.tell(self._node.actor("peers"), SendTo(other, RingRequest()))
-        if output.tell and self._state is not None and self._state.view is not None:
-            told = self._as_told(self._state, self._state.view)
-            ctx.tell(self._node.actor("peers"), SendTo(other, told))
+            ctx.tell(self._node.refs.peers, SendTo(other, RingRequest()))
+        if output.tell and (told := self._ring_for_peers()) is not None:
+            ctx.tell(self._node.refs.peers, SendTo(other, told))
 
-    def _as_told(self, state: RingTracker, view: RingView) -> RingState:
-        """Return the ring as a message to peers."""
+    def _ring_for_peers(self) -> RingState | None:
+        """Return the current ring as a message to peers; None if there is none."""
+        state = self._state
+        if state is None or state.view is None:
+            return None
+        view = state.view
         driver = self._agreement.change_driver.asked if view.is_changing else ""
         return RingState(list(view.as_wire()), list(state.founding.items()), driver)
 
-    def _publish(self, ctx: Context[Any], view: RingView, driver: str, *, is_own: bool) -> None:
+    def _publish(self, ctx: _Context, view: RingView, driver: str, *, is_own: bool) -> None:
         state = self._state
         assert state is not None, "it is the one that has changed"
         members = ", ".join(member.id for member in view.members)
@@ -469,11 +488,11 @@ class RingKeeper(Behaviour[Any]):
                 f"{len(view.members)} members: start all founders with the same number",
             )
         self._agreement.change_driver.enter(view, driver, ctx.now())
-        told = self._as_told(state, view) if is_own else None
+        told = self._ring_for_peers() if is_own else None
         self._agreement.enter(ctx, view.spec, told, founded=state.is_founder)
         self._tell_ring(ctx, state)
 
-    def _record(self, ctx: Context[Any], view: RingView) -> None:
+    def _record(self, ctx: _Context, view: RingView) -> None:
         """Record a new ring; of a change, only the members that differ."""
         trace = self._node.trace
         adopts = f"adopts ring {view.epoch}"
@@ -494,7 +513,7 @@ class RingKeeper(Behaviour[Any]):
         if not (added or removed or voided or returned):
             record_decision(trace, ctx, f"{adopts}, a change that moves copies among", members)
 
-    def _report_void(self, ctx: Context[Any], view: RingView) -> None:
+    def _report_void(self, ctx: _Context, view: RingView) -> None:
         """Say once for each member that has become void what that costs."""
         for member in sorted(view.void - self._void):
             self._voided.value += 1
@@ -505,14 +524,25 @@ class RingKeeper(Behaviour[Any]):
             record_decision(self._node.trace, ctx, what, [member])
         self._void = view.void
 
-    def _tell_ring(self, ctx: Context[Any], state: RingTracker) -> None:
+    def _tell_ring(self, ctx: _Context, state: RingTracker) -> None:
         """Publish the current ring in this node, and whether the node is confirmed."""
         if state.view is None:
             return
         changed = self._changed(state, state.view)
         self._confirmed = changed.confirmed
-        for subscriber in self._node.present(*RING_SUBSCRIBERS):
-            subscriber.tell_control(changed, cause=ctx.message_id)
+        refs = self._node.refs
+        subscribers: tuple[Ref[RingChanged] | None, ...] = (
+            refs.replicator,
+            refs.front_door,
+            refs.failure_detector,  # before `peers`, so that its frames never name an older ring
+            refs.peers,
+            refs.hint_queue,
+            refs.anti_entropy,
+            refs.ordered,
+        )
+        for subscriber in subscribers:
+            if subscriber is not None:
+                subscriber.tell_control(changed, cause=ctx.message_id)
 
     def _changed(self, state: RingTracker, view: RingView) -> RingChanged:
         founding = tuple(state.founding.items())

@@ -4,42 +4,28 @@ A shell around `core.ring_tenders.absence`. It asks other actors for the state o
 and then, and passes the request that is due to the ring keeper.
 """
 
-from typing import Any, Final
+from typing import Final
 
-import attrs
-
-from actors import Behaviour, Context, Outcome
+from actors import Askable
 from cluster.core.failure_detector.members import ObservedState
 from cluster.core.ring_tenders.absence import AbsenceWatch, BeginChange, Observation
 from cluster.errors import ClusterError, Unavailable
 from cluster.services.asking import ask
+from cluster.services.inboxes import ToRingKeeper
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers, MemberStatus
 from cluster.services.messages.replicator import GetMarkerBytes, GetRecovery
-from cluster.services.messages.ring_keeper import CancelChange, ChangeRing, GetRing
+from cluster.services.messages.ring_keeper import CancelChange, ChangeAnswer, ChangeRing, GetRing
 from cluster.services.node_context import NodeContext
-from cluster.services.ring_tenders.automation import ASK_TIMEOUT_S, DECIDE_TIMEOUT_S
+from cluster.services.ring_tenders.tender import ASK_TIMEOUT_S, DECIDE_TIMEOUT_S, LOOK_S, Tender
 
 ABSENCE_TENDER: Final = "absence_tender"
 """Name of the actor."""
 
-LOOK_S: Final = 1.0
 CALM_LOOK_S: Final = 5.0
-"""Pause between two looks; and that pause while all members are reachable and hold their copies."""
+"""Pause between two looks while all members are reachable and hold their copies."""
 
 
-@attrs.frozen
-class _Look:
-    """Timer: check whether a change is due."""
-
-
-@attrs.frozen
-class _Looked:
-    """Result of a check: seconds until the next one."""
-
-    outcome: Outcome[float]
-
-
-class AbsenceTender(Behaviour[Any]):
+class AbsenceTender(Tender):
     """Observes the cluster for an `AbsenceWatch`, and carries out its requests."""
 
     def __init__(self, node: NodeContext, watch: AbsenceWatch) -> None:
@@ -48,18 +34,7 @@ class AbsenceTender(Behaviour[Any]):
         self._refusal = ""
         """Why the last request was refused. A reason that lasts is logged once."""
 
-    async def started(self, ctx: Context[Any]) -> None:
-        """Start the timer for the first check."""
-        ctx.set_timer("look", LOOK_S, _Look())
-
-    def receive(self, ctx: Context[Any], message: Any) -> None:
-        """Check, and schedule the next check."""
-        if isinstance(message, _Look):
-            ctx.start_task(self._look, then=_Looked, name="look")
-        elif isinstance(message, _Looked):
-            ctx.set_timer("look", message.outcome.unwrap(), _Look())
-
-    async def _look(self) -> float:
+    async def look(self) -> float:
         """Request the change that is due, if any; returns the pause before the next check."""
         try:
             is_calm = await self._request_due_change()
@@ -78,10 +53,10 @@ class AbsenceTender(Behaviour[Any]):
             ClusterError: an actor does not answer, or the ring keeper refuses the request.
         """
         node = self._node
-        view = (await ask(node, "ring_keeper", GetRing(), ASK_TIMEOUT_S)).view
+        view = (await ask(node.refs.ring_keeper, GetRing(), ASK_TIMEOUT_S)).view
         if view is None or view.member(node.node_id) is None:
             return True
-        known = await ask(node, "peers", GetMembers(), ASK_TIMEOUT_S)
+        known = await ask(node.refs.peers, GetMembers(), ASK_TIMEOUT_S)
         reachable = {each.id for each in known if each.state == STATE_ALIVE}
         is_calm = not view.void and all(each.id in reachable for each in view.members)
         seen = Observation(
@@ -89,7 +64,7 @@ class AbsenceTender(Behaviour[Any]):
             reachable=reachable,
             lost={each.id for each in known if _is_lost(each)},
             recovering=() if is_calm else await self._recovering(),
-            marker_bytes=await ask(node, "replicator", GetMarkerBytes(), ASK_TIMEOUT_S),
+            marker_bytes=await ask(node.refs.replicator, GetMarkerBytes(), ASK_TIMEOUT_S),
             is_hasty=node.environment.buggify("tender_voids_hastily", 1.0),
         )
         due = self._watch.due(view, seen)
@@ -101,12 +76,12 @@ class AbsenceTender(Behaviour[Any]):
         return is_calm and not view.is_changing and not seen.is_hasty
 
     async def _recovering(self) -> set[str]:
-        status = await ask(self._node, "replicator", GetRecovery(), ASK_TIMEOUT_S)
+        status = await ask(self._node.refs.replicator, GetRecovery(), ASK_TIMEOUT_S)
         partitions = {**status.peers, self._node.node_id: status.warming}
         return {node for node, count in partitions.items() if count}
 
-    async def _request(self, request: ChangeRing | CancelChange) -> None:
-        answer = await ask(self._node, "ring_keeper", request, DECIDE_TIMEOUT_S)
+    async def _request(self, request: Askable[ToRingKeeper, ChangeAnswer]) -> None:
+        answer = await ask(self._node.refs.ring_keeper, request, DECIDE_TIMEOUT_S)
         if answer.refused:
             raise Unavailable(answer.refused)
 

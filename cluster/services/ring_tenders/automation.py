@@ -9,9 +9,7 @@ refused for the same reasons.
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final, TypeAlias
 
-import attrs
-
-from actors import Behaviour, Context, Outcome
+from actors import Context
 from cluster.core.backoff import RetryDelays
 from cluster.core.ring.ring import RingView
 from cluster.core.ring_tenders.absent_members import AbsentMembers
@@ -20,34 +18,24 @@ from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.messages.ring_keeper import GetRing
 from cluster.services.node_context import NodeContext
+from cluster.services.ring_tenders.tender import (
+    ASK_TIMEOUT_S,
+    DECIDE_TIMEOUT_S,
+    LOOK_S,
+    Tender,
+    TenderMessage,
+)
 
 RING_TENDER: Final = "ring_tender"
 """Name of the actor."""
-LOOK_S: Final = 1.0
-"""How often to check whether a change is needed."""
 AGAIN_S_MAX: Final = 60.0
 """Longest wait before a refused request is repeated."""
-ASK_TIMEOUT_S: Final = 5.0
-DECIDE_TIMEOUT_S: Final = 15.0
-"""Longest wait for a decision. Even a majority that is slow to answer decides within 10 s."""
 
 Answer: TypeAlias = Callable[[str, Mapping[str, Any], float], Awaitable[Any]]
 """Answers a control topic, given its arguments and a timeout in seconds."""
 
 
-@attrs.frozen
-class _Look:
-    """Timer: check whether a change is needed."""
-
-
-@attrs.frozen
-class _Looked:
-    """Result of a check: seconds until the next one."""
-
-    outcome: Outcome[float]
-
-
-class RingAutomation(Behaviour[Any]):
+class RingAutomation(Tender):
     """The actor that requests ring changes as the options say; see the module."""
 
     def __init__(
@@ -69,23 +57,16 @@ class RingAutomation(Behaviour[Any]):
             None if remove_after_s is None else AbsentMembers(node.node_id, remove_after_s)
         )
 
-    async def started(self, ctx: Context[Any]) -> None:
+    async def started(self, ctx: Context[TenderMessage]) -> None:
         """Start the timer for the first check."""
         self._delays = RetryDelays(LOOK_S, AGAIN_S_MAX, ctx.rng)
-        ctx.set_timer("look", LOOK_S, _Look())
+        await super().started(ctx)
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
-        """Check, and schedule the next check."""
-        if isinstance(message, _Look):
-            ctx.start_task(self._look, then=_Looked, name="look")
-        elif isinstance(message, _Looked):
-            ctx.set_timer("look", message.outcome.unwrap(), _Look())
-
-    async def _look(self) -> float:
+    async def look(self) -> float:
         """Request the change that is needed, if any; returns the pause before the next check."""
         wish: dict[str, Any] = {}
         try:
-            view = (await ask(self._node, "ring_keeper", GetRing(), ASK_TIMEOUT_S)).view
+            view = (await ask(self._node.refs.ring_keeper, GetRing(), ASK_TIMEOUT_S)).view
             if view is not None:
                 wish = await self._due_change(view)
             if wish:
@@ -109,7 +90,7 @@ class RingAutomation(Behaviour[Any]):
             return {"join": [own]} if self._joins else {}
         if self._absences is None:
             return {}
-        known = await ask(self._node, "peers", GetMembers(), ASK_TIMEOUT_S)
+        known = await ask(self._node.refs.peers, GetMembers(), ASK_TIMEOUT_S)
         there = {each.id for each in known if each.state == STATE_ALIVE}
         members = {each.id: each.id in there for each in view.members}
         gone = self._absences.given_up(self._node.environment.now(), members)

@@ -18,7 +18,7 @@ from cluster.management.exports.export_file import START, START_ORDERED, frame_o
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.names import page_prefix, register_key
 from cluster.redis.core.ordered.transactions import Ending, Transaction
-from cluster.redis.ordered.messages import RunTransaction
+from cluster.redis.messages import RunTransaction
 from cluster.redis.topics import reading
 from cluster.services.messages.replicator import ScanKeys
 from tests.cli.backups.test_backup import run

@@ -316,11 +316,11 @@ def test_hints_are_kept_before_a_ring_is_known():
     assert sent.keys == [b"a"]
 
 
-def test_hints_are_not_delivered_after_the_peers_are_reset():
+def test_hints_are_not_delivered_after_the_peer_is_lost_again():
     world = World()
     world.miss("n3", b"a")
     world.hints.peer_up("n3", world.now)
-    world.hints.peers_reset()
+    world.hints.peer_down("n3")
     world.advance(1.0)
     assert world.output().deliveries == []
     assert world.hints.eta_s() == 0.0

@@ -18,7 +18,7 @@ from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.environment import SimulatedEnvironment
 from cluster.gateway.access.identity_file import Identities
 from cluster.management.control.api import ControlApi
-from cluster.redis.ordered.messages import GetQueues, ListDatabases
+from cluster.redis.messages import GetQueues, ListDatabases
 from cluster.services.messages.front_door import (
     ConnectedClient,
     GetClientAddresses,

@@ -53,7 +53,7 @@ async def redis_cluster(nodes=3, rules=None, **options):
 def services_of(cluster, name="n1"):
     """Return what the connections of a node's port share."""
     node = cluster[name].node
-    return node.system.cell(node._wiring.actor("resp").path).current._behaviour._services
+    return node.system.cell("resp").current._behaviour._services
 
 
 async def talker(cluster, name="n1", port=PortKind.ALL):

@@ -52,7 +52,7 @@ async def port(connections_max=10, certificates=None, identities=None, request_m
             def actor():
                 node = made[0]
                 client = OwnDriver(lambda: town.addresses[0], 30.0)
-                local = requests_to(node.context.actor("replicator"), 30.0)
+                local = requests_to(node.context.refs.replicator, 30.0)
                 local.is_closed = True  # the keys are in the town
                 store = RecordStore(client.driver, 30.0, Level.QUORUM, Level.QUORUM, local, None)
                 rng = generator(1)
@@ -121,7 +121,7 @@ async def test_a_client_that_sends_no_more_gets_its_answers():
 
 async def test_the_connected_clients_are_told():
     async with port(identities=known("all", "some")) as connect, await connect() as first:
-        resp = connect.node.context.actor("resp")
+        resp = connect.node.context.refs.resp
         await first.send_all(b"AUTH all\r\n")
         await first.receive_some()
         async with await connect() as second:

@@ -4,7 +4,6 @@ import attrs
 import pytest
 
 from actors import AskTimeout
-from actors.testing import Harness
 from cluster.core.anti_entropy.differences import PurgeAges
 from cluster.core.anti_entropy.digest_queries import OtherRingError
 from cluster.core.anti_entropy.repair_session import SESSION_S
@@ -30,7 +29,7 @@ from cluster.services.messages.replicator import (
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from tests.core.anti_entropy.two_owners import Owner, leaf_of
-from tests.services.context import context_of
+from tests.services.context import SettlingHarness, context_of
 
 WALL_MS = 1_700_000_000_000
 INTERVAL_S = 16.0
@@ -51,7 +50,7 @@ class World:
             ages=PurgeAges(1_000_000, 500),
             marks_missed=marks_missed,
         )
-        self.harness = Harness(AntiEntropy(context, options), path="/n1/anti_entropy")
+        self.harness = SettlingHarness(AntiEntropy(context, options), path="/n1/anti_entropy")
         self.harness.on_ask("replicator", self.answer)
         self.harness.start()
 

@@ -19,7 +19,7 @@ from cluster.services.hint_queue.hint_queue import (
 from cluster.services.messages.anti_entropy import MarkDirty
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, HintStatus, WaitDrained
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
-from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
+from cluster.services.messages.replicator import Deliver, Delivered, Missed
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from tests.services.context import context_of
@@ -211,16 +211,11 @@ def test_a_replicator_that_is_full_is_asked_again_later():
     assert [each[0] for each in world.told()] == ["replicator"]
 
 
-def test_writes_in_doubt_are_no_hints():
-    world = World()
-    assert world.deliver(UncertainWrites((1, 2))) == []
-
-
 def test_it_can_misbehave_within_its_promises():
     world = World(sites=("hint_queue_small_batches", "hint_queue_replays_late"))
     world.deliver(missed(b"a", b"b", b"c"))
     world.deliver(PeerUp("n3", 7, world.ref("link")))
-    due, _ = world.harness.world.timers["tick"]
+    due, _ = world.harness.world.timers["_Tick"]
     assert due == pytest.approx(0.2 + BUGGIFIED_LATE_S)
     world.harness.advance(due)
     world.harness.settle()

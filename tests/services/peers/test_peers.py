@@ -24,7 +24,7 @@ from cluster.services.messages.seed_names import SeedStandsFor
 from cluster.services.peers.peers import INTRODUCE_INTERVAL_S, Peers
 from cluster.wire.client_messages import FrameHeader, RingRequest
 from cluster.wire.messages import MembersUpdate
-from tests.services.context import OPTIONAL, context_of
+from tests.services.context import context_of
 
 OWN = MemberEntry("n1", "h1:1", 100, "", 1.0)
 SECOND = MemberEntry("n2", "h2:1", 200, "", 1.0)
@@ -40,7 +40,6 @@ class World:
             self.ref,
             SimulatedEnvironment(1, None, self, WALL_MS),
             log=self.log,
-            absent=(*OPTIONAL, "ring_keeper"),
         )
         self.registry = context.registry
         self.harness = Harness(
@@ -93,6 +92,8 @@ def test_it_starts_with_nobody_and_asks_for_what_was_published():
     assert world.told() == [
         ("replicator", PeersReset()),
         ("front_door", PeersReset()),
+        ("rebalancer", PeersReset()),
+        ("ring_keeper", PeersReset()),
         ("ordered", PeersReset()),
         ("ring_keeper", Republish(me)),
         ("front_door", Republish(me)),
@@ -125,6 +126,8 @@ def test_a_peer_that_can_be_reached_is_told_to_all_who_send():
     assert [each for each in told if isinstance(each[1], PeerUp)] == [
         ("replicator", up),
         ("front_door", up),
+        ("rebalancer", up),
+        ("ring_keeper", up),
         ("ordered", up),
     ]
 
@@ -140,6 +143,8 @@ def test_a_peer_that_cannot_be_reached_any_more_is_told_too(loss):
     assert [each for each in told if isinstance(each[1], PeerDown)] == [
         ("replicator", down),
         ("front_door", down),
+        ("rebalancer", down),
+        ("ring_keeper", down),
         ("ordered", down),
     ]
     assert ("warning", "n2 cannot be reached") in world.log
@@ -182,11 +187,11 @@ def test_invalid_member_entries_are_counted_and_start_no_link():
 def test_peer_events_are_sent_on_the_unbounded_control_lane():
     world = World("h2:1")
     controls = [each.control for each in world.harness.world.told]
-    assert controls == [True] * 5
+    assert controls == [True] * 7
     for event in (world.up, lambda: world.deliver(LinkDown("h2:1", "lost"))):
         event()
         lanes = [e.control for e in world.harness.world.told if isinstance(e.message, PEER_EVENTS)]
-        assert lanes == [True] * 3
+        assert lanes == [True] * 5
     world.up()
     world.deliver(Republish(world.ref("replicator")))
     assert [each.control for each in world.harness.world.told] == [True]

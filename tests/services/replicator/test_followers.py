@@ -42,8 +42,8 @@ class Shell:
         )
         self.written = 0
 
-    def take(self, message):
-        self.followers.handlers[type(message)](self.ctx, message)
+    def follow(self, message):
+        self.followers.follow(self.ctx, message)
 
     def write(self):
         self.written += 1
@@ -51,28 +51,28 @@ class Shell:
         self.table.apply(b"key", rec.make(stamp, b"\x01v"))
 
     def tick(self):
-        (_, (_, message)) = self.timers.popitem()
-        self.take(message)
+        self.timers.popitem()
+        self.followers.send_next(self.ctx)
 
 
 def test_a_follower_that_does_not_read_is_dropped_and_delays_no_others():
     shell, slow, quick = Shell(), Session(2), Session(100)
     for session in (slow, quick):
-        shell.take(Followed(session, ALL))
+        shell.follow(Followed(session, ALL))
     for _ in range(5):
         shell.write()
         shell.tick()
     assert [message.number for message in slow.told] == [1, 2]
     assert slow.notices == [SendInvalidations(Changed(0, b""))]
     assert [message.number for message in quick.told] == [1, 2, 3, 4, 5]
-    shell.take(Followed(slow, ALL))
+    shell.follow(Followed(slow, ALL))
     assert len(shell.watched) == 2, "once is enough"
 
 
 def test_many_are_told_in_turns_so_that_requests_have_theirs():
     shell, sessions = Shell(), [Session(100) for _ in range(250)]
     for session in sessions:
-        shell.take(Followed(session, ALL))
+        shell.follow(Followed(session, ALL))
     shell.write()
     waited_s = 0.0
     for turn in range(1, 14):
@@ -89,12 +89,12 @@ def test_while_nobody_follows_there_is_neither_a_timer_nor_a_note():
     shell, session = Shell(), Session(100)
     shell.write()
     assert (shell.table.changes, shell.timers) == (None, {})
-    shell.take(Followed(session, ALL))
+    shell.follow(Followed(session, ALL))
     ((_, gone),) = shell.watched
-    shell.take(gone)
+    shell.followers.on_gone(gone)
     shell.tick()
     assert (shell.table.changes, shell.timers) == (None, {})
-    shell.take(Followed(session, b""))
+    shell.follow(Followed(session, b""))
     shell.tick()
     assert (shell.table.changes, shell.timers) == (None, {})
     shell.write()

@@ -44,7 +44,8 @@ class World:
             self.pusher,
             lambda: next(numbers),
             partitions=PARTITIONS,
-            repair_actors=lambda: self.repair_actors,
+            hint_queue=self.repair_actors[0],
+            anti_entropy=self.repair_actors[1],
         )
 
 
@@ -85,11 +86,10 @@ def test_menders_are_told_what_was_missed_and_what_is_in_doubt():
     missed = {"n3": CoreMissed([b"k"], [b"record"])}
     world.pushes.tell(output(missed=missed, doubtful=[b"k", b"k", b"l"]))
     partitions = [partition_of(key, partition_shift(PARTITIONS)) for key in (b"k", b"l")]
-    for mender in world.repair_actors:
-        assert mender.told == [
-            Missed("n3", [b"k"], [b"record"]),
-            UncertainWrites(tuple(partitions)),
-        ]
+    hint_queue, anti_entropy = world.repair_actors
+    told = Missed("n3", [b"k"], [b"record"])
+    assert hint_queue.told == [told]
+    assert anti_entropy.told == [told, UncertainWrites(tuple(partitions))]
 
 
 def test_missed_writes_that_a_full_actor_refused_are_reported_later_by_partition():

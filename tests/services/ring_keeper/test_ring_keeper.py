@@ -1,6 +1,5 @@
 """The ring keeper, step by step: what it publishes and asks."""
 
-from actors.testing import Harness
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
@@ -20,7 +19,7 @@ from cluster.services.messages.ring_keeper import (
 )
 from cluster.services.ring_keeper.ring_keeper import RingKeeper
 from cluster.wire.client_messages import RingRequest, RingState
-from tests.services.context import context_of
+from tests.services.context import SettlingHarness, context_of
 
 SUBSCRIBERS = ("replicator", "front_door", "peers", "ordered")
 
@@ -31,7 +30,7 @@ class World:
         environment = SimulatedEnvironment(1, None, self, 0)
         context = context_of(self.ref, environment, log=self.log, events=self.events)
         self.registry = context.registry
-        self.harness = Harness(
+        self.harness = SettlingHarness(
             RingKeeper(
                 context,
                 lambda address: RingTracker(

@@ -56,7 +56,7 @@ from cluster.core.values import Level
 from cluster.errors import Overloaded, Timeout, error_for
 from cluster.redis.core.ordered.flows import answer_in
 from cluster.redis.port.records.own_copy import LocalReads
-from cluster.services.messages.front_door import KeysUsed
+from cluster.services.messages.front_door import KeysUsed, ToSession
 from cluster.services.messages.replicator import ClientBatch, ClientGone
 from cluster.wire.client_messages import FrameHeader
 
@@ -283,11 +283,11 @@ class LocalRequests:
 
     def __init__(
         self,
-        replicator: Ref[Any],
+        replicator: Ref[ClientBatch | ClientGone],
         now: Callable[[], float],
         session_id: int,
         timeout_s: float,
-        front_door: Ref[Any],
+        front_door: Ref[KeysUsed],
         *,
         node_id: str,
         own: LocalReads,
@@ -306,7 +306,7 @@ class LocalRequests:
         self._now: Final = now
         self._session_id: Final = session_id
         self._timeout_s: Final = timeout_s
-        self._reply_to: Ref[Any] | None = None
+        self._reply_to: Ref[ToSession] | None = None
         self._new_id: Final = count(1).__next__
         self._gathered: Final[deque[_Request]] = deque()
         """Requests that leave later."""
@@ -331,7 +331,7 @@ class LocalRequests:
         """Keys that other coordinators write, too, and until when they are remembered."""
         self.is_closed = False
 
-    async def run(self, reply_to: Ref[Any]) -> None:
+    async def run(self, reply_to: Ref[ToSession]) -> None:
         """Hand gathered requests over to the replicator, until cancelled.
 
         Args:

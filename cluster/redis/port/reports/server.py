@@ -166,7 +166,7 @@ class Reports:
 
     async def _spread(self, remote: str, kind: PortKind) -> str:
         """The Redis port of the node that a client's host belongs to; empty: that is not up."""
-        members = await ask(self.log.node, "peers", GetMembers(), self._store.timeout_s)
+        members = await ask(self.log.node.refs.peers, GetMembers(), self._store.timeout_s)
         alive, host = [x.id for x in members if x.state == STATE_ALIVE], parse_address(remote)[0]
         node = max(alive or [self._node_id], key=lambda each: hash_of(f"{each} {host}".encode()))
         return str((await self._status_if_up(node, SPREAD_S) or {}).get(kind, ""))

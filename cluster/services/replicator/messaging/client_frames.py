@@ -59,7 +59,7 @@ class ClientFrames:
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
             return  # the connection has ended: an answer would not arrive
         is_clock_sure = self._dispatcher.hear_client(batch.header.clock)
-        same_ring = is_clock_sure and batch.header.digest == self._mail.ring_digest
+        same_ring = is_clock_sure and batch.header.digest == self._mail.ring.header.digest
         to_coordinate: list[ClientRequest | Settled] = []
         unanswered = 0
         has_only_read = True
@@ -118,7 +118,7 @@ class ClientFrames:
             session_id, requests, wants_early=batch.wants_early, is_ordered=batch.is_ordered
         )
 
-    def on_gone(self, _ctx: Context[Any], message: ClientGone) -> None:
+    def on_gone(self, message: ClientGone) -> None:
         """Note that a client has left, unless it is back already by a newer connection."""
         if self._reply_routes.gone(message.session_id, message.connection):
             self._coordinator.client_gone(message.session_id)

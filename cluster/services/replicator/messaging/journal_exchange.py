@@ -4,7 +4,7 @@ The journal asks for changes, and reports when they are saved (`core.journal.tur
 roots belong to other actors, and pass through here to be saved together with the records.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any, Final
 
 import attrs
@@ -12,13 +12,11 @@ import attrs
 from actors import Context, Ref
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.turns import (
-    BeginTurn,
     ChangesSaved,
-    ContinueTurn,
-    GetCeiling,
     JournalQuestion,
 )
 from cluster.core.ring.ring import RingView
+from cluster.services.inboxes import ToJournal
 from cluster.services.messages.front_door import RootsChanged
 from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.ring_keeper import VoteCast
@@ -39,7 +37,7 @@ class JournalExchange:
     def __init__(
         self,
         ledger: JournalLedger,
-        journal: Ref[Any],
+        journal: Ref[ToJournal],
         held: HeldReplies,
         *,
         on_saved: Callable[[], None],
@@ -60,14 +58,6 @@ class JournalExchange:
         self._on_saved: Final = on_saved
         self._send_released: Final = send_released
         self._open_question: _OpenQuestion | None = None
-        self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
-            BeginTurn: self._on_question,
-            ContinueTurn: self._on_question,
-            GetCeiling: self._on_question,
-            ChangesSaved: self._on_report,
-            VoteCast: self._on_vote,
-            RootsChanged: self._on_roots,
-        }
 
     # ------------------------------------------------------------------ the start
 
@@ -88,7 +78,7 @@ class JournalExchange:
 
     # ------------------------------------------------------------------ turns
 
-    def _on_question(self, ctx: Context[Any], question: JournalQuestion) -> None:
+    def keep_question(self, ctx: Context[Any], question: JournalQuestion) -> None:
         """Keep a question until the batch of mail ends, so the journal never sees half of one."""
         self._open_question = _OpenQuestion(question, ctx.message_id)
 
@@ -101,7 +91,7 @@ class JournalExchange:
         answer = self._ledger.answer(asked.question)
         self._journal.tell_control(answer, cause=asked.message_id)
 
-    def _on_report(self, ctx: Context[Any], report: ChangesSaved) -> None:
+    def on_saved(self, ctx: Context[Any], report: ChangesSaved) -> None:
         """Note what the journal has saved, and send the replies that waited for it."""
         self._ledger.note_saved(report)
         self._on_saved()
@@ -117,11 +107,11 @@ class JournalExchange:
         """Have a ring saved with the next turn."""
         self._ledger.ring = view.as_wire()
 
-    def _on_roots(self, _ctx: Context[Any], message: RootsChanged) -> None:
+    def note_roots(self, message: RootsChanged) -> None:
         """Have the roots of this node saved with the next turn."""
         self._ledger.note_roots(message.address, message.roots)
 
-    def _on_vote(self, ctx: Context[Any], vote: VoteCast) -> None:
+    def save_vote(self, ctx: Context[Any], vote: VoteCast) -> None:
         """Have a vote on the next ring saved at once, since the ring keeper waits for that."""
         self._ledger.vote = vote.row
         self._journal.tell_control(SaveNow(), cause=ctx.message_id)

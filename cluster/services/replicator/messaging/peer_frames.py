@@ -1,7 +1,6 @@
 """Takes the frames of peers, and the notices of which peers are reachable."""
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Final
 
 from actors import Context
 from cluster.core.messages.operations import (
@@ -24,8 +23,8 @@ from cluster.services.messages.replicator import (
 )
 from cluster.services.messages.ring_keeper import FrameObserved
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.copy_recovery import CopyRecovery
-from cluster.services.replicator.digest_answers import DigestAnswers
+from cluster.services.replicator.copy_recovery import CopyRecovery, RecoveryTimer
+from cluster.services.replicator.digest_answers import DigestAnswers, DigestTimer
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox, outcome_of
 from cluster.services.replicator.messaging.popularity_reports import PopularityReports
@@ -61,24 +60,18 @@ class PeerFrames:
         self._readiness: Final = readiness
         self._popular: Final = popular
         self._spans: Final = spans
-        self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
-            PeerBatch: self._on_frame,
-            PeerUp: self._on_peer_up,
-            PeerDown: self._on_peer_down,
-            PeersReset: self._on_peers_reset,
-        }
 
-    def _on_frame(self, ctx: Context[Any], batch: PeerBatch) -> None:
+    def serve(self, ctx: Context[DigestTimer | RecoveryTimer], batch: PeerBatch) -> None:
         """Take boot, clock and ring from the header of a frame, and then serve its messages."""
         dispatcher = self._dispatcher
         sender = batch.sender
         header = batch.header
-        own_digest = self._mail.ring_digest
+        own_digest = self._mail.ring.header.digest
         same_ring = header.digest == own_digest
         does_count = dispatcher.hear(sender, batch.boot, header.clock, same_ring)
         if not same_ring and dispatcher.note_other_ring(sender, header.digest, own_digest):
             observed = FrameObserved(sender, header.epoch, header.digest)
-            ctx.tell(self._node.actor("ring_keeper"), observed)
+            ctx.tell(self._node.refs.ring_keeper, observed)
         if not does_count:
             return
         for message in batch.messages:
@@ -96,7 +89,12 @@ class PeerFrames:
                 self._serve_round(ctx, sender, message, same_ring=same_ring)
 
     def _serve_round(
-        self, ctx: Context[Any], sender: str, request: NodeRequest, *, same_ring: bool
+        self,
+        ctx: Context[DigestTimer | RecoveryTimer],
+        sender: str,
+        request: NodeRequest,
+        *,
+        same_ring: bool,
     ) -> None:
         """Serve the read, write, prepare or accept of another coordinator, and trace it."""
         answer = self._dispatcher.serve(sender, request, same_ring=same_ring)
@@ -110,7 +108,12 @@ class PeerFrames:
             self._spans.served(request, sender, self._coordinator.context.now, ctx.now(), outcome)
 
     def _serve_repair(
-        self, ctx: Context[Any], batch: PeerBatch, message: RepairMessage, *, same_ring: bool
+        self,
+        ctx: Context[DigestTimer | RecoveryTimer],
+        batch: PeerBatch,
+        message: RepairMessage,
+        *,
+        same_ring: bool,
     ) -> None:
         """Serve an actor of a peer that repairs copies."""
         if isinstance(message, DirectMissed):
@@ -118,22 +121,13 @@ class PeerFrames:
         else:
             self._digests.ask(ctx, batch.sender, message, batch.header.digest)
 
-    def _on_peer_up(self, _ctx: Context[Any], message: PeerUp) -> None:
+    def peer_up(self, peer: PeerUp) -> None:
         """Use the link to a peer that has become reachable; it may complete a quorum."""
-        self._mail.links[message.node_id] = message.link
-        self._popular.peer_up(message)
-        self._dispatcher.peer_up(message.node_id, message.boot)
+        self._mail.peers.add(peer)
+        self._dispatcher.peer_up(peer.node_id, peer.boot)
         self._readiness.check()
 
-    def _on_peer_down(self, _ctx: Context[Any], message: PeerDown) -> None:
-        """Stop sending to a peer that is no longer reachable."""
-        self._mail.links.pop(message.node_id, None)
-        self._popular.peer_down(message.node_id)
-        self._dispatcher.peer_down(message.node_id)
-
-    def _on_peers_reset(self, _ctx: Context[Any], _: PeersReset) -> None:
-        """Count all peers as unreachable, until each is announced again."""
-        nodes = list(self._mail.links)
-        self._mail.links.clear()
-        for node in nodes:
+    def peers_down(self, news: PeerDown | PeersReset) -> None:
+        """Stop sending to peers that are no longer reachable."""
+        for node in self._mail.peers.remove(news):
             self._dispatcher.peer_down(node)

@@ -1,13 +1,12 @@
 """The replicator's exchange with the ring keeper: all its parts change their ring in one step."""
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Final
 
 from actors import Context
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged, RingHeard
-from cluster.services.replicator.copy_recovery import CopyRecovery
+from cluster.services.replicator.copy_recovery import CopyRecovery, RecoveryTimer
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
@@ -32,16 +31,12 @@ class RingFollower:
         self._recovering: Final = recovering
         self._readiness: Final = readiness
         self._journal: Final = journal
-        self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
-            RingChanged: self._on_ring,
-            Republish: self._on_republish,
-        }
 
-    def _on_ring(self, ctx: Context[Any], message: RingChanged) -> None:
+    def enter(self, ctx: Context[RecoveryTimer], message: RingChanged) -> None:
         """Use a new ring for the disk, frame headers, routes, digests and the local copies."""
         if self._journal is not None:
             self._journal.note_ring(message.view)
-        self._mail.set_view(message.view)
+        self._mail.ring.use(message.view)
         self._coordinator.set_view(message.view)
         self._digests.set_view(message.view)
         self._recovering.enter_ring(
@@ -49,7 +44,7 @@ class RingFollower:
         )
         self._readiness.check()
 
-    def _on_republish(self, ctx: Context[Any], message: Republish) -> None:
+    def republish(self, ctx: Context[RecoveryTimer], message: Republish[RingHeard]) -> None:
         """Send the current ring to the ring keeper, which has lost its own in a restart."""
         view = self._coordinator.view
         if view is not None:

@@ -1,6 +1,5 @@
 """Wakes the replicator for deadlines and resends, for eviction, and to remove expired values."""
 
-from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 import attrs
@@ -10,8 +9,9 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.messages.failure_detector import ProbeNow
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.copy_recovery import CopyRecovery
-from cluster.services.replicator.memory_manager import MemoryManager
-from cluster.services.replicator.messaging.popularity_reports import PopularityReports
+from cluster.services.replicator.memory_manager import Evict, MemoryManager
+from cluster.services.replicator.messaging.popularity_reports import PopularityReports, _Report
+from cluster.services.timer import Timer
 
 EXPIRE_INTERVAL_S: Final = 0.5
 EXPIRE_INTERVAL_MAX_S: Final = 5.0
@@ -35,10 +35,6 @@ class _Expire:
     """Time to remove the values of expired records."""
 
 
-_TICK: Final = _Tick()
-_EXPIRE: Final = _Expire()
-
-
 class ReplicatorTimers:
     """Sets timers only while there is work for them, so that an idle node sleeps."""
 
@@ -57,49 +53,39 @@ class ReplicatorTimers:
         self._recovering: Final = recovering
         self._context: Final = coordinator.context
         self._table: Final = coordinator.context.table
-        self._tick_at: float | None = None
-        """The time for which the coordinator's timer is set; None: it is not set."""
-        self._is_sweep_planned = False
-        self.handlers: Final[Mapping[type, Callable[[Context[Any], Any], None]]] = {
-            _Tick: self._on_tick,
-            _Expire: self._on_expire,
-        }
+        self._tick: Final = Timer(_Tick(), self._late_s)
+        self._sweep: Final = Timer(_Expire())
 
-    def arm(self, ctx: Context[Any]) -> None:
+    def arm(self, ctx: Context[_Tick | _Expire | Evict | _Report]) -> None:
         """Set the timers that the changes of a batch of mail have made necessary."""
         wanted = self._coordinator.wake_at
-        # A timer that is too early stays: one needless tick is cheaper than a timer per request.
-        if wanted is not None and (self._tick_at is None or wanted < self._tick_at):
-            self._tick_at = wanted
-            is_late = self._node.environment.buggify("replicator_ticks_late")
-            late_s = BUGGIFIED_LATE_S if is_late else 0.0
-            ctx.set_timer("tick", wanted - self._context.now + late_s, _TICK)
+        if wanted is not None:
+            self._tick.set_by(ctx, wanted)
         if self._memory.evictor is not None:
             self._memory.arm(ctx)
             self._popular.arm(ctx)
-        if self._table.expiring and not self._is_sweep_planned:
-            self._plan_sweep(ctx, EXPIRE_INTERVAL_S)
+        if self._table.expiring and self._sweep.due is None:
+            self._sweep.set_after(ctx, EXPIRE_INTERVAL_S)
 
-    def _on_tick(self, ctx: Context[Any], _: _Tick) -> None:
+    def _late_s(self) -> float:
+        is_late = self._node.environment.buggify("replicator_ticks_late")
+        return BUGGIFIED_LATE_S if is_late else 0.0
+
+    def tick(self, ctx: Context[Any]) -> None:
         """Run the coordinator's deadlines and resends, and have silent peers probed."""
-        self._tick_at = None
+        self._tick.fired()
         self._coordinator.tick()
+        detector = self._node.refs.failure_detector
         for node in self._coordinator.take_unresponsive():
-            for detector in self._node.present("failure_detector"):
+            if detector is not None:
                 ctx.tell(detector, ProbeNow(node))
 
-    def _plan_sweep(self, ctx: Context[Any], wait_s: float) -> None:
-        """Have expired values removed after this time."""
-        assert not self._is_sweep_planned, "a second timer would put off the first"
-        self._is_sweep_planned = True
-        ctx.set_timer("expire", wait_s, _EXPIRE)
-
-    def _on_expire(self, ctx: Context[Any], _: _Expire) -> None:
+    def sweep_expired(self, ctx: Context[_Expire]) -> None:
         """Remove some expired values, and plan the next slice, unless no record expires."""
-        self._is_sweep_planned = False
+        self._sweep.fired()
         if not self._recovering.is_clock_trusted:
             # A clock that is ahead would remove values that are still valid.
-            self._plan_sweep(ctx, EXPIRE_INTERVAL_S)
+            self._sweep.set_after(ctx, EXPIRE_INTERVAL_S)
             return
         wall_ms = self._context.wall_ms
         removed = self._table.expire(wall_ms, EXPIRE_SLICE)
@@ -112,4 +98,4 @@ class ReplicatorTimers:
             wait_s = BUGGIFIED_LATE_S
         elif wait_s > 0.0:  # else more values are due, and the next slice follows at once
             wait_s = min(max(wait_s, EXPIRE_INTERVAL_S), EXPIRE_INTERVAL_MAX_S)
-        self._plan_sweep(ctx, wait_s)
+        self._sweep.set_after(ctx, wait_s)

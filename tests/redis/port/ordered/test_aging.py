@@ -8,7 +8,7 @@ import trio
 from actors.testing import virtual
 from cluster.redis.core.ordered.leading import checkpoints, space
 from cluster.redis.core.ordered.storing import DatabaseStore
-from cluster.redis.ordered.messages import ReadHead, ReadPages
+from cluster.redis.messages import ReadHead, ReadPages
 from tests.redis.port.ordered.kit import ask, counted, ordered
 from tests.redis.port.ordered.test_leaders import at, pages_at
 from tests.redis.port.ports import say

@@ -18,8 +18,8 @@ from cluster.redis.core.ordered.leading.leader import _Term
 from cluster.redis.core.ordered.names import page_prefix, register_key
 from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.redis.core.ordered.tree import EMPTY, PageCache
+from cluster.redis.messages import ReadHead, ReadPages
 from cluster.redis.ordered.actor import OrderedActor
-from cluster.redis.ordered.messages import ReadHead, ReadPages
 from cluster.services.asking import ask as ask_actor
 from cluster.services.messages.peers import OrderedHeard
 from cluster.services.messages.replicator import ScanKeys

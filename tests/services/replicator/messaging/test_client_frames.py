@@ -37,7 +37,7 @@ class Door:
         self.direct.serve.return_value = REPLY
         self.coordinator.submit.return_value = 0
         self.unanswered = []
-        mail = SimpleNamespace(ring_digest=RING)
+        mail = SimpleNamespace(ring=SimpleNamespace(header=FrameHeader(0, 1, RING)))
         self.frames = ClientFrames(self.cores, mail, ReplyRoutes(), Mock(), None, None)
 
     def send(self, *requests, connection=1, ring=RING):
@@ -91,7 +91,7 @@ def test_the_connection_learns_how_many_requests_will_get_no_reply():
 
 def test_a_frame_of_a_connection_that_has_ended_is_taken_but_not_executed():
     door = Door()
-    door.frames.on_gone(Mock(), ClientGone(SESSION, 1))
+    door.frames.on_gone(ClientGone(SESSION, 1))
     assert door.send(WRITE, DELETE).is_taken
     assert door.cores.mock_calls == [call.coordinator.client_gone(SESSION)]
 
@@ -99,5 +99,5 @@ def test_a_frame_of_a_connection_that_has_ended_is_taken_but_not_executed():
 def test_a_client_that_is_back_by_a_newer_connection_is_not_gone():
     door = Door()
     door.send(DELETE, connection=2)
-    door.frames.on_gone(Mock(), ClientGone(SESSION, 1))
+    door.frames.on_gone(ClientGone(SESSION, 1))
     door.coordinator.client_gone.assert_not_called()

@@ -31,14 +31,15 @@ class Journal:
     def tell_control(self, message, cause=None):
         self.mail.append((message, cause))
 
-    def send(self, message, message_id=0):
-        self.exchange.handlers[type(message)](SimpleNamespace(message_id=message_id), message)
+
+def context(message_id=0):
+    return SimpleNamespace(message_id=message_id)
 
 
 def test_a_question_is_answered_once_with_all_of_its_batch():
     journal = Journal()
-    journal.send(BeginTurn(), 1)
-    journal.send(VoteCast((7,)), 2)
+    journal.exchange.keep_question(context(1), BeginTurn())
+    journal.exchange.save_vote(context(2), VoteCast((7,)))
     assert journal.mail == [(SaveNow(), 2)]
     journal.exchange.answer_question()
     journal.exchange.answer_question()
@@ -51,7 +52,7 @@ def test_a_report_releases_only_the_replies_of_its_turn():
     journal = Journal()
     journal.held.hold(1, {}, {1: ["first"]}, 0.0)
     journal.held.hold(2, {}, {1: ["second"]}, 0.0)
-    journal.send(BeginTurn())
+    journal.exchange.keep_question(context(), BeginTurn())
     journal.exchange.answer_question()
-    journal.send(ChangesSaved(turn=1))
+    journal.exchange.on_saved(context(), ChangesSaved(turn=1))
     assert journal.events == ["saved", {1: ["first"]}]

@@ -7,6 +7,7 @@ from cluster.core.replicator.replication.context import CoordinatorContext, Sett
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Unsaved
+from cluster.services.messages.peers import PeerUp
 from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.mail import PeerMail, ReplyRoutes
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox
@@ -20,7 +21,8 @@ def flush_request_and_answer(held):
     settings = Settings(node_id="n1", boot=1)
     context = CoordinatorContext(settings, HybridClock(500), RecordTable(256), count().__next__)
     mail = PeerMail(context)
-    mail.links["n2"] = SimpleNamespace(hand_over=lambda frame: frames.append(frame.messages))
+    link = SimpleNamespace(hand_over=lambda frame: frames.append(frame.messages))
+    mail.peers.add(PeerUp("n2", 1, link))
     outbox = ReplicatorOutbox(
         Mock(),
         context,

@@ -29,9 +29,9 @@ class Peers:
         self.dispatcher.serve.return_value = ACK
         self.parts.recovering.on_peer.return_value = ["page"]
         self.mail = PeerMail(None)
-        self.mail.ring_digest = RING
+        self.mail.ring.header = FrameHeader(0, 3, RING)
         self.frames = PeerFrames(
-            SimpleNamespace(actor=lambda name: name),
+            SimpleNamespace(refs=SimpleNamespace(ring_keeper="ring_keeper")),
             self.dispatcher,
             mail=self.mail,
             outbox=self.parts.outbox,
@@ -42,11 +42,10 @@ class Peers:
             spans=None,
         )
 
-    def tell(self, message):
-        self.frames.handlers[type(message)](self.ctx, message)
-
     def send(self, *messages, ring=RING):
-        self.tell(PeerBatch("n2", 5, FrameHeader(1234, 3, ring), list(messages), 0))
+        self.frames.serve(
+            self.ctx, PeerBatch("n2", 5, FrameHeader(1234, 3, ring), list(messages), 0)
+        )
 
 
 @pytest.mark.parametrize(("ring", "same_ring"), [(RING, True), (RING + 1, False)])
@@ -95,8 +94,8 @@ def test_the_ring_keeper_hears_of_another_ring_but_not_for_every_frame():
 
 def test_readiness_is_checked_once_a_new_peer_counts():
     peers = Peers()
-    peers.tell(PeerUp("n2", 5, "link"))
-    assert peers.mail.links == {"n2": "link"}
+    peers.frames.peer_up(PeerUp("n2", 5, "link"))
+    assert peers.mail.peers.up["n2"].link == "link"
     assert peers.parts.mock_calls == [call.dispatcher.peer_up("n2", 5), call.readiness.check()]
 
 
@@ -108,7 +107,7 @@ def test_readiness_is_checked_once_a_new_peer_counts():
 def test_a_lost_peer_gets_no_mail_and_is_not_waited_for(notice, lost, left):
     peers = Peers()
     for node in ("n2", "n3"):
-        peers.tell(PeerUp(node, 5, "link"))
-    peers.tell(notice)
-    assert list(peers.mail.links) == left
+        peers.frames.peer_up(PeerUp(node, 5, "link"))
+    peers.frames.peers_down(notice)
+    assert list(peers.mail.peers.up) == left
     assert peers.dispatcher.peer_down.call_args_list == [call(node) for node in lost]

@@ -14,22 +14,21 @@ RING = ring_of("n1", "n2", "n3")
 CTX = SimpleNamespace(message_id=4)
 
 
-def tell(parts, message, *, has_disk=True):
+def follower_of(parts, *, has_disk=True):
     journal = parts.journal if has_disk else None
-    follower = RingFollower(
+    return RingFollower(
         parts.coordinator, parts.mail, parts.digests, parts.recovering, parts.readiness, journal
     )
-    follower.handlers[type(message)](CTX, message)
 
 
 @pytest.mark.parametrize("has_disk", [False, True])
 @pytest.mark.parametrize("confirmed", [False, True])
 def test_all_parts_have_a_new_ring_before_readiness_is_checked(has_disk, confirmed):
     parts = Mock()
-    tell(parts, RingChanged(RING, (("n1", 5),), confirmed), has_disk=has_disk)
+    follower_of(parts, has_disk=has_disk).enter(CTX, RingChanged(RING, (("n1", 5),), confirmed))
     assert parts.mock_calls == [
         *([call.journal.note_ring(RING)] if has_disk else []),
-        call.mail.set_view(RING),
+        call.mail.ring.use(RING),
         call.coordinator.set_view(RING),
         call.digests.set_view(RING),
         call.recovering.enter_ring(CTX, RING, {"n1": 5}, confirmed=confirmed),
@@ -41,12 +40,12 @@ def test_a_restarted_ring_keeper_gets_the_current_ring_back():
     parts, keeper = Mock(), Mock()
     parts.coordinator.view = RING
     parts.coordinator.context.settings.node_id = "n1"
-    tell(parts, Republish(keeper))
+    follower_of(parts).republish(CTX, Republish(keeper))
     assert keeper.mock_calls == [call.tell_control(RingHeard("n1", list(RING.as_wire())), cause=4)]
 
 
 def test_a_node_without_a_ring_tells_the_ring_keeper_nothing():
     parts, keeper = Mock(), Mock()
     parts.coordinator.view = None
-    tell(parts, Republish(keeper))
+    follower_of(parts).republish(CTX, Republish(keeper))
     assert keeper.mock_calls == []

@@ -21,9 +21,12 @@ class World:
         self.waits.append(wait_s)
         self.due[name] = message
 
-    def fire(self, name):
-        message = self.due.pop(name)
-        self.timers.handlers[type(message)](self, message)
+    def now(self):
+        return 0.0
+
+    def sweep(self):
+        del self.due["_Expire"]
+        self.timers.sweep_expired(self)
         self.timers.arm(self)
 
     def expire(self, _wall_ms, _limit):
@@ -45,10 +48,10 @@ def test_a_tick_is_only_moved_to_an_earlier_time():
 def test_sweeps_wait_for_a_trusted_clock_and_end_with_the_last_value():
     world = World(expiring=2)
     world.timers.arm(world)
-    world.fire("expire")
+    world.sweep()
     assert world.expiring == 2
     world.recovering.is_clock_trusted = True
-    world.fire("expire")
-    world.fire("expire")
+    world.sweep()
+    world.sweep()
     assert world.waits == [EXPIRE_INTERVAL_S, EXPIRE_INTERVAL_S, 0.0]
     assert not world.due

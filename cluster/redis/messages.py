@@ -1,16 +1,22 @@
-"""Messages to `ordered`, the actor of the ordered databases, and its own to the Redis port."""
+"""The messages and inboxes of this wing's two actors: `ordered`, and the Redis port `resp`."""
 
 from collections.abc import Sequence
 from math import inf
+from typing import TypeAlias, cast
 
 import attrs
 
-from actors import Request
+from actors import Ref, Request
 from cluster.errors import ClusterError
+from cluster.gateway.topics import AnswerTopic
 from cluster.redis.core.ordered.flows import Absentees, RollCall
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues
 from cluster.redis.core.ordered.transactions import Transaction, TransactionOutcome
+from cluster.services.inboxes import StoreToOrdered, StoreToRedisPort
+from cluster.services.messages.front_door import CloseSlowClient, Replies
+from cluster.services.messages.peers import PeerUp
+from cluster.services.node_context import NodeContext
 
 
 @attrs.define  # made for every command
@@ -155,3 +161,44 @@ class GetQueues(Request[list[DatabaseQueues]]):
     """Asks for the queues that this node reports, given whether it stores parts of databases."""
 
     has_records: bool
+
+
+ToOrdered: TypeAlias = (
+    StoreToOrdered
+    # From the replicator.
+    | Replies
+    | CloseSlowClient
+    # From the port.
+    | FromPort
+    | ClientsLeft
+    | PopReceipt
+    | AbandonPop
+    | RecordFailed
+    # Requests.
+    | RunTransaction
+    | ReadHead
+    | ReadPages
+    | ListDatabases
+    | GetQueues
+)
+
+ToRedisPort: TypeAlias = (
+    StoreToRedisPort
+    | PeerUp
+    | Replies
+    | CloseSlowClient
+    | TransactionsEnded
+    | CheckClients
+    | AnswerTopic
+)
+
+
+def ordered_ref(node: NodeContext) -> Ref[ToOrdered]:
+    """The actor `ordered`, with the part of its inbox that the store does not know."""
+    return cast("Ref[ToOrdered]", node.refs.ordered)
+
+
+def redis_port_ref(node: NodeContext) -> Ref[ToRedisPort]:
+    """The actor `resp`, likewise; only for a node that has it."""
+    assert node.refs.resp is not None, "this node has no port for Redis"
+    return cast("Ref[ToRedisPort]", node.refs.resp)

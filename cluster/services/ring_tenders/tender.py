@@ -1,0 +1,50 @@
+"""What the tenders have in common: they look at the cluster again and again."""
+
+from typing import Final, TypeAlias, assert_never
+
+import attrs
+
+from actors import Behaviour, Context, Outcome
+
+LOOK_S: Final = 1.0
+"""The usual pause between two looks."""
+ASK_TIMEOUT_S: Final = 5.0
+DECIDE_TIMEOUT_S: Final = 15.0
+"""Longest wait for a decision. Even a majority that is slow to answer decides within 10 s."""
+
+
+@attrs.frozen
+class _Look:
+    """Timer: check whether a change is due."""
+
+
+@attrs.frozen
+class _Looked:
+    """Result of a check: seconds until the next one."""
+
+    outcome: Outcome[float]
+
+
+TenderMessage: TypeAlias = _Look | _Looked
+
+
+class Tender(Behaviour[TenderMessage]):
+    """An actor that runs `look` beside its mailbox, with pauses. No other actor sends it mail."""
+
+    async def started(self, ctx: Context[TenderMessage]) -> None:
+        """Set the timer for the first look."""
+        ctx.set_timer("look", LOOK_S, _Look())
+
+    def receive(self, ctx: Context[TenderMessage], message: TenderMessage) -> None:
+        """Look, and plan the next look."""
+        match message:
+            case _Look():
+                ctx.start_task(self.look, then=_Looked, name="look")
+            case _Looked():
+                ctx.set_timer("look", message.outcome.unwrap(), _Look())
+            case _:
+                assert_never(message)
+
+    async def look(self) -> float:
+        """Request the ring change that is due, if any; returns the pause before the next look."""
+        raise NotImplementedError

@@ -1,0 +1,41 @@
+"""How actors follow the peers and the ring."""
+
+import pytest
+
+from cluster.services.following import FollowedPeers, FollowedRing
+from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.wire.client_messages import FrameHeader
+from tests.client.kit.fakes import ring_of
+
+
+@pytest.mark.parametrize(
+    ("news", "lost", "left"),
+    [
+        (PeerDown("n2", 5, "silent"), ["n2"], ["n3"]),
+        (PeerDown("n4", 5, "silent"), ["n4"], ["n2", "n3"]),
+        (PeersReset(), ["n2", "n3"], []),
+    ],
+    ids=["down", "down before this actor started", "reset"],
+)
+def test_lost_peers_are_returned_and_forgotten(news, lost, left):
+    peers = FollowedPeers()
+    for node in ("n2", "n3"):
+        peers.add(PeerUp(node, 5, "link"))
+    assert peers.remove(news) == lost
+    assert list(peers.up) == left
+
+
+def test_a_new_link_replaces_the_old_one():
+    peers = FollowedPeers()
+    peers.add(PeerUp("n2", 5, "old"))
+    peers.add(PeerUp("n2", 6, "new"))
+    assert peers.up["n2"].link == "new"
+
+
+def test_the_header_names_the_ring_in_use():
+    ring = FollowedRing()
+    assert ring.header == FrameHeader(0, 0, 0)
+    view = ring_of("n1", "n2", "n3")
+    ring.use(view)
+    assert ring.view is view
+    assert ring.header == FrameHeader(0, view.epoch, view.digest)

@@ -1,0 +1,76 @@
+"""mypy refuses a message to the wrong actor, and an actor that lacks a handler."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+ROOT = Path(__file__).parents[2]
+INBOXES = "cluster/services/inboxes.py"
+SIX = {
+    "ring_keeper": "ToRingKeeper",
+    "replicator": "ToReplicator",
+    "hint_queue": "ToHintQueue",
+    "failure_detector": "ToFailureDetector",
+    "anti_entropy": "ToAntiEntropy",
+    "rebalancer": "ToRebalancer",
+}
+
+SENDER = """\
+from actors import Context
+from cluster.services.asking import ask
+from cluster.services.inboxes import NodeRefs
+from cluster.services.messages.link import DialNow
+from cluster.services.messages.replicator import GetRecovery
+from cluster.services.messages.republish import Republish
+from cluster.services.messages.ring_keeper import GetRing, RingAsked, RingChanged
+from cluster.services.timer import Timer
+
+
+async def send(ctx: Context[RingChanged], refs: NodeRefs) -> None:
+    refs.ring_keeper.tell(RingAsked("n2"))
+    refs.rebalancer.tell(RingAsked("n2"))  # refused
+    refs.replicator.tell_control(RingAsked("n2"))  # refused
+    ctx.tell(refs.ring_keeper, RingAsked("n2"))
+    ctx.tell(refs.replicator, RingAsked("n2"))  # refused
+    (await refs.ring_keeper.ask(GetRing())).view
+    (await refs.replicator.ask(GetRecovery())).view  # refused
+    await refs.replicator.ask(GetRing())  # refused
+    await ctx.ask(refs.replicator, GetRecovery())
+    await ctx.ask(refs.replicator, GetRing())  # refused
+    await ask(refs.ring_keeper, GetRing(), 1.0)
+    await ask(refs.rebalancer, GetRing(), 1.0)  # refused
+    refs.ring_keeper.tell_control(Republish(ctx.ref))
+    refs.peers.tell_control(Republish(ctx.ref))  # refused
+    Timer(DialNow()).set(ctx, 1.0)  # refused
+"""
+
+
+def test_mypy_refuses_wrong_messages_and_missing_handlers(tmp_path):
+    sender = tmp_path / "sender.py"
+    sender.write_text(SENDER)
+    source = (ROOT / INBOXES).read_text()
+    for inbox in SIX.values():
+        begin = f"{inbox}: TypeAlias = ("
+        assert begin in source
+        source = source.replace(begin, f"{begin} complex |")
+    inboxes = tmp_path / "inboxes.py"
+    inboxes.write_text(source)
+    actors = [f"cluster/services/{name}/{name}.py" for name in SIX]
+
+    command = [sys.executable, "-m", "mypy", "--cache-dir", str(tmp_path / "cache")]
+    command += ["--shadow-file", INBOXES, str(inboxes), str(sender), *actors]
+    output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout
+
+    errors = re.findall(r"^(.+):(\d+): error: (.+)$", output, re.MULTILINE)
+    refused = {int(line) for path, line, _ in errors if path.endswith("sender.py")}
+    lines = enumerate(SENDER.splitlines(), 1)
+    assert refused == {number for number, line in lines if line.endswith("# refused")}, output
+    others = [(path, text) for path, _, text in errors if not path.endswith("sender.py")]
+    assert sorted(path for path, _ in others) == sorted(actors), output
+    for _, text in others:
+        assert '"assert_never" has incompatible type "complex"' in text
