@@ -35,6 +35,7 @@ T = TypeVar("T")
 
 BATCH: Final = 64
 BATCH_S: Final = 0.002
+_ONE_BATCH: Final = range(BATCH)
 
 
 class Incarnation:
@@ -186,19 +187,13 @@ class Incarnation:
                 await waiting
 
     async def _drain(self) -> None:
-        """Handle the waiting messages, up to the budget.
-
-        The hottest loop: it looks everything up once.
-        """
-        cell, context, active = self._cell, self._context, self._active
-        mailbox, trace, count = cell.mailbox, cell.trace, self._count
-        take, receive = mailbox.take, self._behaviour.receive
-        append, next_seq, clock = trace.append, trace.next_seq, trace.clock
-        path, number = cell.path, cell.incarnation
-        began = clock()
+        """Handle the waiting messages, up to the budget. Most batches have just one."""
+        cell, active = self._cell, self._active
+        mailbox, trace = cell.mailbox, cell.trace
+        began = trace.clock()
         until = began + BATCH_S
-        for _ in range(BATCH):
-            item = take()
+        for _ in _ONE_BATCH:
+            item = mailbox.take()
             if type(item) is not tuple:
                 if item is None:
                     break
@@ -212,26 +207,27 @@ class Incarnation:
                 continue
             type_name = type(message).__name__
             waited = began - sent_at
-            append((
-                next_seq(), began, "deliver", path, number, message_id, cause, chain, type_name,
-                mailbox.length, waited, 0.0, "", weight,
+            trace.append((
+                trace.next_seq(), began, "deliver", cell.path, cell.incarnation, message_id, cause,
+                chain, type_name, mailbox.length, waited, 0.0, "", weight,
             ))  # fmt: skip
             active.in_hand = item
-            waiting = receive(context, message)
+            waiting = self._behaviour.receive(self._context, message)
             if waiting is not None:
                 await waiting
             if reply is not None and reply.open and not reply.taken:
-                raise NoReply(f"{path} returned from {type_name} without an answer")
+                raise NoReply(f"{cell.path} returned from {type_name} without an answer")
             active.in_hand = None
-            now = clock()
-            append((
-                next_seq(), now, "handle", path, number, message_id, cause, chain, type_name,
-                mailbox.length, 0.0, now - began, "", weight,
+            now = trace.clock()
+            took = now - began
+            trace.append((
+                trace.next_seq(), now, "handle", cell.path, cell.incarnation, message_id, cause,
+                chain, type_name, mailbox.length, 0.0, took, "", weight,
             ))  # fmt: skip
-            count(now - began, type_name, waited)
-            began = now
-            if now >= until:
+            self._count(took, type_name, waited)
+            if not (mailbox.length or mailbox.control_length) or now >= until:
                 break
+            began = now
 
     def _handle_now(self, envelope: Envelope, kind: str) -> None:
         """Handle one message as `_drain` would, in the task of the caller."""
@@ -239,12 +235,15 @@ class Incarnation:
         cell.handle_now = None  # one message at a time
         message, message_id, cause, chain, sent_at, _, weight = envelope
         trace, type_name = cell.trace, type(message).__name__
-        append, next_seq, path, number = trace.append, trace.next_seq, cell.path, cell.incarnation
-        for each in (kind, "deliver"):
-            append((
-                next_seq(), sent_at, each, path, number, message_id, cause, chain, type_name,
-                0, 0.0, 0.0, "", weight,
-            ))  # fmt: skip
+        path, number = cell.path, cell.incarnation
+        trace.append((
+            trace.next_seq(), sent_at, kind, path, number, message_id, cause, chain, type_name,
+            0, 0.0, 0.0, "", weight,
+        ))  # fmt: skip
+        trace.append((
+            trace.next_seq(), sent_at, "deliver", path, number, message_id, cause, chain, type_name,
+            0, 0.0, 0.0, "", weight,
+        ))  # fmt: skip
         token = ACTIVE.set(active)
         active.in_hand = envelope
         try:
@@ -264,8 +263,8 @@ class Incarnation:
         cell.handle_now = handle_now
         now = trace.clock()
         took = now - sent_at
-        append((
-            next_seq(), now, "handle", path, number, message_id, cause, chain, type_name,
+        trace.append((
+            trace.next_seq(), now, "handle", path, number, message_id, cause, chain, type_name,
             0, 0.0, took, "", weight,
         ))  # fmt: skip
         self._count(took, type_name)

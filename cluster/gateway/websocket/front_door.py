@@ -529,7 +529,13 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             session.tell_control(HangUp())
             # A client that finds its session in use leaves at once. That must not end the session.
             if reader.heard_at > -math.inf:
-                reader_context.replicator.tell_control(ClientGone(hello.boot, grown))
+                self._tell_gone(ClientGone(hello.boot, grown))
+
+    def _tell_gone(self, gone: ClientGone) -> None:
+        """Send the notice behind the client's last requests, so that those are still executed."""
+        replicator = self._node.refs.replicator
+        if not replicator.tell(gone):
+            replicator.tell_control(gone)  # it must not be lost, though the mailbox is full
 
     def _connected_clients(self, now: float) -> list[ConnectedClient]:
         return [

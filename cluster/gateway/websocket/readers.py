@@ -1,7 +1,7 @@
 """Reads connections: dispatches the messages in the frames of clients and peers.
 
 Each reader serves one connection in the task of that connection. It decodes frames, sorts their
-messages by the actor they are for, and hands them over without waiting. An unexpected message is a
+messages by the actor they are for, and sends them on without waiting. An unexpected message is a
 protocol error, which ends the connection.
 """
 
@@ -113,11 +113,6 @@ PEER_TURN_FRAMES: Final = 500
 PEER_TURN_BYTES: Final = 256 * 1024
 """The turn of a peer ends with the frame that reaches one of these limits."""
 
-CROWD: Final = 2
-"""If so many batches for the coordinator before it are unanswered and of other connections, a batch
-waits for the next pass of the event loop. The batches of one pass share their rounds, and their
-frames to peers. Requests on the direct path have nothing to share."""
-
 ANSWERED_S: Final = 65.0
 """Every request of a client is answered by then, since no deadline is later."""
 
@@ -130,7 +125,6 @@ BUGGIFY_REFUSE_RATE: Final = 0.03
 _REQUESTS: Final = frozenset(
     (Write, Read, Delete, Touch, Expire, Atomic, Settled, DirectWrite, DirectRead, DirectMissed)
 )
-_DIRECT: Final = frozenset((DirectWrite, DirectRead))
 _REPLICA: Final = frozenset(get_args(PeerMessage))
 
 
@@ -156,8 +150,6 @@ class ReaderContext:
     draining: bool = False
     roots: Roots = ()
     tickets: LastTickets = attrs.field(factory=LastTickets)
-    crowd: deque[InFlight] = attrs.field(factory=lambda: deque(maxlen=CROWD))
-    """The connections of the last batches for the coordinator."""
 
     @property
     def roots_told(self) -> list[int]:
@@ -166,7 +158,7 @@ class ReaderContext:
 
 
 def _has_tiny_turns(context: ReaderContext) -> bool:
-    """Whether a new connection hands over one message at a time, in simulation."""
+    """Whether a new connection passes on one message at a time, in simulation."""
     return context.node.environment.buggify("reader_slices_of_one")
 
 
@@ -467,7 +459,7 @@ class ClientReader:
         return permitted
 
     def _submit(self, turn: _Turn) -> None:
-        """Hand the batch of a turn, if any, to the replicator; refuse it if that is full."""
+        """Send the batch of a turn, if any, to the replicator; refuse it if that is full."""
         arrived = turn.batch
         if arrived is None:
             return
@@ -495,20 +487,18 @@ class ClientReader:
             arrived.size_bytes,
             self._number,
             flight.answered,
+            partial(self._on_taken, turn.work),
         )
         samples.wait -= 1
         refuses = environment.is_buggified and environment.buggify(
             "door_refuses_clients", BUGGIFY_REFUSE_RATE
         )
-        gathers = type(messages[0]) not in _DIRECT and self._join_crowd()
-        send = context.replicator.tell if gathers else context.replicator.hand_over
-        if refuses or not send(batch):
+        if refuses or not context.replicator.tell(batch):
             flight.answered(answered)
             text = f"{context.node.node_id} is overloaded: try again later"
             self._refuse(messages, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
-        elif not batch.is_taken:
+        else:
             self._queued_work += turn.work
-            batch.on_taken = partial(self._on_taken, turn.work)
         if not samples.wait:
             samples.note(batch, now, context.view)
         is_full = flight.is_full
@@ -517,14 +507,6 @@ class ClientReader:
         if is_full or self._queued_work >= TURN_WORK:
             self._room = trio.Event()
             flight.on_room = self._go_on
-
-    def _join_crowd(self) -> bool:
-        """Note a batch for the coordinator; returns whether it should wait for others."""
-        crowd = self._context.crowd
-        are_others = len(crowd) == CROWD and self._flight not in crowd
-        is_crowded = are_others and all(each.requests for each in crowd)
-        crowd.append(self._flight)
-        return is_crowded
 
     async def _wait_room(self) -> None:
         """Wait until fewer requests of this connection are pending."""
@@ -536,9 +518,10 @@ class ClientReader:
             self._room = None
             self._flight.end()
 
-    def _on_taken(self, work: int, _: ClientBatch) -> None:
+    def _on_taken(self, work: int) -> None:
         self._queued_work -= work
-        self._go_on()
+        if self._room is not None:
+            self._go_on()
 
     def _go_on(self) -> None:
         """Continue reading if few enough requests of this client are pending."""
@@ -565,7 +548,7 @@ class ClientReader:
 class PeerReader:
     """Reads the connection of one peer. It never waits for room: peers limit their clients.
 
-    In its turn it hands over all frames that have arrived. They carry probes, and the begun work of
+    In its turn it passes on all frames that have arrived. They carry probes, and the begun work of
     many clients: with one frame in a turn, the node would begin requests faster than it ends them.
     """
 
@@ -605,7 +588,7 @@ class PeerReader:
             raise
 
     async def _take_turn(self, first: bytes) -> None:
-        """Hand over a frame, and those that have arrived behind it."""
+        """Pass on a frame, and those that have arrived behind it."""
         environment = self._context.node.environment
         data: bytes | None = first
         turn_frames = 0
@@ -671,13 +654,13 @@ class PeerReader:
             self._submit(batch.header, some, batch.size_bytes * len(some) // len(batch.messages))
 
     def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:
-        """Hand messages to the replicator, or refuse them if it is full."""
+        """Send messages to the replicator, or refuse them if it is full."""
         batch = PeerBatch(self._sender, self._boot, header, messages, size_bytes)
         environment = self._context.node.environment
         refuses = environment.is_buggified and environment.buggify(
             "door_refuses_peers", BUGGIFY_REFUSE_RATE
         )
-        if refuses or not self._context.replicator.hand_over(batch):
+        if refuses or not self._context.replicator.tell(batch):
             self._refuse(messages)
 
     def _pass_on(self, header: FrameHeader, message: Any) -> None:

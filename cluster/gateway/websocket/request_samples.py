@@ -61,14 +61,10 @@ class RequestSamples:
             self.keys.note(request.keys, now, owners, is_write=kind not in _READS)
         if not is_direct:
             return
-        if batch.is_taken:  # and so answered already
-            self._seconds.observe(now - began)
-            return
         then = batch.on_taken
 
-        def on_taken(taken: ClientBatch) -> None:
-            if then is not None:
-                then(taken)
+        def on_taken() -> None:
+            then()
             self._seconds.observe(self._now() - began)
 
         batch.on_taken = on_taken

@@ -538,7 +538,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             self._session_id, ctx.ref, _HEADER, requests + settled, size_bytes, _CONNECTION,
             is_ordered=True,
         )  # fmt: skip
-        if not self._node.refs.replicator.hand_over(batch):
+        if not self._node.refs.replicator.tell(batch):
             for each in requests:
                 why = f"{self._node.node_id} is overloaded"
                 flows.on_reply(Refused(each.request_id, FailureCode.OVERLOADED, why))

@@ -59,20 +59,12 @@ class ClientBatch:
     """Number of the connection; each new connection of this node gets a higher one."""
     on_unanswered: Callable[[int], None] = lambda _: None
     """Called with the number of requests that want an answer and will get none."""
-    is_taken: bool = False
-    """Whether the replicator has begun to process the batch."""
-    on_taken: "Callable[[ClientBatch], None] | None" = None
-    """Called when it does."""
+    on_taken: Callable[[], None] = lambda: None
+    """Called when the replicator begins to process the batch, so that more may follow."""
     wants_early: bool = False
     """Whether the session takes an `EarlyWriteReply`."""
     is_ordered: bool = False
     """Whether the node's own actor `ordered` sends it, which alone may use reserved keys."""
-
-    def take(self) -> None:
-        """Begin to process the batch: more batches of this client may follow."""
-        self.is_taken = True
-        if self.on_taken is not None:
-            self.on_taken(self)
 
 
 @attrs.frozen

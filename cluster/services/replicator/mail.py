@@ -51,9 +51,9 @@ class ReplyRoutes:
     """Finds the newest connection of each client session, which takes its replies.
 
     A client that lost its connection comes back by another one, under the same session. Frames of
-    the old connection may still arrive after that: some are being read, others wait in a mailbox
-    while the notice of the connection's end has overtaken them. They must not redirect the replies
-    to the closed connection.
+    the old connection may still arrive after that: some are being read, others wait in a full
+    mailbox while the notice of the connection's end has overtaken them. They must not redirect the
+    replies to the closed connection.
     """
 
     def __init__(self) -> None:

@@ -133,8 +133,6 @@ _Context: TypeAlias = Context[ReplicatorMessage]
 class Replicator(Behaviour[ReplicatorMessage]):
     """The actor that owns the records, and coordinates requests; see the module."""
 
-    never_waits = True
-
     def __init__(self, node: NodeContext, coordinator: Coordinator, parts: ReplicatorParts) -> None:
         self._node: Final = node
         self._coordinator: Final = coordinator

@@ -14,7 +14,6 @@ from cluster.errors import ConnectionLost
 from cluster.gateway.access import turns
 from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
 from cluster.gateway.websocket.graceful_close import GracefulClose
-from cluster.gateway.websocket.readers import CROWD
 from cluster.services.messages.front_door import Replies
 from cluster.services.messages.replicator import ClientBatch
 from cluster.wire.client_messages import FrameHeader
@@ -33,13 +32,17 @@ def ids_by_batch(world):
     return [[getattr(each, "request_id", 0) for each in batch.requests] for batch in batches]
 
 
+def take_waiting(world):
+    for batch in world.told(world.replicator, ClientBatch):
+        on_taken, batch.on_taken = batch.on_taken, lambda: None
+        on_taken()
+
+
 async def take_batches(world, seconds):
     """Play a replicator that takes each batch within 10 ms."""
     for _ in range(round(seconds * 100)):
         await trio.sleep(0.01)
-        for batch in world.told(world.replicator, ClientBatch):
-            if not batch.is_taken:
-                batch.take()
+        take_waiting(world)
 
 
 @pytest.fixture
@@ -174,4 +177,4 @@ async def test_coordinated_reads_of_many_connections_share_a_round():
         async with trio.open_nursery() as nursery:
             for cache in caches:
                 nursery.start_soon(cache.get, "k")
-        assert 0 < await rounds() - before <= CROWD + 2
+        assert 0 < await rounds() - before <= len(cluster.lives)

@@ -37,7 +37,7 @@ async def requests_at(cluster, *names):
     total = 0
     for name in names or cluster.names:
         node = cluster[name].node._wiring.node
-        total += (await ask(node, "replicator", GetReplicatorStatistics(), 5.0))["requests"]
+        total += (await ask(node.refs.replicator, GetReplicatorStatistics(), 5.0))["requests"]
     return total
 
 

@@ -315,7 +315,7 @@ class LocalRequests:
         self._is_held = False
         """Whether this is within a `with` block."""
         self._is_gathering = False
-        """Whether the task of `run` has been woken to hand over the gathered requests."""
+        """Whether the task of `run` has been woken to submit the gathered requests."""
         self._last = 0, -inf
         """The id of the last gathered request that has left, and until when others wait for it."""
         self._apart_until = 0.0
@@ -332,7 +332,7 @@ class LocalRequests:
         self.is_closed = False
 
     async def run(self, reply_to: Ref[ToSession]) -> None:
-        """Hand gathered requests over to the replicator, until cancelled.
+        """Submit gathered requests to the replicator, until cancelled.
 
         Args:
             reply_to: the actor that passes replies on to `take`.
@@ -341,12 +341,12 @@ class LocalRequests:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._watch_open)
-                await self._hand_over_gathered()
+                await self._submit_gathered()
         finally:
             self._reply_to = None
             self._replicator.tell_control(ClientGone(self._session_id, _CONNECTION))
 
-    async def _hand_over_gathered(self) -> None:
+    async def _submit_gathered(self) -> None:
         while True:
             self._is_gathering = bool(self._gathered)
             if not self._gathered:
@@ -356,7 +356,7 @@ class LocalRequests:
                     await self._wait()
             else:
                 await trio.lowlevel.checkpoint()
-            self._hand_over_next()
+            self._submit_next()
 
     def _left_to_wait_s(self) -> float:
         request_id, until = self._last
@@ -371,8 +371,6 @@ class LocalRequests:
             now = self._now()
             was_stalled = now - began > SLOW_S  # then replies may wait to be read
             for request_id, request in [*self._open.items()]:
-                if request_id not in self._open:  # a reply came in this loop
-                    continue
                 if request.deadline + LATE_S <= now:
                     self._open.pop(request_id).fail(Timeout(_LOST))
                 elif request.left_at + SLOW_S <= now and not was_stalled:
@@ -394,7 +392,7 @@ class LocalRequests:
             for number, call in enumerate(calls):
                 parts[number % APART_MAX].steps[:] = request.steps
                 parts[number % APART_MAX].add(call)
-            self._hand_over(parts, now)
+            self._submit(parts, now)
         elif request_id < self._answered or request.left_at + STUCK_S <= now:
             self._apart_until, request.left_at = now + APART_S, inf
         else:
@@ -414,8 +412,8 @@ class LocalRequests:
             trio.lowlevel.reschedule(self._worker)
             self._worker = None
 
-    def _hand_over_next(self) -> None:
-        """Hand over the gathered requests that leave together."""
+    def _submit_next(self) -> None:
+        """Submit the gathered requests that leave together."""
         requests, keys, now = list[_Request](), 0, self._now()
         while self._gathered and (
             not keys or keys + len(self._gathered[0].places) <= REDIS_REQUEST_KEYS_MAX
@@ -427,7 +425,7 @@ class LocalRequests:
             if self._joinable.get(slot) is request:
                 del self._joinable[slot]
             request.left_at = now
-        self._last = self._hand_over(requests, now), now + GATHER_S
+        self._last = self._submit(requests, now), now + GATHER_S
 
     # ------------------------------------------------------------------ callers
 
@@ -446,7 +444,7 @@ class LocalRequests:
         request = _Request(call.kind, call.level, call.ttl_ms, deadline=deadline)
         request.trace = ASKED_IN.get()
         request.add(call)
-        self._hand_over([request], self._now())
+        self._submit([request], self._now())
         return call
 
     def begin(self, call: LocalCall) -> LocalCall:
@@ -476,16 +474,16 @@ class LocalRequests:
         if len(self._gathered) == 1 and self._last[0] not in self._open:  # the port is quiet
             self._joinable.clear()
             (request := self._gathered.pop()).left_at = now = self._now()
-            self._last = self._hand_over((request,), now), now + GATHER_S
+            self._last = self._submit((request,), now), now + GATHER_S
         elif not self._left_to_wait_s():
-            self._hand_over_next()
+            self._submit_next()
         if self._gathered:
             self._is_gathering = True
             self._wake()
 
     # ------------------------------------------------------------------ the replicator
 
-    def _hand_over(self, requests: Sequence[_Request], now: float) -> int:
+    def _submit(self, requests: Sequence[_Request], now: float) -> int:
         """Pass requests to the replicator; returns the id of the last one."""
         assert self._reply_to is not None, "requests are only taken while this runs"
         deadline, size_bytes = now + self._timeout_s, 0
@@ -510,7 +508,7 @@ class LocalRequests:
             self._session_id, self._reply_to, _HEADER, messages, size_bytes, _CONNECTION,
             wants_early=True,
         )  # fmt: skip
-        if not self._replicator.hand_over(batch):  # its mailbox is full
+        if not self._replicator.tell(batch):  # its mailbox is full
             for request_id in ids:
                 self._open.pop(request_id).fail(ELSEWHERE)
         return ids[-1]

@@ -54,7 +54,7 @@ class ClientFrames:
 
         `before_change` is called before the first request that is not a direct read.
         """
-        batch.take()
+        batch.on_taken()
         session_id = batch.session_id
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
             return  # the connection has ended: an answer would not arrive
