@@ -137,7 +137,9 @@ def _ring_tender(wiring: Wiring) -> RingAutomation:
 
 
 def _members(wiring: Wiring) -> Callable[[], Awaitable[Members]]:
-    return lambda: ask(wiring.node.refs.peers, GetMembers(), wiring.config.request_timeout_s)
+    peers = wiring.node.refs.peers
+    timeout_s = wiring.config.request_timeout_s
+    return lambda: ask(peers, GetMembers(), timeout_s)
 
 
 def _own_client(kind: type[C], wiring: Wiring, gateway: GatewayParts) -> C:
@@ -171,8 +173,9 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
     config, environment = wiring.config, wiring.environment
     client = _own_client(OwnDriver, wiring, gateway)
     rng, began = environment.random("resp"), environment.now()
+    replicator = wiring.node.refs.replicator
     local = LocalRequests(
-        wiring.node.refs.replicator,
+        replicator,
         environment.now,
         int.from_bytes(environment.entropy(SESSION_ID_BITS // 8)),  # `rng` repeats at a restart
         config.request_timeout_s,
@@ -205,7 +208,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
         keyspace=Keyspace(
             store,
             config.node_id,
-            lambda request: ask(wiring.node.refs.replicator, request, config.request_timeout_s),
+            lambda request: ask(replicator, request, config.request_timeout_s),
             config.virtual_nodes,
             rng,
         ),

@@ -53,7 +53,7 @@ COUNTED = (
     "cluster.core.replicator.purging.tombstone_gc:TombstoneGcCounters",
     "cluster.core.replicator.recovery.counters:RecoveryCounters",
     "cluster.services.replicator.digest_answers:DigestAnswers.statistics",
-    "cluster.services.replicator.record_queries:RecordQueries._on_statistics",
+    "cluster.services.replicator.record_queries:RecordQueries.statistics",
 )
 """Their docstrings describe the counters of the replicator."""
 

@@ -192,6 +192,5 @@ async def test_a_node_that_is_ending_by_itself_can_be_told_to_stop():
         life.is_wanted = False
         life.node.system.stop()
         await life.ended.wait()
-        life.node._wiring._actors.clear()  # as if none had been looked up yet
         await cluster.stop("n1")
-        assert cluster.logged("stopping anyway: there is no actor /n1/")
+        assert cluster.logged("stopping anyway: /n1/")

@@ -203,7 +203,8 @@ async def test_deletes_and_expired_records_end_once_all_are_known_to_have_them()
 @virtual()
 async def test_a_question_is_judged_and_charged_once():
     async with memory_cluster(3, no_anti_entropy=True) as cluster:
-        desk = cluster["n1"].node.system.cell("replicator").current._behaviour._digests._responder
+        parts = cluster["n1"].node.system.cell("replicator").current._behaviour._parts
+        desk = parts.digests._responder
         before = desk.work
         question = DigestQuestion("n2", DigestRequest(1, 1, [3, 4, 5]))
         answer = await replicator(cluster, "n1").ask(question, timeout_s=1)

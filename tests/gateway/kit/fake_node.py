@@ -46,7 +46,7 @@ from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import GetRing, RingStatus
 from cluster.services.node_context import NodeContext
 from tests.core.anti_entropy.digests import fold
-from tests.services.context import context_of, gatekeeper_of
+from tests.services.context import OPTIONAL, context_of, gatekeeper_of
 
 WALL_MS = 1_700_000_000_000
 
@@ -245,7 +245,9 @@ async def fake_node(children=lambda _: (), identities=None, **options):
     made = []
     root = SupervisorSpec("", (*specs, *children(made)))
     system = ActorSystem("n1", root, rng=random.Random(1))
-    context = context_of(system.ref, FakeEnvironment(world))
+    names = {spec.name for spec in root.children}
+    absent = [name for name in OPTIONAL if name not in names]
+    context = context_of(system.ref, FakeEnvironment(world), absent=absent)
     control = ControlApi(
         context,
         config,

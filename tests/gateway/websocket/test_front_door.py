@@ -158,6 +158,30 @@ async def test_a_non_client_message_from_a_client_ends_its_connection(message):
 
 
 @virtual()
+async def test_the_end_of_a_client_does_not_overtake_its_last_request():
+    async with front_door() as world:
+        world.system.suspend("replicator")
+        async with client(world) as caller:
+            await caller.send(write(1))
+            await trio.sleep(0.1)
+        await trio.sleep(0.1)
+        world.system.resume("replicator")
+        told = await world.replicator.wait_count(2)
+        assert [type(each) for each in told] == [ClientBatch, ClientGone]
+
+
+@virtual()
+async def test_the_end_of_a_client_is_told_to_a_full_replicator_too():
+    async with front_door() as world:
+        async with client(world) as caller:
+            await caller.send(write(1))
+            await trio.sleep(0.1)
+            world.system.squeeze("replicator")
+        await world.replicator.wait_for(lambda told: isinstance(told, ClientGone))
+        assert len(world.told(world.replicator, ClientGone)) == 1
+
+
+@virtual()
 async def test_the_end_of_a_client_is_told_and_its_session_ends():
     async with front_door() as world:
         async with client(world) as caller:

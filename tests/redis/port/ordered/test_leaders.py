@@ -21,7 +21,6 @@ from cluster.redis.core.ordered.tree import EMPTY, PageCache
 from cluster.redis.messages import ReadHead, ReadPages
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.services.asking import ask as ask_actor
-from cluster.services.messages.peers import OrderedHeard
 from cluster.services.messages.replicator import ScanKeys
 from cluster.wire.handshake import LocalNode
 from tests.cluster.kit.reserved_session import ReservedSession
@@ -35,7 +34,7 @@ async def count_on(link, until, numbers):
 
 
 async def at(cluster, name, actor, request):
-    return await ask_actor(cluster[name].node._wiring.node, actor, request, 30.0)
+    return await ask_actor(cluster[name].node.system.ref(actor), request, 30.0)
 
 
 async def pages_at(cluster, name):
@@ -97,7 +96,7 @@ async def test_a_node_of_an_earlier_release_holds_up_commands_and_is_sent_nothin
         LocalNode, "hello", lambda it: attrs.evolve(hello(it), has_ordered=it.node_id != "n1")
     )
     async with ordered() as (cluster, connect):
-        actor_of(cluster, "n1")._handlers[OrderedHeard] = lambda _, part: heard.append(part)
+        actor_of(cluster, "n1")._on_heard = lambda _, part: heard.append(part)
         link = await connect("n2")
         assert await say(await connect("n2", 0), "FLUSHALL") == "OK"
         assert await say(await connect("n1"), "INCR n") == 1

@@ -218,7 +218,7 @@ class Replicator:
     def __init__(self):
         self.requests = []
 
-    def hand_over(self, batch):
+    def tell(self, batch):
         self.requests += batch.requests
         return True
 
