@@ -178,7 +178,7 @@ class _Memory(Extension):
 
     def evict(self) -> None:
         self._limit.wanted = 1
-        self._evictor.is_due()  # it reserves room for the markers of registers
+        self._evictor.follow_memory()  # it reserves room for the markers of registers
         self._evictor.step()
         self._limit.wanted = 0
 

@@ -120,8 +120,10 @@ class MemoryManager:
         """Set the timer for eviction if memory must be freed; call it only with an evictor."""
         evictor = self.evictor
         assert evictor is not None, "without one there is nothing to arm"
-        if self._timer.due is None and evictor.is_due():
-            self._timer.set_after(ctx, PAUSE_S)
+        if self._timer.due is None:
+            evictor.follow_memory()
+            if evictor.is_due():
+                self._timer.set_after(ctx, PAUSE_S)
 
     def _late_s(self) -> float:
         is_late = self._node.environment.buggify("replicator_evicts_late")

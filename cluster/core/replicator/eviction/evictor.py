@@ -149,7 +149,9 @@ class Evictor:
         self._rest_until_ms = 0
         self._missing = self._missing_until_ms = 0
         self._waits_since_ms: int | None = None
+        """Since when this node lets other nodes begin to evict."""
         self._above_since_ms: int | None = None
+        """Since when the memory use is above `HIGH_FORTIETHS`."""
         self._view: RingView | None = None
         self._seen: tuple[tuple[NodeId, ...], int] = ((), 0)
         self._own: list[int] = []
@@ -174,24 +176,35 @@ class Evictor:
         """The latest evictions; see `watermarks.EvictionLog`."""
         return self._table.evictions.recent
 
-    def is_due(self) -> bool:
-        """Whether `step` may have something to do now; a cheap check."""
+    def follow_memory(self) -> None:
+        """Adapt to the present limit and memory use. Call it before `is_due`."""
         memory_limit = self._memory_limit
         if memory_limit.bytes_max != self._registers.bytes_max:
             self._follow_limit()
-        table = self._table
-        wants = self._quota or memory_limit.wanted or memory_limit.missing or table.queued_markers
         held = memory_limit.held_bytes
         if held <= memory_limit.bytes_max:
             memory_limit.has_victims = True
         if held > self._look_from:
             self._registers.sample_registers()
-            held += self._registers.to_keep_free
-        if held <= self._start_at and not wants:
+        has_waited = self._waits_since_ms is not None or self._above_since_ms is not None
+        if has_waited and not self._has_work():  # the next shortage begins with full patience
             self._waits_since_ms = self._above_since_ms = None
-            return False
-        rests = 0 < self._rest_until_ms - self._context.wall_ms <= self._pause_ms
-        return not rests and self._context.routes.view is not None
+
+    def is_due(self) -> bool:
+        """Whether `step` may have something to do now."""
+        return self._has_work() and not self._is_resting and self._context.routes.view is not None
+
+    def _has_work(self) -> bool:
+        """Whether room is needed, or eviction markers wait to be sent."""
+        memory_limit = self._memory_limit
+        if self._quota or memory_limit.wanted or memory_limit.missing or self._table.queued_markers:
+            return True
+        return memory_limit.held_bytes + self._registers.to_keep_free > self._start_at
+
+    @property
+    def _is_resting(self) -> bool:
+        """Whether the pause after a slice that found nothing still lasts."""
+        return 0 < self._rest_until_ms - self._context.wall_ms <= self._pause_ms
 
     @property
     def _pause_ms(self) -> int:

@@ -117,13 +117,19 @@ def limited(cluster, limit, *, evicts=True, only=()):
     return evictors
 
 
+def is_due(evictor):
+    """Ask an evictor as its node does after each batch of messages."""
+    evictor.follow_memory()
+    return evictor.is_due()
+
+
 def make_room(cluster, evictors, seconds=1.0):
     """Let every node evict until none needs to."""
     for _ in range(int(seconds / 0.002)):
         busy = False
         for name, evictor in evictors.items():
             node = cluster.nodes[name]
-            if evictor.is_due():
+            if is_due(evictor):
                 busy = evictor.step() > 0 or busy
                 cluster.pump(node)
         cluster.run(0.002)
@@ -170,7 +176,7 @@ def test_nothing_is_evicted_below_the_limit():
     evictors = limited(cluster, LIMIT)
     fill(cluster, "n1", range(150))
     assert LIMIT * 0.9 < cluster.nodes["n1"].table.held_bytes <= LIMIT
-    assert not any(each.is_due() for each in evictors.values())
+    assert not any(is_due(each) for each in evictors.values())
     make_room(cluster, evictors)
     assert all(len(live(node)) == 150 for node in cluster.nodes.values())
 
@@ -219,7 +225,7 @@ def test_a_newer_write_wins_over_an_eviction_that_has_not_heard_of_it():
     cluster.run(0.1)
     assert isinstance(cluster.reply(newer), WriteReply)
     n1 = cluster.nodes["n1"]
-    while evictors["n1"].is_due() and evictors["n1"].evicted < 50:
+    while is_due(evictors["n1"]) and evictors["n1"].evicted < 50:
         evictors["n1"].step()
         cluster.pump(n1)
     assert evictors["n1"].evicted
@@ -297,10 +303,21 @@ def test_a_node_that_needs_room_drops_markers_instead_of_values_unless_they_are_
     node = cluster.nodes["n1"]
     fill(cluster, "n1", range(88))
     expired_pages(node, 102, cluster.wall_ms(node) - age_ms)
-    assert evictor.is_due()
+    assert is_due(evictor)
     evictor.step()
     assert evictor.evicted == 0
     assert (node.table.gone == 102) == are_kept
+
+
+def test_only_following_the_memory_ends_a_lack_of_victims():
+    cluster = Cluster(1)
+    (evictor,) = limited(cluster, LIMIT).values()
+    memory_limit = cluster.nodes["n1"].coordinator.context.memory_limit
+    memory_limit.has_victims = False
+    assert not evictor.is_due()
+    assert not memory_limit.has_victims
+    evictor.follow_memory()
+    assert memory_limit.has_victims
 
 
 def test_markers_do_not_make_it_the_turn_of_a_node_that_has_few_values_left():
@@ -313,7 +330,7 @@ def test_markers_do_not_make_it_the_turn_of_a_node_that_has_few_values_left():
     values = own[:5] + [key for key in keys if key not in own][:148]
     table.apply_many(values, [record(1, value=bytes(100))] * len(values))
     table.apply_many(own[5:], [rec.tombstone(stamp(1, 1))] * len(own[5:]))
-    assert evictor.is_due()
+    assert is_due(evictor)
     assert evictor.step() == 0
 
 
@@ -326,7 +343,7 @@ def test_many_small_values_do_not_make_it_the_turn_of_a_node_that_has_no_large_o
     others = [key for key in keys if view.rows[view.partition_of(key)][0] != "n1"][:31]
     table.apply_many(own, [record(1)] * len(own))
     table.apply_many(others, [record(1, value=bytes(1_000))] * len(others))
-    assert evictor.is_due()
+    assert is_due(evictor)
     assert evictor.step() == 0
 
 

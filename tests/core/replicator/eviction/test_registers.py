@@ -17,6 +17,7 @@ from cluster.core.storage.clock import HybridClock, ballot, is_ballot, stamp
 from cluster.core.storage.integers import body_of_integer, integer_of_body
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
 from cluster.core.values import Level
+from tests.core.replicator.eviction.test_evictor import is_due
 from tests.core.replicator.replication.coordination import Cluster, Node
 
 LIMIT = 40_000
@@ -64,7 +65,7 @@ class FullCluster(Cluster):
 
     def step(self):
         for name, evictor in self.evictors.items():
-            if evictor.is_due():
+            if is_due(evictor):
                 evictor.step()
                 self.pump(self.nodes[name])
 
@@ -126,7 +127,7 @@ def test_no_more_end_than_there_is_room_for_what_is_left_of_them(full):
     assert table.held_bytes > LIMIT * 0.88
     assert 0.1 < table.gone_registers * MARKER_BYTES / LIMIT < 0.25
     assert cluster.evicted == table.gone_registers
-    assert not any(each.is_due() for each in cluster.evictors.values())
+    assert not any(is_due(each) for each in cluster.evictors.values())
 
 
 def test_counters_that_are_there_go_on_in_a_node_without_room():
@@ -157,7 +158,7 @@ def test_without_a_majority_only_ordinary_records_end():
         cluster.run(0.01)
     for other in ("n2", "n3"):
         cluster.nodes["n1"].coordinator.peer_down(other)
-    assert cluster.evictors["n1"].is_due()
+    assert is_due(cluster.evictors["n1"])
     before = len(cluster.live())
     del cluster.evictors["n2"], cluster.evictors["n3"]
     cluster.make_room()
