@@ -484,7 +484,10 @@ class RedisActor(Behaviour[ToRedisPort]):
             rest.parsed = Parsed([])
         if rest.unsent or pipeline.has_unsent:
             await connection.writer.send(rest.unsent)
-        if rest.read is not None or connection.ordered.begun is not None:
+        if rest.executed is not None:
+            await connection.answer_executed(rest.parsed.commands, rest.executed)
+            return Parsed([])
+        if rest.read is not None:
             connection.reader.begun, rest.read = rest.read, None
             await connection.answer(rest.parsed.commands)
             return Parsed([])

@@ -99,6 +99,7 @@ class Leftover:
         parsed: commands to execute.
         read: the finished read of their keys, if there was one.
         write: finishes them instead, if they are writes that have failed; returns their answers.
+        executed: their finished call to the leader of an ordered database; they only need answers.
         unsent: answers to send; if empty, the stream may still have to send the rest of some.
         is_end: whether the client has closed the connection, or the port stops.
     """
@@ -106,6 +107,7 @@ class Leftover:
     parsed: Parsed = attrs.field(factory=lambda: Parsed([]))
     read: LocalCall | None = None
     write: Callable[[], Awaitable[list[bytes]]] | None = None
+    executed: OrderedCall | None = None
     unsent: bytes = b""
     is_end: bool = False
 
@@ -392,7 +394,7 @@ class LoneCommands:
         if self._served.get(served.stream) is not served or parsed is None or ordered is None:
             return  # its task was cancelled
         if not (answers := ordered.end_lone(call, is_followed=served.pipeline.has_more())):
-            self._give_back(served, Leftover(parsed))
+            self._give_back(served, Leftover(parsed, executed=call))
             return
         self._activity.commands += len(parsed.commands)
         self._log.add(served.call, parsed.commands)

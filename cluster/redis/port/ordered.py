@@ -4,7 +4,7 @@ They are checked here, and executed by the leader of the database (`redis.core.o
 writes their answers. Messages are published here, after the commit.
 
 Every transaction is an `OrderedCall`. `lone_commands` begins and answers the usual ones. If such a
-call has an unusual outcome, the connection executes its commands with that outcome (`begun`).
+call has an unusual outcome, the task of the connection answers it (`answer_executed`).
 
 An outage leaves the outcome of some writes unknown. An error would either end a worker, or make its
 client repeat the write unseen. So the usual writes of workers wait for their true answer.
@@ -292,7 +292,6 @@ class OrderedCommands:
 
     Attributes:
         waiting: the commands that have arrived together, until `run_waiting`.
-        begun: a finished call of `begin_lone`, which stands for the next transaction.
         watched: the token of each key that it watches.
     """
 
@@ -315,7 +314,6 @@ class OrderedCommands:
         self._repeats: Final = repeats
         self._has_sentinels: Final = has_sentinels
         self.waiting: list[Words] = []
-        self.begun: OrderedCall | None = None
         self._was_allowed = True
         """Whether the client has had the right to its present pop at every roll call."""
         self._takes_tasks = False
@@ -393,21 +391,23 @@ class OrderedCommands:
     async def _run(
         self, make: Callable[..., OrderedCall], *arguments: Any, **more: Any
     ) -> TransactionOutcome:
-        """Make a call, unless it is `begun`, and wait for its outcome.
+        """Make a call, and wait for its outcome; raises as `_outcome_of`."""
+        if self._repeats.is_refused:
+            raise CommandError(AFTER_REFUSAL)
+        try:
+            call = make(*arguments, **more)
+        except ClusterError as error:  # its identity has ended
+            raise CommandError(problem_of(error)) from None
+        await self._access.run(call)
+        return await self._outcome_of(call)
+
+    async def _outcome_of(self, call: OrderedCall) -> TransactionOutcome:
+        """Take note of a finished call, and return its outcome.
 
         Raises:
             CommandError: it has failed.
             trio.ClosedResourceError: the client has left, or should move to another node.
         """
-        access, call, self.begun = self._access, self.begun, None
-        if self._repeats.is_refused:
-            raise CommandError(AFTER_REFUSAL)
-        if call is None:
-            try:
-                call = make(*arguments, **more)
-            except ClusterError as error:  # its identity has ended
-                raise CommandError(problem_of(error)) from None
-            await access.run(call)
         add_steps(*self._note(call))
         outcome, transaction = call.outcome, call.request.transaction
         if isinstance(outcome, TransactionOutcome):
@@ -417,12 +417,12 @@ class OrderedCommands:
         assert outcome is not None, "the call is done"
         self.note_failed_record(recorded_by(transaction))  # it may not have reached the database
         if isinstance(outcome, Draining) and not self._repeats.has_written:
-            await access.port_closed.wait()
+            await self._access.port_closed.wait()
             raise trio.ClosedResourceError from outcome
         raise CommandError(self._failure_of(call.request, outcome))
 
     def _failure_of(self, request: RunTransaction, error: ClusterError) -> Problem:
-        """Return the answer to a transaction that has failed; raises as `_run`."""
+        """Return the answer to a transaction that has failed; raises as `_outcome_of`."""
         problem = problem_of(error)
         if error.effect is Effect.NONE or not request.transaction.may_write:
             is_outage = isinstance(error, Unavailable | Overloaded | Timeout)
@@ -507,17 +507,29 @@ class OrderedCommands:
         return self._access.begin(call, slot)
 
     def end_lone(self, call: OrderedCall, *, is_followed: bool) -> list[bytes]:
-        """The answers to such a call; none if it is left to the connection as `begun`."""
+        """The answers to such a call; none if the task of the connection has to answer it."""
         outcome = call.outcome
         is_done = isinstance(outcome, TransactionOutcome) and outcome.ending in _SUCCEEDED
         answers = [*outcome.answers] if is_done else []  # type: ignore[union-attr]
         if is_followed or not 0 < sum(map(len, answers)) < LARGE_BYTES:
-            self.begun = call
             return []
         self._running.steps += self._note(call)
         if call.request.transaction.kind is not TransactionKind.WHOLE:
             return answers
         return [b"+OK\r\n" + b"+QUEUED\r\n" * len(answers) + b"*%d\r\n" % len(answers), *answers]
+
+    async def answer_to_exec(self, executed: OrderedCall) -> Answer:
+        """The answer to the EXEC of a finished call of `begin_lone`."""
+        try:
+            outcome = await self._outcome_of(executed)
+        except CommandError as error:
+            return error.problem
+        if outcome.ending is not Ending.DONE:
+            return discarded(str(decoded(outcome.answers[0])))
+        answers = Written()
+        for answer in outcome.answers:
+            answers.add_written(answer)
+        return answers
 
     # ------------------------------------------------------------------ pipelines
 
@@ -539,11 +551,18 @@ class OrderedCommands:
         self._repeats.note_write(answers[0])  # no message follows one that has failed
         return answers
 
-    async def run_waiting(self) -> list[bytes]:
-        """Execute the first commands that wait; returns their answers, which may be none yet."""
+    async def run_waiting(self, executed: OrderedCall | None = None) -> list[bytes]:
+        """Execute the first commands that wait; returns their answers, which may be none yet.
+
+        Args:
+            executed: the finished call of `begin_lone` for the one command that waits, if any.
+        """
         commands = self.waiting
         try:
-            outcome = await self._run(self._new_call, commands, TransactionKind.PIPELINE)
+            if executed is None:
+                outcome = await self._run(self._new_call, commands, TransactionKind.PIPELINE)
+            else:
+                outcome = await self._outcome_of(executed)
             answers = await self._answers_of(commands, outcome)
             if outcome.ending is not Ending.DONE:
                 answers *= len(commands)
@@ -570,25 +589,35 @@ class OrderedCommands:
         self._was_allowed = True
         return call
 
-    async def pop(self, command: RedisCommand, words: Words) -> bytes:
+    async def pop(
+        self, command: RedisCommand, words: Words, executed: OrderedCall | None = None
+    ) -> bytes:
         """Execute a blocking command; returns its answer, or nothing if the connection ends.
 
         That of kombu ends if the outcome is unknown: its worker connects again, and a task that
         the pop has taken is put back. After a write, a client gets an error instead, since it would
         repeat that write on its next connection.
+
+        Args:
+            command: the command that `words` call.
+            words: as the client has sent them.
+            executed: the finished call of `begin_lone` for them, if any.
         """
         may_hang_up = not self._repeats.has_written
         before_s = self._running.blocked_s
         try:
-            words = await self._from_last_entries(words) if command.name == "xread" else words
-            while True:
-                waited_s = self._running.blocked_s - before_s
-                outcome = await self._run(self._new_pop, command, words, waited_s)
-                if outcome.ending is not Ending.BLOCKED or self._was_allowed:
-                    break
+            if command.name == "xread":
+                words = await self._from_last_entries(words)
+            if executed is None:
+                outcome = await self._run(self._new_pop, command, words, 0.0)
+            else:
+                outcome = await self._outcome_of(executed)
+            while outcome.ending is Ending.BLOCKED and not self._was_allowed:
                 await self._client.reauthenticate()  # the answer of a verifier may have expired
                 if self._refusal(command, words):
                     break
+                waited_s = self._running.blocked_s - before_s
+                outcome = await self._run(self._new_pop, command, words, waited_s)
         except CommandError as error:
             is_unknown = error.problem.effect is Effect.UNKNOWN
             if is_unknown and may_hang_up and self._is_pop_of_kombu(words):

@@ -19,6 +19,7 @@ from cluster.redis.core.commands.answers import OK, Answer, Problem, bytes_in
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.syntax import help_of
 from cluster.redis.core.commands.table import COMMANDS, SCRIPT, RedisCommand, Trait, kind_of
+from cluster.redis.core.ordered.transactions import TransactionKind
 from cluster.redis.port.batches import (
     BATCH_WEIGHT_MAX,
     LARGE_BYTES,
@@ -36,12 +37,12 @@ from cluster.redis.port.connection.subscriptions import ClientSubscriptions
 from cluster.redis.port.connection.writer import AnswerWriter
 from cluster.redis.port.handlers import HANDLERS, Services
 from cluster.redis.port.keyspace import prefix_of
-from cluster.redis.port.ordered import OrderedCommands
+from cluster.redis.port.ordered import OrderedCall, OrderedCommands
 from cluster.redis.port.parsing import Parsed, RequestParser, TooLarge
 from cluster.redis.port.pipelines import PipelineStream
 from cluster.redis.port.records.repeats import AFTER_REFUSAL, REPEATED_STARTS, RepeatGuard
 from cluster.redis.port.records.store import problem_of
-from cluster.redis.port.transactions.commands import TransactionCommands
+from cluster.redis.port.transactions.commands import HANDLED_AT_ONCE, TransactionCommands
 from cluster.redis.port.transactions.execution import Transactions
 
 _HTTP_WORDS: Final = frozenset(("post", "host:"))
@@ -168,6 +169,15 @@ class RespConnection:
 
     async def take(self, requests: Sequence[Sequence[bytes]]) -> None:
         """Begin commands. The last ones on keys wait for further ones, or for `answer`."""
+        await self._note_arrival(requests)
+        await self._take_each(requests)
+        # Refused commands weigh nothing, so a batch of them never says that it is full.
+        if self._to_publish or len(self._batch) > BATCH_WEIGHT_MAX:
+            await self._execute_waiting()
+        await self.writer.flush_within_pipeline()
+
+    async def _note_arrival(self, requests: Sequence[Sequence[bytes]]) -> None:
+        """Count and log commands, confirm the client's last pop, and renew its identity."""
         reports = self._services.reports
         reports.activity.commands += len(requests)
         reports.log.add(self.call, requests)
@@ -176,11 +186,6 @@ class RespConnection:
         self._services.ordered.send()
         if self._client.has_password:
             await self._client.reauthenticate()
-        await self._take_each(requests)
-        # Refused commands weigh nothing, so a batch of them never says that it is full.
-        if self._to_publish or len(self._batch) > BATCH_WEIGHT_MAX:
-            await self._execute_waiting()
-        await self.writer.flush_within_pipeline()
 
     async def execute_taken(self) -> None:
         """Execute the commands that `take` has left, without waiting for further ones."""
@@ -211,6 +216,41 @@ class RespConnection:
         for each in answers:
             self.writer.add_encoded(each)
         await self.answer()
+
+    async def answer_executed(self, commands: Sequence[Sequence[bytes]], call: OrderedCall) -> None:
+        """Answer the commands that `lone_commands` has checked, and has sent to a leader.
+
+        They are not checked again: a refusal would tell the client that nothing was done.
+
+        Args:
+            commands: one command, or some between MULTI and EXEC.
+            call: their transaction, with its outcome.
+        """
+        await self._note_arrival(commands)
+        match call.request.transaction.kind:
+            case TransactionKind.WHOLE:
+                await self._answer_executed_transaction(call)
+            case TransactionKind.POP:
+                (words,) = commands
+                command = COMMANDS[words[0].lower().decode("latin-1")]
+                await self.writer.write_encoded([await self.ordered.pop(command, words, call)])
+            case _:
+                (words,) = commands
+                self.ordered.add(words)  # it goes on waiting if the leader has left it out
+                await self.writer.write_encoded(await self.ordered.run_waiting(call))
+        await self.answer()
+
+    async def _answer_executed_transaction(self, call: OrderedCall) -> None:
+        """Write the answers to MULTI, to each command of a finished transaction, and to EXEC."""
+        transaction = call.request.transaction
+        self.call.commands = list(transaction.commands[:HANDLED_AT_ONCE])
+        self.writer.add(OK)
+        for _ in transaction.commands:
+            self.writer.add("QUEUED")
+        answer = await self.ordered.answer_to_exec(call)
+        await self.writer.write(answer)
+        if transaction.may_write:
+            self._repeats.note_write(answer)
 
     def close(self) -> None:
         """Free all that is held for a client that has left; cycles keep this object for a while."""
@@ -277,8 +317,6 @@ class RespConnection:
 
     def _refusal(self, command: RedisCommand, words: Sequence[bytes]) -> Problem | None:
         """Return why the client may not execute a command now; None if it may."""
-        if self.ordered.begun is not None:  # `lone_commands` has checked and executed it
-            return None
         return refusal_of(
             command,
             words,

@@ -13,7 +13,9 @@ from cluster.config.redis_ports import PortKind
 from cluster.errors import ConnectionLost, Timeout, Unavailable
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.redis.port import ordered as port
+from cluster.redis.port.batches import LARGE_BYTES
 from cluster.redis.port.connection.executor import RespConnection
+from cluster.redis.port.transactions.commands import TransactionCommands
 from tests.gateway.kit.identities import rules
 from tests.redis.port.ordered.kit import counted, ordered
 from tests.redis.port.ports import ports, say
@@ -75,7 +77,7 @@ async def test_the_commands_of_a_worker_do_not_wake_the_task_of_its_connection()
     async with redis_cluster(1) as cluster:
         client = await talker(cluster)
         await client("SELECT 16")
-        with patch.object(RespConnection, "take", side_effect=AssertionError):
+        with patch.object(RespConnection, "_note_arrival", side_effect=AssertionError):
             assert await client("LPUSH q a") == 1
             assert await client("BRPOP q 1") == [b"q", b"a"]
             answers = await client.many(*words("MULTI; INCR n; GET n; EXEC"))
@@ -84,6 +86,20 @@ async def test_the_commands_of_a_worker_do_not_wake_the_task_of_its_connection()
         await client("WATCH n")
         await client("INCR n")
         assert not (await client.many(*words("MULTI; INCR n; EXEC")))[-1]
+
+
+@virtual()
+async def test_a_transaction_that_was_executed_needs_no_room_to_be_queued(monkeypatch):
+    value = bytes(LARGE_BYTES)  # so the task of the connection has to answer
+    async with redis_cluster(1) as cluster:
+        client = await talker(cluster)
+        await client("SELECT 16")
+        await client("SET k", value)
+        monkeypatch.setattr(TransactionCommands, "_queue", lambda self, *_: self._drop())
+        answers = await client.many(*words("MULTI; INCR n; GET k; EXEC"))
+        assert answers == ["OK", "QUEUED", "QUEUED", [1, value]]
+        assert (await client("GET")).startswith("-ERR wrong number of arguments")
+        assert await client("GET n") == b"1"
 
 
 @pytest.mark.usefixtures("_slow_poller")
