@@ -79,9 +79,12 @@ class Keeper:
         self._node_locks: Final = node_locks
         self._starter: Final = starter
         self._users: Final = [*map(files.open_lock, (directory, directory / files.USERS_LOCK))]
+        self._lock_files: Final = {files.USERS_LOCK: self._users[1], files.NODE_LOCK: node_locks[1]}
+        """The descriptors of the lock files, by name."""
         self._written: Final[dict[str, tuple[str, int]]] = {}
         """The text and the descriptor of each file that `_write` has written."""
-        self._was_damaged = False
+        self._had_missing_files = False
+        """Whether files were missing at the last tick."""
         self._log: Final = (directory / files.LOG).open("a+b", buffering=0)
         self._used_at = self._touch_at = host.now()
         self._is_over = False
@@ -144,7 +147,8 @@ class Keeper:
             while self._is_needed():
                 self._limit_log()
                 with suppress(OSError):  # a full disk must not end the node; the next tick repeats
-                    self._keep_files()
+                    self._restore_files()
+                    self._touch_files()
                 if not select.select([process.stdout], [], [], TICK_S)[0]:
                     continue
                 line = process.stdout.readline().decode(errors="replace")
@@ -178,21 +182,45 @@ class Keeper:
     def _write(self, name: str, text: str) -> None:
         self._written[name] = text, files.write_private(self._directory / name, text)
 
-    def _keep_files(self) -> None:
-        """Make deleted files again, and keep all young."""
-        locks = {files.USERS_LOCK: self._users[1], files.NODE_LOCK: self._node_locks[1]}
-        held = locks | {name: each for name, (_, each) in self._written.items()}
-        gone = [name for name in held if not files.is_at(held[name], self._directory / name)]
-        # Only at the second look: the whole directory may be in the middle of its removal.
-        for name in gone if self._was_damaged else ():
-            if name in locks:
-                with (self._directory / name).open("ab") as file:
-                    if name == files.USERS_LOCK or files.try_lock(fcntl.LOCK_EX, file.fileno()):
-                        os.dup2(file.fileno(), held[name], inheritable=False)
-            else:
-                self._write(name, self._written[name][0])
-                os.close(held[name])
-        self._was_damaged = bool(gone)
+    def _restore_files(self) -> None:
+        """Create the files again that were deleted, as by a cleaner of old files.
+
+        That waits for the second tick at which some are missing: at the first, the whole directory
+        may be in the middle of its removal.
+        """
+        missing = self._missing_files()
+        if self._had_missing_files:
+            for name in missing:
+                if name in self._lock_files:
+                    self._restore_lock_file(name)
+                else:
+                    self._write_again(name)
+        self._had_missing_files = bool(missing)
+
+    def _missing_files(self) -> list[str]:
+        """Return the names of the files that this keeper has open, and that are there no longer."""
+        written = {name: descriptor for name, (_, descriptor) in self._written.items()}
+        return [
+            name
+            for name, descriptor in (self._lock_files | written).items()
+            if not files.is_at(descriptor, self._directory / name)
+        ]
+
+    def _restore_lock_file(self, name: str) -> None:
+        """Create a lock file, and let the descriptor of the deleted one refer to it."""
+        with (self._directory / name).open("ab") as file:
+            if name == files.NODE_LOCK and not files.try_lock(fcntl.LOCK_EX, file.fileno()):
+                return  # another process holds it; the next tick tries again
+            os.dup2(file.fileno(), self._lock_files[name], inheritable=False)
+
+    def _write_again(self, name: str) -> None:
+        """Write a deleted file with its last text, and close the deleted one."""
+        text, deleted = self._written[name]
+        self._write(name, text)
+        os.close(deleted)
+
+    def _touch_files(self) -> None:
+        """Set the times of all files to now, once in `TOUCH_S`."""
         if host.now() >= self._touch_at:
             for path, _ in files.own_files(self._directory):
                 os.utime(path)
