@@ -22,12 +22,14 @@ PAGES_AT_ONCE: Final = 32
 def hasten_sweeps(life: Life, *, ends_waits: bool) -> None:
     """Make the sweeps that a node has planned due at its next message, as if an hour had passed."""
     actor = behaviour_of(life, "ordered", OrderedActor)
-    for sender in actor._core.used.values() if actor and actor._session_id else ():  # noqa: SLF001
+    if actor is None:
+        return
+    for sender in actor._used.values():  # noqa: SLF001
         space = sender.route._space  # noqa: SLF001 - a run is far shorter than the time between two sweeps
         if space is not None and space._sweep_at < inf:  # noqa: SLF001
             space.sweep_soon(0.0)
         if ends_waits:
-            sender._flows.wary_until.clear()  # noqa: SLF001
+            actor._wary_until.clear()  # noqa: SLF001
             for pop in sender.confirmations._delivered.values():  # noqa: SLF001
                 pop.record_until = -inf
         if ends_waits and sender.leader and (term := sender.leader._term):  # noqa: SLF001

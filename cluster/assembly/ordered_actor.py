@@ -14,7 +14,8 @@ from cluster.errors import ClusterError
 from cluster.gateway.own_client import ClientStore, OwnDriver
 from cluster.redis.core.commands.answers import Answer
 from cluster.redis.core.ordered.budget import TRANSACTION_VALUES
-from cluster.redis.core.ordered.flows import OrderedLimits, ScriptCall
+from cluster.redis.core.ordered.runtime.host import ScriptCall
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.redis.port.keyspace import StoredKeys
 from cluster.redis.port.lua.bridge import ScriptLimits

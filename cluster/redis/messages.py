@@ -9,9 +9,9 @@ import attrs
 from actors import Ref, Request
 from cluster.errors import ClusterError
 from cluster.gateway.topics import AnswerTopic
-from cluster.redis.core.ordered.flows import Absentees, RollCall
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues
+from cluster.redis.core.ordered.runtime.flows import Absentees, RollCall
 from cluster.redis.core.ordered.transactions import Transaction, TransactionOutcome
 from cluster.services.inboxes import StoreToOrdered, StoreToRedisPort
 from cluster.services.messages.front_door import CloseSlowClient, Replies

@@ -30,7 +30,7 @@ from cluster.bench.growth.redis_client import connect_redis
 from cluster.bench.nodes.statistics import read_metrics
 from cluster.client import connect
 from cluster.launch import launch_cluster
-from cluster.redis.core.ordered.flows import OrderedLimits
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from tests.redis.differential import real_redis
 
 CONNECTIONS = 50

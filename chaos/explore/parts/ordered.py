@@ -24,14 +24,10 @@ from cluster.core.replicator.replication.context import Effects
 from cluster.core.storage.record import value_of
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases
-from cluster.redis.core.ordered.flows import (
-    Flows,
-    KeysListed,
-    ListKeys,
-    OrderedCounts,
-    OrderedLimits,
-    RollCall,
-)
+from cluster.redis.core.ordered.runtime.counts import OrderedCounts
+from cluster.redis.core.ordered.runtime.flows import KeysListed, ListKeys, RollCall
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.transactions import Ending, Transaction, TransactionOutcome
 
@@ -273,9 +269,18 @@ class _Databases(Extension):
             checkpoint_bytes=_TAIL_BYTES, cache_bytes=4096, hand_over_commits=3,
         )  # fmt: skip
         rng = random.Random(node.boot)  # noqa: S311 - it has to repeat
-        flows = Flows(node.name, limits, rng, lambda *_: None, node.links, counts)
-        flows.owners_of = lambda key: () if node.view.is_changing else node.view.owners_of(key)
-        self.core: Final = OrderedDatabases(flows)
+        host = OrderedHost(
+            node=node.name,
+            limits=limits,
+            counts=counts,
+            rng=rng,
+            clock=lambda: self.core.scheduler.now,
+            reachable=node.links,
+            members=lambda: node.links,
+            owners_of=lambda key: () if node.view.is_changing else node.view.owners_of(key),
+            run_script=lambda *_: None,
+        )
+        self.core: Final[OrderedDatabases] = OrderedDatabases(host)
         self._has_news = False
         self._listing_s = 0.0
         self._lists: Final = deque[tuple[float, KeysListed]]()
@@ -285,8 +290,9 @@ class _Databases(Extension):
 
     def timed(self) -> OrderedDatabases:
         """Return the core with its time set. It runs when the node settles."""
-        flows, context, self._has_news = self.core.flows, self._node.context, True
-        flows.now, flows.wall_ms = context.now, context.wall_ms
+        context = self._node.context
+        self.core.scheduler.set_time(context.now, context.wall_ms)
+        self._has_news = True
         return self.core
 
     def sweep(self, listing_s: float) -> None:
@@ -300,7 +306,7 @@ class _Databases(Extension):
 
     def _on_replies(self, replies: list[Any]) -> None:
         for reply in replies:
-            self.timed().flows.on_reply(reply)
+            self.timed().scheduler.on_reply(reply)
 
     def peer_changed(self, name: str) -> None:
         if name not in self._node.links:
@@ -313,19 +319,22 @@ class _Databases(Extension):
         del effects
         if not self._has_news:
             return False
-        node, flows, self._has_news = self._node, self.core.flows, False
+        self._has_news = False
+        node = self._node
+        scheduler = self.core.scheduler
         for peer, parts in self.core.run().items():
             if peer in node.links:
                 node.send(node.links[peer], parts)
-        requests, flows.requests, self.wake_at = flows.requests, [], flows.wake_at
+        requests = scheduler.take_requests()
+        self.wake_at = scheduler.wake_at
         for request in requests:
             assert not isinstance(request, RollCall), "no transaction here comes from a Redis port"
             if isinstance(request, ListKeys):
                 listed = KeysListed(request.request_id, self._keys(request.prefix))
-                self._lists.append((flows.now + self._listing_s, listed))
+                self._lists.append((scheduler.now + self._listing_s, listed))
             else:
                 node.coordinator.submit(SESSION, [request], is_ordered=True)
-        while self._lists and self._lists[0][0] <= flows.now:
+        while self._lists and self._lists[0][0] <= scheduler.now:
             self._on_replies([self._lists.popleft()[1]])
         if self._lists:
             self.wake_at = min(self.wake_at, self._lists[0][0])

@@ -18,25 +18,25 @@ from cluster.core.messages.operations import FailureCode, Refused, Settled
 from cluster.core.ring.ring import RingView
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
 from cluster.errors import ClusterError, Draining, InvalidValue, Timeout, Unavailable
-from cluster.redis.core.ordered.budget import BudgetAccess, LeaderBudget
+from cluster.redis.core.ordered.budget import BudgetAccess
 from cluster.redis.core.ordered.confirmations import WARY_S, PopConfirmations
 from cluster.redis.core.ordered.databases import OrderedDatabases
-from cluster.redis.core.ordered.flows import (
-    Flow,
-    Flows,
-    KeysListed,
-    ListKeys,
-    OrderedCounts,
-    OrderedLimits,
-    RollCall,
-    ScriptRunner,
-    answer_in,
-)
 from cluster.redis.core.ordered.head import VALUE_BYTES_MIN, head_of
 from cluster.redis.core.ordered.packing import UnpackError
+from cluster.redis.core.ordered.runtime.counts import OrderedCounts
+from cluster.redis.core.ordered.runtime.flows import (
+    Flow,
+    FlowRequest,
+    KeysListed,
+    ListKeys,
+    RollCall,
+)
+from cluster.redis.core.ordered.runtime.host import OrderedHost, ScriptRunner
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
-from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError, used_databases
+from cluster.redis.core.ordered.storing import StoreFailedError, used_databases
 from cluster.redis.core.ordered.transactions import (
     Ending,
     Transaction,
@@ -176,15 +176,28 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if environment.buggify("ordered_small_pages", 1.0):
             limits = attrs.evolve(limits, **BUGGIFIED)
         rng = random.Random(environment.entropy(2 * _ID_BYTES))  # noqa: S311 - for unique names
-        flows = Flows(self._node.node_id, limits, rng, self._run_script, self._links, self._counts)
-        flows.now, flows.wall_ms = environment.now(), environment.wall_ms()
-        flows.clock, flows.owners_of = environment.now, self._owners_of
-        flows.members = self._members
-        flows.budget = LeaderBudget(self._budget)
-        flows.wary_until, flows.has_lua = self._wary_until, self._has_lua
-        flows.record, flows.session = self._record, self._session_id
-        flows.emit_commit, flows.in_turns = self._emit_commit, in_turns
-        return OrderedDatabases(flows)
+        host = OrderedHost(
+            node=self._node.node_id,
+            limits=limits,
+            counts=self._counts,
+            rng=rng,
+            clock=environment.now,
+            reachable=self._links,
+            members=self._members,
+            owners_of=self._owners_of,
+            wary_until=self._wary_until,
+            may_lead=self._may_lead,
+            run_script=self._run_script,
+            has_lua=self._has_lua,
+            in_turns=in_turns,
+            budget=self._budget,
+            session=self._session_id,
+            record=self._record,
+            emit_commit=self._emit_commit,
+        )
+        core = OrderedDatabases(host)
+        core.scheduler.set_time(environment.now(), environment.wall_ms())
+        return core
 
     def _record(self, kind: str, name: str, chain: int, link: int, node: str, took: float) -> None:
         sent, cause = (link, 0) if kind == "attempt" else (0, link)
@@ -203,18 +216,18 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if (spans := self._node.spans) is not None:
             spans.emit(EndedSpan(
                 name="Commit", context=parent[:TRACE_ID_BYTES] + spans.new_id(),
-                parent=parent[TRACE_ID_BYTES:], started=started, ended=self._flows.clock(),
+                parent=parent[TRACE_ID_BYTES:], started=started,
+                ended=self._node.environment.now(),
             ))  # fmt: skip
 
     @property
-    def _flows(self) -> Flows:
-        return self._core.flows
+    def _scheduler(self) -> FlowScheduler:
+        return self._core.scheduler
 
     @property
     def _used(self) -> dict[int, DatabaseSender]:
         return self._core.used if self._session_id else {}
 
-    @property
     def _may_lead(self) -> bool:
         return self._has_port and not self._is_draining and not self._earlier
 
@@ -261,8 +274,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     def receive(self, ctx: _Context, message: OrderedActorMessage) -> None:  # noqa: C901, PLR0912
         """Pass a message to the core; its output leaves in `settled`."""
         if self._session_id:
-            flows = self._flows
-            flows.now, flows.wall_ms = ctx.now(), self._node.environment.wall_ms()
+            self._scheduler.set_time(ctx.now(), self._node.environment.wall_ms())
         match message:
             case FromPort():
                 self._on_port(ctx, message)
@@ -281,7 +293,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             case RecordFailed():
                 self._confirmations(message.database).record_failed(message.tag)
             case KeysListed() | Refused():
-                self._flows.on_reply(message)
+                self._scheduler.on_reply(message)
             case CloseSlowClient():
                 pass  # Replies were dropped, so their requests time out.
             case RunTransaction():
@@ -291,7 +303,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             case ReadPages():
                 self._on_read_pages(ctx, message)
             case ListDatabases():
-                self._read(ctx.take_reply(), used_databases(self._flows))
+                self._read(ctx.take_reply(), used_databases(self._scheduler))
             case GetQueues():
                 self._on_get_queues(ctx, message)
             case PeerUp():
@@ -335,7 +347,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
 
     def _on_clients_left(self, _: _Context, left: ClientsLeft) -> None:
         if left.session_id == self._session_id:  # the ids of requests begin anew at a restart
-            self._flows.on_reply(left.absentees)
+            self._scheduler.on_reply(left.absentees)
 
     def _on_receipt(self, _: _Context, pop: PopReceipt) -> None:
         self._confirmations(pop.database).on_receipt(pop.ticket, is_delivered=pop.is_delivered)
@@ -403,7 +415,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             run.transaction,
             end,
             is_wanted,
-            blocks_until=self._flows.now + run.blocks_s,
+            blocks_until=self._scheduler.now + run.blocks_s,
             chain=run.chain,
             trace=run.trace,
             patience_s=run.patience_s,
@@ -421,7 +433,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             sender.drain()
 
     def _on_read_head(self, ctx: _Context, read: ReadHead) -> None:
-        reply, flow = ctx.take_reply(), DatabaseStore(self._flows, read.database).read_head()
+        reply, flow = ctx.take_reply(), self._core.store(read.database).read_head()
         if not (read.keep_s or read.backup):
             self._read(reply, flow)
             return
@@ -437,7 +449,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._run_for_asker(RunTransaction(read.database, keep), reply, answer)
 
     def _on_read_pages(self, ctx: _Context, read: ReadPages) -> None:
-        self._read(ctx.take_reply(), DatabaseStore(self._flows, read.database).load(read.ids))
+        self._read(ctx.take_reply(), self._core.store(read.database).load(read.ids))
 
     def _on_get_queues(self, ctx: _Context, get: GetQueues) -> None:
         if get.has_records or self._used:
@@ -452,19 +464,14 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             except StoreFailedError as error:
                 reply.fail(Unavailable(f"an ordered database cannot be read: {error}"))
 
-        self._flows.start(answer())
+        self._scheduler.start(answer())
 
     # ------------------------------------------------------------------ other actors and nodes
 
     def _on_replies(self, _: _Context, replies: Replies) -> None:
-        self._flows.disk_s = replies.disk_s
-        for reply in replies.replies:
-            if answer_in(reply) in ("timeout", "unavailable"):
-                self._flows.failed_at = self._flows.now
-            self._flows.on_reply(reply)
+        self._core.on_store_replies(replies.replies, replies.disk_s)
 
     def _on_heard(self, _: _Context, heard: OrderedHeard) -> None:
-        self._flows.may_lead = self._may_lead
         try:
             self._core.on_part(heard.sender, heard.part)
         except UnpackError as error:
@@ -496,14 +503,14 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     def settled(self, ctx: _Context) -> None:
         """Do all that can be done, and send the output."""
         while self._session_id:
-            self._flows.may_lead = self._may_lead
             for node, parts in self._core.run().items():
                 if link := self._links.get(node):
                     link.hand_over(Outgoing(_HEADER, parts, has_parts=len(parts) > 1))
-            if not self._flows.requests:
+            requests = self._scheduler.take_requests()
+            if not requests:
                 self._log_and_arm(ctx)
                 break
-            self._send_requests(ctx)
+            self._send_requests(ctx, requests)
         if self._ended:
             ended = TransactionsEnded([*self._ended])
             self._ended.clear()
@@ -518,9 +525,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if not port.hand_over(message):
             port.tell_control(message)
 
-    def _send_requests(self, ctx: _Context) -> None:
-        flows, requests = self._flows, list[Any]()
-        taken, flows.requests = flows.requests, []
+    def _send_requests(self, ctx: _Context, taken: Sequence[FlowRequest]) -> None:
+        requests = list[Any]()
         for each in taken:
             if isinstance(each, ListKeys):
                 ctx.start_task(partial(self._list, ctx.ref, each), name="sweep")
@@ -531,7 +537,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if not requests:
             return
         self._unsettled += len(requests)
-        settled = [Settled(flows.first_open)] if self._unsettled >= SETTLED_EVERY else []
+        settled = [Settled(self._scheduler.first_open)] if self._unsettled >= SETTLED_EVERY else []
         self._unsettled %= SETTLED_EVERY
         size_bytes = sum([len(body) for each in requests for body in getattr(each, "bodies", ())])
         batch = ClientBatch(
@@ -541,7 +547,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if not self._node.refs.replicator.tell(batch):
             for each in requests:
                 why = f"{self._node.node_id} is overloaded"
-                flows.on_reply(Refused(each.request_id, FailureCode.OVERLOADED, why))
+                self._scheduler.on_reply(Refused(each.request_id, FailureCode.OVERLOADED, why))
 
     async def _list(self, own: Ref[KeysListed | Refused], request: ListKeys) -> None:
         try:
@@ -554,16 +560,15 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         try:
             await trio.sleep_forever()
         finally:
-            self._flows.close()
+            self._scheduler.close()
 
     def _log_and_arm(self, ctx: _Context) -> None:
-        flows = self._flows
-        if flows.counts.slices and not self._has_closer:
+        if self._counts.slices and not self._has_closer:
             self._has_closer = True
             ctx.start_task(self._close_at_end, name="closer")
-        while flows.lines:
-            self._node.log(*flows.lines.pop(0))
-        wake_at = flows.wake_at
+        for level, text in self._core.take_log_lines():
+            self._node.log(level, text)
+        wake_at = self._scheduler.wake_at
         if wake_at < inf:
             self._timer.set_by(ctx, wake_at)
 

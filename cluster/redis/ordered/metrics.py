@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from cluster.core.telemetry.metrics import CounterRow, Registry
-from cluster.redis.core.ordered.flows import OrderedCounts
+from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
 
 _FAILED: Final = "ordered_failures", "Transactions of this node's clients that have failed, by how."

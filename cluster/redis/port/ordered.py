@@ -40,9 +40,9 @@ from cluster.redis.core.commands.table import SCRIPT, RedisCommand, Trait, kind_
 from cluster.redis.core.ordered.commands.blocking import wait_of
 from cluster.redis.core.ordered.commands.database import runs
 from cluster.redis.core.ordered.commands.streams import read_in
-from cluster.redis.core.ordered.flows import Absentees
 from cluster.redis.core.ordered.leading.redelivery import PUSHES
 from cluster.redis.core.ordered.leading.tasks import recorded_by
+from cluster.redis.core.ordered.runtime.flows import Absentees
 from cluster.redis.core.ordered.transactions import (
     TICKETS_OF_A_CONNECTION,
     Ending,

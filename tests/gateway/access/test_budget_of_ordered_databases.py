@@ -12,7 +12,7 @@ from cluster.core.reserved_keys import DATABASES
 from cluster.core.storage.memory.sizing import MIB
 from cluster.core.telemetry.history import total_of
 from cluster.redis.core.ordered import storing
-from cluster.redis.core.ordered.flows import OrderedLimits
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.tree import TreePage
 from tests.redis.port.ordered.kit import ask, counted, ordered
 

@@ -2,6 +2,6 @@
 
 Such a database is a sorted map (`rows`), stored as a copy-on-write B-tree (`tree`). One register
 holds its `head`. The `leader` executes `transactions` and commits them by replacing the head, and
-`sending` brings them to that leader. `commands` has the commands of Redis on rows, and `budget`
-divides the memory. The rules are in docs/protocol/ordered-databases.md.
+`sending` brings them to that leader. Both run on the `runtime`. `commands` has the commands of
+Redis on rows, and `budget` divides the memory. The rules are in docs/protocol/ordered-databases.md.
 """

@@ -94,14 +94,10 @@ class CopyLine:
 
 
 class LeaderBudget:
-    """The cached pages and the large work of all databases at one node.
-
-    Attributes:
-        access: to the node.
-    """
+    """The cached pages and the large work of all databases at one node."""
 
     def __init__(self, access: BudgetAccess) -> None:
-        self.access: Final = access
+        self._access: Final = access
         self._line: Final = CopyLine()
         self._cached: Final[dict[int, int]] = {}
         """The bytes of pages, by database."""
@@ -109,7 +105,7 @@ class LeaderBudget:
 
     def cache_bytes(self, database: int) -> int:
         """The bytes that a database may cache: an equal part, or all that the others leave."""
-        share = self.access.size_bytes() // CACHE_SHARE
+        share = self._access.size_bytes() // CACHE_SHARE
         others_bytes = self._cached_bytes - self._cached.get(database, 0)
         caches = len(self._cached) + (database not in self._cached)
         return max(share - others_bytes, share // caches, CACHE_BYTES_MIN)
@@ -123,7 +119,7 @@ class LeaderBudget:
 
     def begin_large(self, database: int, size_bytes: int) -> bool:
         """Whether a database may work on so many bytes now. If not, it keeps its place."""
-        may_begin = self._line.begin(database, size_bytes, self.access.size_bytes())
+        may_begin = self._line.begin(database, size_bytes, self._access.size_bytes())
         self._publish()
         return may_begin
 
@@ -135,4 +131,4 @@ class LeaderBudget:
         return was_in_line
 
     def _publish(self) -> None:
-        self.access.note_use(self._cached_bytes + self._line.taken_bytes)
+        self._access.note_use(self._cached_bytes + self._line.taken_bytes)

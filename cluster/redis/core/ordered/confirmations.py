@@ -13,7 +13,8 @@ from typing import Final
 import attrs
 
 from cluster.core.values import NodeId
-from cluster.redis.core.ordered.flows import Flows
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.transactions import (
     CheckRecords,
     RecordsChecked,
@@ -56,8 +57,9 @@ class _DeliveredPop:
 class PopConfirmations:
     """The tickets of pops that the leader undoes, unless a batch confirms them."""
 
-    def __init__(self, flows: Flows, database: int) -> None:
-        self._flows: Final = flows
+    def __init__(self, scheduler: FlowScheduler, host: OrderedHost, database: int) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
         self._database: Final = database
         self._delivered: Final[dict[int, _DeliveredPop]] = {}
         self._open: Final[dict[int, _DeliveredPop]] = {}
@@ -67,7 +69,7 @@ class PopConfirmations:
         """Pops whose commit has used up much of their time. They are renewed at once."""
         self._due_at = self._check_at = inf
         self._is_draining = False
-        self._failed_at, self._check = -inf, flows.wall_ms
+        self._failed_at, self._check = -inf, scheduler.wall_ms
         self._checked: Final[dict[NodeId, int]] = {}
         """The last check that each node has answered."""
 
@@ -78,7 +80,7 @@ class PopConfirmations:
 
     def delivered(self, ticket: int, tag: int, asked_at: float, expected: TaskRecords) -> None:
         """Note that the element of a pop is sent to its client."""
-        now = self._flows.now
+        now = self._scheduler.now
         record_s = REQUIRED_RECORD_S if expected is TaskRecords.REQUIRED else RECORD_S
         record_until = now + record_s if tag else now
         pop = _DeliveredPop(tag, now, now + CONFIRM_S, record_until, expected)
@@ -126,8 +128,8 @@ class PopConfirmations:
         """Note that the client of a pop has its element; the next batch tells the leader."""
         self._delivered.pop(ticket, None)
         self._confirmed.append(ticket)
-        self._due_at = min(self._due_at, self._flows.now + CONFIRM_S)
-        self._flows.nudge()
+        self._due_at = min(self._due_at, self._scheduler.now + CONFIRM_S)
+        self._scheduler.nudge()
 
     def abandon(self, ticket: int) -> None:
         """Note that the client of a pop has closed its connection without another command."""
@@ -138,11 +140,11 @@ class PopConfirmations:
             self._end(pop)
 
     def _end(self, pop: _DeliveredPop) -> None:
-        pop.ended_at = self._flows.now
+        pop.ended_at = self._scheduler.now
         if pop.expected >= TaskRecords.LIKELY:
             pop.check = self._check + 1
-            self._check_at = min(self._check_at, self._flows.now + CHECK_EVERY_S)
-            self._flows.nudge()
+            self._check_at = min(self._check_at, self._scheduler.now + CHECK_EVERY_S)
+            self._scheduler.nudge()
 
     def doubt_all(self) -> None:
         """Note that clients may be unable to record what they have popped."""
@@ -152,7 +154,7 @@ class PopConfirmations:
 
     def drain(self) -> None:
         """Note that this node stops."""
-        self._is_draining, self._check_at = True, self._flows.now
+        self._is_draining, self._check_at = True, self._scheduler.now
         self._confirm_ended()
         self.doubt_all()
 
@@ -160,11 +162,11 @@ class PopConfirmations:
         for ticket, pop in [*self._delivered.items()]:
             if pop.has_receipt and pop.ended_at < inf and self._is_safe(pop):
                 self.confirm(ticket)
-        self._due_at = self._flows.now
+        self._due_at = self._scheduler.now
 
     def take(self) -> tuple[list[int], list[int], list[int]]:
         """Return tickets for a batch: confirmed by clients, by time, and those that need more."""
-        now, delivered = self._flows.now, self._delivered
+        now, delivered = self._scheduler.now, self._delivered
         aged, renewed = list[int](), [each for each in self._late if each in delivered]
         for ticket in [*takewhile(lambda each: delivered[each].due_at <= now, delivered)]:
             pop = delivered.pop(ticket)
@@ -188,7 +190,7 @@ class PopConfirmations:
         self._confirmed += confirmed
 
     def _is_wary(self, pop: _DeliveredPop) -> bool:
-        until = max(self._flows.wary_until.values(), default=-inf)
+        until = max(self._host.wary_until.values(), default=-inf)
         since = pop.delivered_at if pop.check else pop.due_at - CONFIRM_S
         return since < until
 
@@ -199,26 +201,26 @@ class PopConfirmations:
 
     def record_failed(self, tag: int) -> None:
         """Note that a client could not record a task, which it may have popped at any node."""
-        self._failed_at = self._flows.now
+        self._failed_at = self._scheduler.now
         self.doubt([tag])
-        for node in self._flows.reachable:
-            self._flows.send(node, self._database, RecordsFailed([tag]))
+        for node in self._host.reachable:
+            self._host.outbox.send(node, self._database, RecordsFailed([tag]))
 
     def check(self) -> float:
         """Ask the nodes whose answers pops wait for, if that is due. Returns when it is next."""
-        if self._check_at <= self._flows.now:
+        if self._check_at <= self._scheduler.now:
             nodes = self._unheard(max((x.check for x in self._delivered.values()), default=0))
             self._check += 1
-            self._flows.counts.record_checks += len(nodes)
-            self._check_at = self._flows.now + CHECK_EVERY_S if nodes else inf
+            self._host.counts.record_checks += len(nodes)
+            self._check_at = self._scheduler.now + CHECK_EVERY_S if nodes else inf
             for node in nodes:
-                self._flows.send(node, self._database, CheckRecords(self._check))
+                self._host.outbox.send(node, self._database, CheckRecords(self._check))
         return self._check_at
 
     def answer_check(self, node: NodeId, number: int, tags: list[int]) -> None:
         """Take a check, given the tags of the records that are under way here."""
-        if self._failed_at + RECORD_S <= self._flows.now:
-            self._flows.send(node, self._database, RecordsChecked([number, *tags]))
+        if self._failed_at + RECORD_S <= self._scheduler.now:
+            self._host.outbox.send(node, self._database, RecordsChecked([number, *tags]))
 
     def on_checked(self, node: NodeId, number: int = 0, *tags: int) -> None:
         """Take an answer. The pops of these tasks are left to their records."""
@@ -229,4 +231,4 @@ class PopConfirmations:
                 self._confirm_ended()
 
     def _unheard(self, check: int) -> list[NodeId]:
-        return [node for node in self._flows.members() if self._checked.get(node, 0) < check]
+        return [node for node in self._host.members() if self._checked.get(node, 0) < check]

@@ -1,15 +1,20 @@
 """All ordered databases at one node. One that no client of the node has used costs nothing."""
 
-from typing import Final
+from collections.abc import Sequence
+from typing import Any, Final
 
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.values import NodeId
-from cluster.redis.core.ordered.flows import Flow, Flows
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.checkpoints import LoadedTree
 from cluster.redis.core.ordered.leading.queues import SEARCH_S, DatabaseQueues, QueueWatch
+from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.names import register_key
 from cluster.redis.core.ordered.parts import PartJoiner, parts_of
+from cluster.redis.core.ordered.runtime.flows import Flow, answer_in
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.runtime.tracing import CommitTracer
 from cluster.redis.core.ordered.sending.checks import CHECK_S
 from cluster.redis.core.ordered.sending.relays import DIRECT
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
@@ -35,12 +40,15 @@ class OrderedDatabases:
     """Passes messages to the databases, and collects theirs.
 
     Attributes:
-        flows: see there for the clocks, the requests to the store and the lines for the log.
+        scheduler: takes the time and the replies of the store, and has the requests to it.
         used: the databases that clients of this node have used, or that it may have to lead.
     """
 
-    def __init__(self, flows: Flows) -> None:
-        self.flows: Final = flows
+    def __init__(self, host: OrderedHost) -> None:
+        tracer = CommitTracer(host)
+        self._host: Final = host
+        self.scheduler: Final = FlowScheduler(host.clock, host.limits.timeout_s, tracer)
+        self._shared: Final = SharedLeaderState(self.scheduler, host, tracer)
         self.used: Final[dict[int, DatabaseSender]] = {}
         self._joiner: Final = PartJoiner()
         self._search: Flow[None] | None = None
@@ -50,24 +58,29 @@ class OrderedDatabases:
     def sender(self, database: int) -> DatabaseSender:
         """The part of this node in a database."""
         if database not in self.used:
-            self.used[database] = DatabaseSender(self.flows, database)
+            self.used[database] = DatabaseSender(self.scheduler, self._host, self._shared, database)
         return self.used[database]
+
+    def store(self, database: int) -> DatabaseStore:
+        """The flows that read and write the register and the pages of a database."""
+        return DatabaseStore(self.scheduler, self._host, database)
 
     def queues(self) -> Flow[list[DatabaseQueues]]:
         """The queues of the databases that this node reports; raises `StoreFailedError`."""
-        flows, found = self.flows, list[DatabaseQueues]()
-        until = flows.now + SEARCH_S
-        for database, head in (yield from recent_heads(flows)).items():
+        found = list[DatabaseQueues]()
+        until = self.scheduler.now + SEARCH_S
+        for database, head in (yield from recent_heads(self.scheduler, self._host)).items():
             known = self._leaderless.pop(database, None)
-            nodes = head.leader, *flows.owners_of(register_key(database)), flows.node
-            if next(x for x in nodes if x == flows.node or x in flows.reachable) != flows.node:
+            if self._reporter_of(database, head) != self._host.node:
                 continue
             leader = self.used[database].leader if database in self.used else None
-            look = leader.queues(until) if leader and head.leader == flows.node else None
+            look = leader.queues(until) if leader and head.leader == self._host.node else None
             if look is None:
                 if known is None or known[0] != head:
-                    tree = LoadedTree(flows, DatabaseStore(flows, database), head)
-                    known = head, QueueWatch(flows, database, tree)
+                    tree = LoadedTree(
+                        self.scheduler, self._host, self._shared, self.store(database), head
+                    )
+                    known = head, QueueWatch(self.scheduler, database, tree)
                 self._leaderless[database] = known
                 found.append((yield from known[1].look(None, until)))
                 known[1].close()  # it remembers the queues, so it needs no page again
@@ -75,23 +88,37 @@ class OrderedDatabases:
                 found.append((yield from look))
         return found
 
+    def _reporter_of(self, database: int, head: Head) -> NodeId:
+        """The node that reports the queues: the leader, or else an owner, or else this one."""
+        host = self._host
+        nodes = head.leader, *host.owners_of(register_key(database)), host.node
+        return next(each for each in nodes if each == host.node or each in host.reachable)
+
     def check_leaders(self) -> None:
         """See to it that databases have leaders: only these remove expired keys, and undo pops."""
         if self._search is not None:
-            self.flows.cancel(self._search)
-        self._search = self.flows.start(self._check_leaders())
+            self.scheduler.cancel(self._search)
+        self._search = self.scheduler.start(self._check_leaders())
 
     def _check_leaders(self) -> Flow[None]:
-        flows, found = self.flows, None
+        found = None
         while found is None:
             try:
-                found = yield from used_databases(flows)
+                found = yield from used_databases(self.scheduler)
             except StoreFailedError:  # none can lead until a majority is back
-                yield from flows.sleep(CHECK_S[1])
+                yield from self.scheduler.sleep(CHECK_S[1])
         for database in found:
-            owners = flows.owners_of(register_key(database))
-            if database in self.used or flows.node in owners or not owners:
+            owners = self._host.owners_of(register_key(database))
+            if database in self.used or self._host.node in owners or not owners:
                 self.sender(database).checks.schedule()
+
+    def on_store_replies(self, replies: Sequence[Any], disk_s: float) -> None:
+        """Take replies of the store, which have waited for this node's disk alone for `disk_s`."""
+        self._shared.disk_s = disk_s
+        for reply in replies:
+            if answer_in(reply) in ("timeout", "unavailable"):
+                self._shared.failed_at = self.scheduler.now
+            self.scheduler.on_reply(reply)
 
     def on_part(self, node: NodeId, part: OrderedPart) -> None:
         """Take a message of another node; raises `UnpackError` if it is none."""
@@ -101,36 +128,35 @@ class OrderedDatabases:
             sender.heard(node, is_long=True)
 
     def _route(self, node: NodeId, database: int, message: OrderedMessage) -> None:
-        flows = self.flows
         if not isinstance(message, Relayed):
             self._take(node, database, message, DIRECT)
-        elif message.target == flows.node:
+        elif message.target == self._host.node:
             relay = DIRECT if node == message.origin else node
             self._take(message.origin, database, message.message, relay)
-        elif message.target in flows.reachable:
-            flows.counts.relayed += 1
-            flows.send(message.target, database, message)
+        elif message.target in self._host.reachable:
+            self._host.counts.relayed += 1
+            self._host.outbox.send(message.target, database, message)
         elif isinstance(message.message, LeaderProbe):
             answer = LeaderProbed(is_reached=False)
-            flows.send(node, database, Relayed(message.target, node, answer))
+            self._host.outbox.send(node, database, Relayed(message.target, node, answer))
 
     def _take(self, node: NodeId, database: int, message: OrderedMessage, relay: NodeId) -> None:
-        flows, sender = self.flows, self.used.get(database)
+        sender = self.used.get(database)
         leader = sender.leader if sender and sender.leader and not sender.leader.has_ended else None
         if isinstance(message, TransactionBatch):
             self.sender(database).relays.use(node, relay)
             if leader:
                 leader.take(node, message)
             else:
-                flows.send(node, database, NotLeading())
+                self._host.outbox.send(node, database, NotLeading())
         elif isinstance(message, LeaderProbe):
             answer = LeaderProbed(is_reached=True)
-            flows.send(relay or node, database, Relayed(flows.node, node, answer))
+            self._host.outbox.send(relay or node, database, Relayed(self._host.node, node, answer))
             if leader:
                 leader.renew(node, message.tickets)
         elif isinstance(message, LeadInstead):
-            has_room = flows.limits.value_max >= message.value_max
-            if flows.may_lead and has_room and flows.has_lua >= message.has_lua:
+            has_room = self._host.limits.value_max >= message.value_max
+            if self._host.may_lead() and has_room and self._host.has_lua >= message.has_lua:
                 self.sender(database).route.lead_instead(node)
         elif sender or isinstance(message, CheckRecords):
             self.sender(database).on_message(node, message, relay)
@@ -143,19 +169,22 @@ class OrderedDatabases:
 
     def run(self) -> dict[NodeId, list[OrderedPart]]:
         """Do all that can be done now; returns the messages for other nodes."""
-        flows, parts = self.flows, dict[NodeId, list[OrderedPart]]()
-        flows.run()
-        while flows.messages:
-            messages, flows.messages = flows.messages, []
+        parts = dict[NodeId, list[OrderedPart]]()
+        self.scheduler.run()
+        while messages := self._host.outbox.take_messages():
             for node, database, message in messages:
-                if node == flows.node:
+                if node == self._host.node:
                     self._route(node, database, message)
                 elif relay := self._relay_for(node, database, message):
-                    flows.send(relay, database, Relayed(flows.node, node, message))
+                    self._host.outbox.send(relay, database, Relayed(self._host.node, node, message))
                 else:
                     parts.setdefault(node, []).extend(parts_of(database, message))
-            flows.run()
+            self.scheduler.run()
         return parts
+
+    def take_log_lines(self) -> list[tuple[str, str]]:
+        """Remove and return the lines for the log, each after its level."""
+        return self._host.outbox.take_lines()
 
     def _relay_for(self, node: NodeId, database: int, message: OrderedMessage) -> NodeId:
         """Return the relay for a message to a node, or `DIRECT`. No message is relayed twice."""

@@ -16,10 +16,12 @@ from cluster.core.storage import record as rec
 from cluster.core.values import CoreError, Level, Stamp
 from cluster.redis.core.commands.answers import Problem, decoded
 from cluster.redis.core.commands.calls import body_of_calls
-from cluster.redis.core.ordered.flows import Flow, Flows, ListKeys
 from cluster.redis.core.ordered.head import Head, head_of, leader_field
 from cluster.redis.core.ordered.names import page_prefix, register_key
 from cluster.redis.core.ordered.packing import UnpackError
+from cluster.redis.core.ordered.runtime.flows import Flow, ListKeys
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.tree import PageId
 
 PART_BYTES_MAX: Final = 1 << 20
@@ -58,9 +60,9 @@ class LostPageError(StoreFailedError):
 class PageNames:
     """Names the pages of one leader, counting up from a random number."""
 
-    def __init__(self, flows: Flows) -> None:
-        self._part_bytes: Final = _part_bytes(flows)
-        self._first = self._last = flows.rng.getrandbits(8 * NAME_BYTES - 1)
+    def __init__(self, host: OrderedHost) -> None:
+        self._part_bytes: Final = _part_bytes(host)
+        self._first = self._last = host.rng.getrandbits(8 * NAME_BYTES - 1)
 
     def new_id(self, size_bytes: int) -> PageId:
         """The id of a new page."""
@@ -77,12 +79,13 @@ class PageNames:
 class DatabaseStore:
     """Flows that read and write one database. All raise `StoreFailedError`."""
 
-    def __init__(self, flows: Flows, database: int) -> None:
-        self._flows: Final = flows
+    def __init__(self, scheduler: FlowScheduler, host: OrderedHost, database: int) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
         self.database: Final = database
         self._register: Final = register_key(database)
         self._prefix: Final = page_prefix(database)
-        self._value_max: Final = flows.limits.value_max
+        self._value_max: Final = host.limits.value_max
 
     # ------------------------------------------------------------------ the register
 
@@ -91,7 +94,7 @@ class DatabaseStore:
         return self.head_in((yield from self._read()).records[0])
 
     def _read(self) -> Flow[Any]:
-        request_id, deadline = self._flows.new_request()
+        request_id, deadline = self._scheduler.new_request()
         return _checked((yield Read(request_id, Level.LINEARIZABLE, deadline, [self._register])))
 
     def head_in(self, record: bytes | None) -> Head:
@@ -103,7 +106,7 @@ class DatabaseStore:
 
         That it needs no condition lets it succeed beside a leader that commits all the time.
         """
-        calls = [[b"setrange", b"0", leader_field(self._flows.node)], [b"get"]]
+        calls = [[b"setrange", b"0", leader_field(self._host.node)], [b"get"]]
         reply = yield from self._change(AtomicKind.COMMAND, body_of_calls(calls, self._value_max))
         answers: Any = decoded(rec.value_of(reply.records[0]))
         if problems := [each for each in answers if isinstance(each, Problem)]:
@@ -128,17 +131,17 @@ class DatabaseStore:
             raise StoreFailedError(_REPLACED)
 
     def _again(self, ask: Callable[[], Flow[Any]]) -> Flow[Any]:
-        until = self._flows.now + REPEAT_S
+        until = self._scheduler.now + REPEAT_S
         while True:
             try:
                 return (yield from ask())
             except StoreFailedError as error:
-                if error.code not in _NOT_NOW or self._flows.now >= until:
+                if error.code not in _NOT_NOW or self._scheduler.now >= until:
                     raise
-            yield from self._flows.sleep(REPEAT_PAUSE_S)
+            yield from self._scheduler.sleep(REPEAT_PAUSE_S)
 
     def _change(self, kind: AtomicKind, body: bytes, condition: bytes = b"") -> Flow[Any]:
-        request_id, deadline = self._flows.new_request()
+        request_id, deadline = self._scheduler.new_request()
         level, keys = Level.LINEARIZABLE, [self._register]
         return _checked(
             (yield Atomic(request_id, level, deadline, keys, kind, [body], [condition]))
@@ -153,7 +156,7 @@ class DatabaseStore:
 
     def least_bytes(self, page_id: PageId) -> int:
         """The size of a page without its last part, as far as its id tells."""
-        return (int.from_bytes(page_id[-_NUMBER_BYTES:]) - 1) * _part_bytes(self._flows)
+        return (int.from_bytes(page_id[-_NUMBER_BYTES:]) - 1) * _part_bytes(self._host)
 
     def page_of(self, key: bytes) -> PageId:
         """The page that a key is a part of."""
@@ -164,7 +167,7 @@ class DatabaseStore:
         left, values = [key for each in ids for key in self.keys_of(each)], dict[bytes, bytes]()
         while left and (bytes_max > 0 or self.page_of(left[0]) == ids[0]):
             keys, left = left[:READ_KEYS_MAX], left[READ_KEYS_MAX:]
-            request_id, deadline = self._flows.new_request()
+            request_id, deadline = self._scheduler.new_request()
             reply = yield Read(request_id, Level.QUORUM, deadline, keys)
             if isinstance(reply, Refused) or not _are_left_out(reply.failures):
                 _checked(reply)
@@ -174,29 +177,29 @@ class DatabaseStore:
                     values[key] = value
                     bytes_max -= len(value)
         whole = [each for each in ids if all(key in values for key in self.keys_of(each))]
-        self._flows.counts.pages_loaded += len(whole)
+        self._host.counts.pages_loaded += len(whole)
         return {each: b"".join(map(values.__getitem__, self.keys_of(each))) for each in whole}
 
     def save(self, pages: Mapping[PageId, bytes]) -> Flow[None]:
         """Write new pages."""
-        size = _part_bytes(self._flows)
+        size = _part_bytes(self._host)
         values = {
             key: memoryview(data)[part * size : (part + 1) * size]
             for page_id, data in pages.items()
             for part, key in enumerate(self.keys_of(page_id))
         }
         yield from self._write(values, 0)
-        self._flows.counts.pages_written += len(pages)
+        self._host.counts.pages_written += len(pages)
 
     def remove(self, keys: Sequence[bytes]) -> Flow[None]:
         """Remove the keys of pages that nothing refers to."""
         yield from self._write(dict.fromkeys(keys, b""), _AT_ONCE_MS)
-        self._flows.counts.pages_removed += len(keys)
+        self._host.counts.pages_removed += len(keys)
 
     def listed(self) -> Flow[Sequence[bytes]]:
         """The keys of all pages."""
-        request_id, _ = self._flows.new_request()
-        reply = yield ListKeys(request_id, self._flows.now + LISTING_S, self._prefix)
+        request_id, _ = self._scheduler.new_request()
+        reply = yield ListKeys(request_id, self._scheduler.now + LISTING_S, self._prefix)
         if isinstance(reply, Refused):
             _checked(reply)
         keys: Sequence[bytes] = reply.keys
@@ -207,7 +210,7 @@ class DatabaseStore:
 
         Pages themselves are always taken, since the tree needs new ones before it frees any.
         """
-        key = ROOM_PREFIX + self._flows.rng.randbytes(NAME_BYTES)
+        key = ROOM_PREFIX + self._host.rng.randbytes(NAME_BYTES)
         try:
             yield from self._write({key: b""}, _AT_ONCE_MS)
         except StoreFailedError as error:
@@ -219,36 +222,36 @@ class DatabaseStore:
     def _write(self, values: Mapping[bytes, bytes | memoryview], ttl_ms: int) -> Flow[None]:
         bytes_max = min(max(self._value_max, REQUEST_BYTES_MIN), REQUEST_BYTES_MAX)
         for keys in _in_requests(values, bytes_max):
-            request_id, deadline = self._flows.new_request()
+            request_id, deadline = self._scheduler.new_request()
             bodies = [_BYTES + values[key] for key in keys]
             _checked((yield Write(request_id, Level.QUORUM, deadline, keys, bodies, ttl_ms)))
 
     def _value_in(self, record: bytes | None) -> bytes | None:
-        is_there = record is not None and rec.is_visible(record, self._flows.wall_ms)
+        is_there = record is not None and rec.is_visible(record, self._scheduler.wall_ms)
         return rec.value_of(record) if record is not None and is_there else None
 
 
-def _part_bytes(flows: Flows) -> int:
-    return min(flows.limits.value_max, PART_BYTES_MAX)
+def _part_bytes(host: OrderedHost) -> int:
+    return min(host.limits.value_max, PART_BYTES_MAX)
 
 
-def used_databases(flows: Flows) -> Flow[list[int]]:
+def used_databases(scheduler: FlowScheduler) -> Flow[list[int]]:
     """The databases that have a register; raises `StoreFailedError`."""
-    return [*(yield from _registers(flows))]
+    return [*(yield from _registers(scheduler))]
 
 
-def recent_heads(flows: Flows) -> Flow[dict[int, Head]]:
+def recent_heads(scheduler: FlowScheduler, host: OrderedHost) -> Flow[dict[int, Head]]:
     """The same with a recent head of each, as a rule by one read that disturbs no leader."""
     heads = dict[int, Head]()
-    for database, record in (yield from _registers(flows)).items():
-        store = DatabaseStore(flows, database)
+    for database, record in (yield from _registers(scheduler)).items():
+        store = DatabaseStore(scheduler, host, database)
         heads[database] = store.head_in(record) if record else (yield from store.read_head())
     return heads
 
 
-def _registers(flows: Flows) -> Flow[dict[int, bytes | None]]:
+def _registers(scheduler: FlowScheduler) -> Flow[dict[int, bytes | None]]:
     """The record of each register; None if the reply had no room for it."""
-    request_id, deadline = flows.new_request()
+    request_id, deadline = scheduler.new_request()
     reply = yield Read(request_id, Level.QUORUM, deadline, [*map(register_key, DATABASES)])
     if isinstance(reply, Refused) or not _are_left_out(reply.failures):
         _checked(reply)

@@ -17,16 +17,13 @@ from cluster.core.storage import record as rec
 from cluster.core.values import VALUE_BYTES_MAX
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases
-from cluster.redis.core.ordered.flows import (
-    Flows,
-    KeysListed,
-    ListKeys,
-    OrderedCounts,
-    OrderedLimits,
-)
 from cluster.redis.core.ordered.head import head_of
 from cluster.redis.core.ordered.leading import leader, space
 from cluster.redis.core.ordered.names import page_prefix, register_key
+from cluster.redis.core.ordered.runtime.counts import OrderedCounts
+from cluster.redis.core.ordered.runtime.flows import KeysListed, ListKeys
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.storing import DatabaseStore
 from cluster.redis.core.ordered.transactions import Ending, Transaction
@@ -48,16 +45,29 @@ class World:
         self.records, self.stamps, self.events, self.order = {}, count(1), [], count()
         self.counts, self.nodes, self.still_until = OrderedCounts(), {}, dict.fromkeys(NODES, 0.0)
         self.history = []
+        self.knows_owners = True
         for name in NODES:
             self.restart(name)
 
     def restart(self, name):
         if name in self.nodes:
-            self.nodes[name].flows.close()
-        rng = random.Random(self.rng.random())
-        self.nodes[name] = OrderedDatabases(Flows(name, LIMITS, rng, None, NODES, self.counts))
-        self.nodes[name].flows.owners_of = lambda _: self.rng.sample(NODES, 2)
-        self.nodes[name].flows.in_turns = in_turns
+            self.nodes[name].scheduler.close()
+        host = OrderedHost(
+            node=name,
+            limits=LIMITS,
+            counts=self.counts,
+            rng=random.Random(self.rng.random()),
+            clock=lambda: self.now,
+            reachable=NODES,
+            members=lambda: NODES,
+            owners_of=self.owners_of,
+            run_script=None,
+            in_turns=in_turns,
+        )
+        self.nodes[name] = OrderedDatabases(host)
+
+    def owners_of(self, _):
+        return self.rng.sample(NODES, 2) if self.knows_owners else ()
 
     def later(self, function, *arguments):
         is_late = self.is_hostile and self.rng.random() < 0.02
@@ -69,7 +79,7 @@ class World:
 
     def at(self, node, function=lambda: None):
         """Let a node do something, unless it has restarted or stands still."""
-        name, flows = node.flows.node, node.flows
+        name = node._host.node
         if self.nodes[name] is not node:
             return
         if self.still_until[name] > self.now:
@@ -77,13 +87,12 @@ class World:
                 (self.still_until[name], next(self.order), self.at, (node, function))
             )
             return
-        flows.now, flows.wall_ms = self.now, WALL_MS + int(1000 * self.now)
+        node.scheduler.set_time(self.now, WALL_MS + int(1000 * self.now))
         function()
         for receiver, parts in node.run().items():
             for part in parts * self.copies():
                 self.later(self.deliver, name, receiver, part)
-        while flows.requests:
-            request = flows.requests.pop()
+        for request in reversed(node.scheduler.take_requests()):
             for _ in range(self.copies() if isinstance(request, op.Write) else 1):
                 self.later(self.serve, node, request)
 
@@ -113,7 +122,7 @@ class World:
         if self.is_hostile and isinstance(request, op.Atomic) and self.rng.random() < 0.03:
             reply = op.Refused(number, op.FailureCode.UNAVAILABLE, "safety rests on no refusal")
         if self.copies():
-            self.later(self.at, node, lambda: node.flows.on_reply(reply))
+            self.later(self.at, node, lambda: node.scheduler.on_reply(reply))
 
     def keys(self, prefix):
         rows = self.records.items()
@@ -123,7 +132,7 @@ class World:
         until = self.now + seconds
         while True:
             wakes = [
-                (max(node.flows.wake_at, self.still_until[name]), -1, self.at, (node,))
+                (max(node.scheduler.wake_at, self.still_until[name]), -1, self.at, (node,))
                 for name, node in self.nodes.items()
             ]
             event = min(self.events + wakes, key=lambda each: each[:2])
@@ -198,7 +207,7 @@ def check(world, log):
 
 
 def unused_pages(world):
-    store, cache = DatabaseStore(world.nodes["n1"].flows, 16), PageCache()
+    store, cache = world.nodes["n1"].store(16), PageCache()
     pages = {*map(store.page_of, world.keys(page_prefix(16)))}
     root = head_of(rec.value_of(world.records[register_key(16)])).root
     while True:

@@ -3,10 +3,11 @@
 import attrs
 import pytest
 
-from cluster.redis.core.ordered import flows, transactions
+from cluster.redis.core.ordered import transactions
 from cluster.redis.core.ordered.leading.checkpoints import CACHES_MAX
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
 from cluster.redis.core.ordered.parts import parts_of
+from cluster.redis.core.ordered.runtime import scheduler
 from cluster.redis.core.ordered.sending import route
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.transactions import (
@@ -25,8 +26,8 @@ def calm():
     """A world in which n1 leads, and nothing fails by itself."""
     world = hostile.World(0)
     world.is_hostile = False
-    for name, node in world.nodes.items():
-        node.flows.owners_of = lambda _: ()
+    world.knows_owners = False
+    for name in world.nodes:
         answers_to(world, name, GET)
     return world
 
@@ -154,7 +155,7 @@ def test_a_batch_is_repeated_with_a_write_that_the_last_leader_did_not_know(monk
 
 def test_a_pop_is_not_undone_because_its_commit_was_long(monkeypatch):
     monkeypatch.setattr(hostile, "LIMITS", attrs.evolve(hostile.LIMITS, slice_steps=20))
-    monkeypatch.setattr(flows, "PAUSE_S", 1.0)
+    monkeypatch.setattr(scheduler, "PAUSE_S", 1.0)
     world, ended = calm(), []
     answers_to(world, "n2", [b"rpush", b"q", b"task"])
     pop = Transaction(

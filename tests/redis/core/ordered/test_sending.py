@@ -3,9 +3,15 @@
 import random
 from math import inf
 
+import attrs
 import pytest
 
-from cluster.redis.core.ordered.flows import Flows, OrderedCounts, OrderedLimits
+from cluster.redis.core.ordered.leading.shared import SharedLeaderState
+from cluster.redis.core.ordered.runtime.counts import OrderedCounts
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.runtime.tracing import CommitTracer
 from cluster.redis.core.ordered.sending.batch import SentBatch
 from cluster.redis.core.ordered.sending.checks import LeaderChecks
 from cluster.redis.core.ordered.sending.deadlines import LONG_MAX_S, RESEND_S, BatchDeadlines
@@ -27,25 +33,49 @@ from cluster.redis.core.ordered.transactions import (
 
 
 @pytest.fixture
-def flows():
-    limits = OrderedLimits(value_max=2000, timeout_s=1.0)
-    return Flows("n1", limits, random.Random(0), None, ["n2", "n3", "n4"], OrderedCounts())
+def host():
+    peers = ["n2", "n3", "n4"]
+    return OrderedHost(
+        node="n1",
+        limits=OrderedLimits(value_max=2000, timeout_s=1.0),
+        counts=OrderedCounts(),
+        rng=random.Random(0),
+        clock=lambda: 0.0,
+        reachable=peers,
+        members=lambda: peers,
+        owners_of=lambda _: (),
+        run_script=None,
+    )
 
 
 @pytest.fixture
-def queue(flows):
-    return TransactionQueue(flows)
+def scheduler(host):
+    return FlowScheduler(host.clock, host.limits.timeout_s, CommitTracer(host))
 
 
 @pytest.fixture
-def pops(flows, queue):
-    return BlockingPops(flows, queue)
+def queue(scheduler, host):
+    return TransactionQueue(scheduler, host)
 
 
 @pytest.fixture
-def route(flows, pops):
+def pops(scheduler, queue):
+    return BlockingPops(scheduler, queue)
+
+
+@pytest.fixture
+def route(scheduler, host, pops):
     """A route that follows n2."""
-    route = LeaderRoute(flows, 16, Relays(flows, 16), pops, LeaderChecks(flows))
+    shared = SharedLeaderState(scheduler, host, CommitTracer(host))
+    route = LeaderRoute(
+        scheduler,
+        host,
+        shared,
+        16,
+        Relays(scheduler, host, 16),
+        pops,
+        LeaderChecks(scheduler, host),
+    )
     list(route.follow_or_take_over("n2"))
     return route
 
@@ -70,14 +100,14 @@ def copies_until_silent(route):
     return copies
 
 
-def test_postponed_transactions_keep_their_turns_and_deadlines(flows, queue):
+def test_postponed_transactions_keep_their_turns_and_deadlines(scheduler, host, queue):
     writes = [write() for _ in range(3)]
     for each in writes:
         queue.add(each)
-    flows.now = 1.0
+    scheduler.set_time(1.0, 0)
     queue.put_back([queue.take(), queue.take()])
     assert list(queue) == writes
-    assert {each.deadline for each in queue} == {flows.limits.give_up_s}
+    assert {each.deadline for each in queue} == {host.limits.give_up_s}
 
 
 def test_a_pop_that_is_woken_twice_is_queued_once(pops, queue):
@@ -96,20 +126,20 @@ def test_a_waking_that_overtakes_the_answer_is_not_lost(pops, queue):
     assert queue.first is pop
 
 
-def test_a_pop_makes_its_last_attempt_at_its_timeout(flows, pops, queue):
+def test_a_pop_makes_its_last_attempt_at_its_timeout(scheduler, pops, queue):
     pop = pop_under_way(pops, blocks_until=3.0)
     pops.let_sleep(pop, place=1)
-    flows.now = pops.timeout_at
+    scheduler.set_time(pops.timeout_at, 0)
     pops.wake_timed_out()
     pops.begin_attempt(queue.take())
     assert pop.transaction.kind is TransactionKind.POP_LAST
     assert pop.blocked_s == 3.0
 
 
-def test_the_quickest_way_is_used_until_its_relay_is_lost(flows):
-    relays = Relays(flows, 16)
+def test_the_quickest_way_is_used_until_its_relay_is_lost(scheduler, host):
+    relays = Relays(scheduler, host, 16)
     relays.probe("n2", [], tries_new_relays=True)
-    assert sorted(node for node, _, _ in flows.messages) == ["n2", "n3", "n4"]
+    assert sorted(node for node, _, _ in host.outbox.take_messages()) == ["n2", "n3", "n4"]
     relays.on_probed("n2", "n4", is_reached=True)
     relays.on_probed("n2", "n3", is_reached=True)
     assert relays.way_to("n2") == "n4"
@@ -134,46 +164,46 @@ def test_a_new_leader_has_an_unknown_term_and_gets_more_time(route):
 
 
 @pytest.mark.parametrize("may_lead", [True, False])
-def test_only_a_node_that_may_lead_makes_its_planned_check(flows, may_lead):
-    flows.may_lead = may_lead
-    checks = LeaderChecks(flows)
+def test_only_a_node_that_may_lead_makes_its_planned_check(scheduler, host, may_lead):
+    host = attrs.evolve(host, may_lead=lambda: may_lead)
+    checks = LeaderChecks(scheduler, host)
     checks.schedule()
-    flows.now = checks.advance()
+    scheduler.set_time(checks.advance(), 0)
     assert not checks.is_due
     assert checks.advance() == inf
     assert checks.is_due is may_lead
 
 
-def test_long_work_extends_a_deadline_up_to_a_limit(flows):
-    deadlines = BatchDeadlines(flows)
+def test_long_work_extends_a_deadline_up_to_a_limit(scheduler, host):
+    deadlines = BatchDeadlines(scheduler, attrs.evolve(host, clock=lambda: scheduler.now))
     deadlines.begin_batch(0)
     assert deadlines.extended(4.0, allows_takeover=True) == 4.0
-    flows.now = 10.0
+    scheduler.set_time(10.0, 0)
     deadlines.note_long_work(4.0)
     busy_until = deadlines.extended(4.0, allows_takeover=False)
-    assert flows.now < busy_until < deadlines.extended(4.0, allows_takeover=True)
-    flows.now = 2 * LONG_MAX_S
+    assert scheduler.now < busy_until < deadlines.extended(4.0, allows_takeover=True)
+    scheduler.set_time(2 * LONG_MAX_S, 0)
     deadlines.note_long_work(4.0)
     assert deadlines.extended(4.0, allows_takeover=True) == 4.0 + LONG_MAX_S
 
 
-def test_after_an_unbound_copy_only_a_saved_answer_holds(flows):
-    batch = SentBatch(flows, 1, [])
+def test_after_an_unbound_copy_only_a_saved_answer_holds(scheduler, host):
+    batch = SentBatch(scheduler, host, 1, [])
     message = TransactionBatch(1, [], is_alone=True)
     assert [batch.next_copy(message, term).term for term in (5, 0, 5)] == [5, 0, 0]
     assert not batch.accept("n2", BatchCommitted(1, [], 1, is_unsaved=True))
     assert batch.accept("n2", BatchCommitted(1, [], 1))
 
 
-def test_a_late_copy_has_only_the_writes_of_patient_clients(flows):
+def test_a_late_copy_has_only_the_writes_of_patient_clients(scheduler, host):
     hasty = write()
     patient = write(patience_s=30.0, connected=[True])
-    batch = SentBatch(flows, 1, [hasty, patient])
+    batch = SentBatch(scheduler, host, 1, [hasty, patient])
     assert batch.pass_first_deadline() is hasty
     assert batch.pass_first_deadline() is None
     copy = batch.next_copy(TransactionBatch(1, [hasty.transaction, patient.transaction]), 0)
     assert copy.transactions == [Transaction([]), patient.transaction]
-    flows.now = 30.0
+    scheduler.set_time(30.0, 0)
     assert batch.give_up_abandoned() == [patient]
     assert not batch.is_awaited
 
@@ -181,8 +211,8 @@ def test_a_late_copy_has_only_the_writes_of_patient_clients(flows):
 @pytest.mark.parametrize(
     ("size_bytes", "expected_s"), [(4 << 20, [1, 2, 4, 8, 8]), (1 << 17, [1 / 32] * 5)]
 )
-def test_each_copy_of_a_large_batch_gets_more_time(flows, size_bytes, expected_s):
-    deadlines, waits_s = BatchDeadlines(flows), []
+def test_each_copy_of_a_large_batch_gets_more_time(scheduler, host, size_bytes, expected_s):
+    deadlines, waits_s = BatchDeadlines(scheduler, host), []
     deadlines.begin_batch(size_bytes)
     for _ in expected_s:
         deadlines.note_sent()

@@ -94,7 +94,7 @@ async def test_mass_expiry_leaves_the_tail_short_and_few_pages_unused(monkeypatc
     tails, unused = [], []
 
     def slowly(self, pages, save=DatabaseStore.save):
-        yield from self._flows.sleep(0.1)
+        yield from self._scheduler.sleep(0.1)
         yield from save(self, pages)
 
     def noting(self, bytes_max, shorten=checkpoints.Checkpoints.shorten_tail):

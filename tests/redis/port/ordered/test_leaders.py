@@ -11,11 +11,11 @@ from actors.testing import virtual
 from chaos.simulated.watch import behaviour_of
 from cluster.assembly import ordered_actor
 from cluster.core.messages.operations import AtomicKind, FailureCode
-from cluster.redis.core.ordered.flows import OrderedLimits
 from cluster.redis.core.ordered.leading import checkpoints
 from cluster.redis.core.ordered.leading.execution import Executor
 from cluster.redis.core.ordered.leading.leader import _Term
 from cluster.redis.core.ordered.names import page_prefix, register_key
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.redis.core.ordered.tree import EMPTY, PageCache
 from cluster.redis.messages import ReadHead, ReadPages
@@ -196,10 +196,10 @@ async def test_a_command_that_holds_up_each_leader_for_seconds_gets_through(monk
 
         def slowly(self, node, transaction):
             if transaction.commands[0][0] == b"APPEND":
-                name = self._flows.node
+                name = self._host.node
                 cluster[name].node.system.suspend("ordered")
                 held.start_soon(resume, name)
-                yield from self._flows.sleep(0.01)
+                yield from self._scheduler.sleep(0.01)
             return (yield from run(self, node, transaction))
 
         async def resume(name):
@@ -374,7 +374,7 @@ async def test_a_busy_leader_without_a_copy_of_the_register_hands_over_to_an_abl
 @virtual()
 async def test_owners_that_cannot_commit_are_seldom_asked_to_lead(monkeypatch):
     def failing(store, *given, commit=DatabaseStore.commit):
-        if store._flows.node in owners:
+        if store._host.node in owners:
             raise StoreFailedError("overloaded")
         return (yield from commit(store, *given))
 

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.redis.core.ordered import flows
+from cluster.redis.core.ordered.runtime import scheduler
 from cluster.redis.core.ordered.sending import deadlines
 from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
 from tests.redis.port.ordered.kit import ask, counted, ordered
@@ -19,7 +19,7 @@ SPIN = "redis.call('incr', 'n') for _ = 1, 10^6 do end "
 
 @virtual()
 async def test_only_its_own_database_waits_for_a_long_script(monkeypatch):
-    monkeypatch.setattr(flows, "PAUSE_S", 0.2)  # in all, longer than nodes wait for a silent leader
+    monkeypatch.setattr(scheduler, "PAUSE_S", 0.2)  # in all, longer than a leader may be silent
     async with ordered() as (cluster, connect):
         one, two = await connect("n1"), await connect("n2")
         others = [await connect("n1", database) for database in (0, 17)]
@@ -36,7 +36,7 @@ async def test_only_its_own_database_waits_for_a_long_script(monkeypatch):
 
 @virtual()
 async def test_a_client_that_has_waited_long_gets_its_answer_from_the_next_leader(monkeypatch):
-    monkeypatch.setattr(flows, "PAUSE_S", 0.5)
+    monkeypatch.setattr(scheduler, "PAUSE_S", 0.5)
     async with ordered() as (cluster, connect):
         await say(await connect("n1"), "SET n 0")
         link = await connect("n2")
@@ -49,7 +49,7 @@ async def test_a_client_that_has_waited_long_gets_its_answer_from_the_next_leade
 
 @virtual()
 async def test_a_node_waits_for_a_long_script_that_it_repeats_seldom(monkeypatch):
-    monkeypatch.setattr(flows, "PAUSE_S", 1.0)
+    monkeypatch.setattr(scheduler, "PAUSE_S", 1.0)
     async with ordered() as (_, connect):
         await say(await connect("n1"), "SET n 0")
         monkeypatch.setattr(deadlines, "RESEND_BYTES_S", 20)  # as for a batch of many megabytes
@@ -82,7 +82,7 @@ async def test_a_long_script_loads_pages_as_it_goes_or_does_nothing(monkeypatch)
 
 @virtual()
 async def test_a_node_that_is_killed_in_a_long_script_leaves_no_thread(monkeypatch):
-    monkeypatch.setattr(flows, "PAUSE_S", 0.2)
+    monkeypatch.setattr(scheduler, "PAUSE_S", 0.2)
     async with ordered() as (cluster, connect):
         one, two, before = await connect("n1"), await connect("n2"), {*threading.enumerate()}
         await say(one, "SET n 0")
@@ -143,7 +143,7 @@ async def test_the_first_line_says_whether_a_script_writes(database):
 async def test_a_write_that_was_postponed_behind_a_long_script_needs_its_client(
     monkeypatch, leaves
 ):
-    monkeypatch.setattr(flows, "PAUSE_S", 0.5)
+    monkeypatch.setattr(scheduler, "PAUSE_S", 0.5)
     async with ordered(1) as (_, connect):
         first, scripter, writer = [await connect("n1") for _ in range(3)]
         await say(first, "SET k 0")

@@ -119,7 +119,7 @@ async def test_a_client_that_has_left_gets_no_element(node):
 
 def delay_commands(monkeypatch, name, seconds):
     def slowly(self, node, transaction, run=_Term._run):
-        yield from self._flows.sleep(seconds if transaction.commands[0][0] == name else 0.0)
+        yield from self._scheduler.sleep(seconds if transaction.commands[0][0] == name else 0.0)
         return (yield from run(self, node, transaction))
 
     monkeypatch.setattr(_Term, "_run", slowly)

@@ -126,7 +126,7 @@ async def test_each_command_is_answered_before_clients_repeat_it(node):
 @virtual()
 async def test_a_long_command_lets_others_wait_and_brings_back_no_pop(monkeypatch):
     def slowly(self, node, transaction, run=_Term._run):
-        yield from self._flows.sleep(12.0 if transaction.commands[0][0] == b"APPEND" else 0.0)
+        yield from self._scheduler.sleep(12.0 if transaction.commands[0][0] == b"APPEND" else 0.0)
         return (yield from run(self, node, transaction))
 
     monkeypatch.setattr(_Term, "_run", slowly)

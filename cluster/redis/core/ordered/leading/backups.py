@@ -13,8 +13,8 @@ from typing import Final
 
 import attrs
 
-from cluster.redis.core.ordered.flows import Flows
 from cluster.redis.core.ordered.head import Head
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import PageNames
 from cluster.redis.core.ordered.transactions import Transaction
 from cluster.redis.core.ordered.tree import EMPTY, PageId
@@ -35,15 +35,19 @@ class KeptPages:
     """See the module. `head` is the last commit, and `page_of` gives the page of a key."""
 
     def __init__(
-        self, flows: Flows, head: Head, names: PageNames, page_of: Callable[[bytes], PageId]
+        self,
+        scheduler: FlowScheduler,
+        head: Head,
+        names: PageNames,
+        page_of: Callable[[bytes], PageId],
     ) -> None:
-        self._flows: Final = flows
+        self._scheduler: Final = scheduler
         self._head: Final = head
         self._names: Final = names
         self._page_of: Final = page_of
         self._backups: dict[tuple[bytes, PageId | None], _Backup] = {}
         """By name and root: a first request that is repeated may get two roots."""
-        if head.keep_until_ms > flows.wall_ms:
+        if head.keep_until_ms > scheduler.wall_ms:
             self._backups[b"", EMPTY] = _Backup(head.keep_until_ms)
         self._kept: dict[bytes, int] = {}
         """Keys, each with the number of the commit that has freed it."""
@@ -58,7 +62,7 @@ class KeptPages:
             is_listed = key in self._backups or len(self._backups) < BACKUPS_MAX
             new = _Backup(0, self._commits if begins and is_listed else 0)
             backup = self._backups.setdefault(key if is_listed else (b"", None), new)
-            until_ms = self._flows.wall_ms + min(asked.keep_ms, KEEP_MS_MAX)
+            until_ms = self._scheduler.wall_ms + min(asked.keep_ms, KEEP_MS_MAX)
             backup.until_ms = max(backup.until_ms, until_ms)
         elif key in self._backups:
             self._backups[key].until_ms = 0
@@ -73,7 +77,7 @@ class KeptPages:
     def due_at(self) -> float:
         """When a backup ends. A commit has to show then that no other leader has prolonged it."""
         until_ms = min([inf, *(each.until_ms for each in self._backups.values())])
-        return self._flows.now + (until_ms - self._flows.wall_ms) / 1000
+        return self._scheduler.now + (until_ms - self._scheduler.wall_ms) / 1000
 
     def committed(self, unused: Iterable[bytes], began_ms: int) -> list[bytes]:
         """Take the keys that a commit has freed; returns all that can be removed now."""

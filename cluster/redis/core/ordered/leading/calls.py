@@ -11,8 +11,9 @@ from cluster.redis.core.commands.cell import CommandError, keys_of_script
 from cluster.redis.core.commands.shebang import flags_of
 from cluster.redis.core.commands.table import RedisCommand, Trait, names_with
 from cluster.redis.core.ordered.commands.database import Database, runs
-from cluster.redis.core.ordered.flows import Flows
 from cluster.redis.core.ordered.rows import STEP_BYTES, Rows, TooManyRowsError
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.transactions import Transaction, TransactionKind, Words, command_of
 
 FULL: Final = Problem(
@@ -49,7 +50,8 @@ class TransactionCalls:
     """Executes commands. Raises `LimitMetError`, and what `Rows` raises.
 
     Args:
-        flows: for the limits, the clock and random numbers.
+        scheduler: for the wall clock.
+        host: for the limits, scripts and random numbers.
         number: of the database.
         rows: of the database.
         transaction: for its client's rights and protocol.
@@ -66,14 +68,15 @@ class TransactionCalls:
 
     def __init__(
         self,
-        flows: Flows,
+        scheduler: FlowScheduler,
+        host: OrderedHost,
         number: int,
         rows: Rows,
         transaction: Transaction,
         time_us: Callable[[], int],
         bytes_max: int,
     ) -> None:
-        self._flows: Final = flows
+        self._host: Final = host
         self._rows: Final = rows
         self._transaction: Final = transaction
         self._time_us: Final = time_us
@@ -84,8 +87,8 @@ class TransactionCalls:
             within = Identity("", ALL_SCOPES, transaction.key_prefixes).within(prefix)
             self._own = tuple(each.removeprefix(prefix) for each in within)
         seen = () if b"" in self._own else self._own
-        seed = flows.rng.getrandbits(_SEED_BITS)
-        self.database: Final = Database(rows, flows.wall_ms, flows.limits.value_max, seed, seen)
+        seed = host.rng.getrandbits(_SEED_BITS)
+        self.database: Final = Database(rows, scheduler.wall_ms, host.limits.value_max, seed, seen)
         self.database.bytes_max = bytes_max
         self.messages: Final[list[bytes]] = []
         self.answer_bytes = 0
@@ -138,11 +141,11 @@ class TransactionCalls:
             writes, mark = "no-writes" not in flags, -1
             self._may_push |= "allow-oom" in flags
             if is_full and writes and "allow-oom" not in flags:
-                self._flows.counts.refused_full += 1
+                self._host.counts.refused_full += 1
                 return FULL
         call = partial(self._call_of_script, writes=writes, full_at=mark)
-        seed = self._flows.rng.getrandbits(_SEED_BITS)
-        return self._flows.run_script(words[1], keys, arguments, call, seed, self._rows.spend)
+        seed = self._host.rng.getrandbits(_SEED_BITS)
+        return self._host.run_script(words[1], keys, arguments, call, seed, self._rows.spend)
 
     def _call_on_keys(self, command: RedisCommand, words: Words, *, is_full: bool) -> Answer:
         if self._transaction.key_prefixes and not (
@@ -150,13 +153,13 @@ class TransactionCalls:
         ):
             return self._forbidden()
         if is_full and needs_memory(words):
-            self._flows.counts.refused_full += 1
+            self._host.counts.refused_full += 1
             return FULL
         if self.uses_reserve and Trait.PUSHES in command.traits and not self._may_push:
-            self._flows.counts.refused_full += 1
+            self._host.counts.refused_full += 1
             raise LimitMetError(FULL)
         if Trait.CONSUMES in command.traits:  # whatever the budget: else a backlog could not drain
-            self.answer_bytes_max = self._flows.limits.bytes_max
+            self.answer_bytes_max = self._host.limits.bytes_max
         mark, answer = self._rows.mark(), self.database.call(command, words)
         # A transaction that pushes is a producer's, unless it has taken something before.
         self._may_push |= Trait.CONSUMES in command.traits and self._rows.mark() > mark
@@ -179,7 +182,7 @@ class TransactionCalls:
 
     def _publish(self, channel: bytes, message: bytes) -> Answer:
         """Note a message, which the client's node publishes after the commit."""
-        prefixes, value_max = self._transaction.key_prefixes, self._flows.limits.value_max
+        prefixes, value_max = self._transaction.key_prefixes, self._host.limits.value_max
         if prefixes and not channel.startswith(prefixes):
             return self._forbidden()
         if max(len(channel), len(message)) > value_max:

@@ -9,11 +9,14 @@ from typing import Final, TypeVar
 
 from cluster.redis.core.ordered.budget import CACHE_BYTES_MIN, LARGE_WORK_BYTES
 from cluster.redis.core.ordered.commands.layout import MEMBER
-from cluster.redis.core.ordered.flows import Flow, Flows
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.backups import KeptPages
+from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.leading.space import REMOVE_AFTER_S, DatabaseSpace
 from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import (
     DatabaseStore,
     LostPageError,
@@ -47,8 +50,17 @@ class LoadedTree:
         is_in_use: whether a leader is executing or committing batches; that leader sets it.
     """
 
-    def __init__(self, flows: Flows, store: DatabaseStore, head: Head) -> None:
-        self._flows: Final = flows
+    def __init__(
+        self,
+        scheduler: FlowScheduler,
+        host: OrderedHost,
+        shared: SharedLeaderState,
+        store: DatabaseStore,
+        head: Head,
+    ) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
+        self._shared: Final = shared
         self._store: Final = store
         self._cache: Final = PageCache()
         self.rows: Final = Rows(self._cache, head.root, head.tail)
@@ -86,8 +98,8 @@ class LoadedTree:
     @property
     def _cache_bytes(self) -> int:
         """The size of the cache, as far as the budget allows it now."""
-        allowed_bytes = self._flows.budget.cache_bytes(self._store.database)
-        return min(self._flows.limits.cache_bytes, allowed_bytes)
+        allowed_bytes = self._shared.budget.cache_bytes(self._store.database)
+        return min(self._host.limits.cache_bytes, allowed_bytes)
 
     @property
     def _is_crowded(self) -> bool:
@@ -95,15 +107,15 @@ class LoadedTree:
 
     def _load(self, ids: Sequence[PageId]) -> Flow[None]:
         """Load the first of these pages, and about as many others as the cache holds."""
-        if self._cache.memory_bytes > CACHES_MAX * self._flows.limits.cache_bytes:
+        if self._cache.memory_bytes > CACHES_MAX * self._host.limits.cache_bytes:
             raise StoreFailedError("it needs more pages at a time than a node loads")
         cache_bytes = self._cache_bytes
         ends = [*accumulate(map(self._store.least_bytes, ids))]
         count = max(bisect_right(ends, cache_bytes), 1)
         if ends[count - 1] >= LARGE_WORK_BYTES:
-            yield from self._flows.wait_for_memory(self._store.database, ends[count - 1])
+            yield from self._shared.wait_for_memory(self._store.database, ends[count - 1])
         pages = yield from self._store.load(ids[:count], cache_bytes)
-        yield from self._flows.before_copy(pages.values())
+        yield from self._shared.before_copy(pages.values())
         for page_id, data in pages.items():
             self._cache.load(page_id, data)
         if ids[0] not in pages:
@@ -120,7 +132,7 @@ class LoadedTree:
         if not self._loaders:
             caches = CACHES_MAX - 2 if self.rows.is_held else 1
             is_small = self._cache.memory_bytes <= CACHE_BYTES_MIN  # so the budget allows it
-            size_bytes = self._flows.limits.cache_bytes if is_small else self._cache_bytes
+            size_bytes = self._host.limits.cache_bytes if is_small else self._cache_bytes
             self._cache.trim(caches * size_bytes)
         self._count()
 
@@ -131,12 +143,12 @@ class LoadedTree:
         self._count()
 
     def _count(self) -> None:
-        budget, database = self._flows.budget, self._store.database
+        budget, database = self._shared.budget, self._store.database
         if self._cache.memory_bytes != self._counted_bytes:
             self._counted_bytes = self._cache.memory_bytes
             budget.note_cached(database, self._counted_bytes)
         if not self.is_in_use and budget.end_large(database):
-            self._flows.nudge()
+            self._scheduler.nudge()
 
 
 class Checkpoints(LoadedTree):
@@ -149,28 +161,34 @@ class Checkpoints(LoadedTree):
     """
 
     def __init__(
-        self, flows: Flows, store: DatabaseStore, space: DatabaseSpace, head: Head
+        self,
+        scheduler: FlowScheduler,
+        host: OrderedHost,
+        shared: SharedLeaderState,
+        store: DatabaseStore,
+        space: DatabaseSpace,
+        head: Head,
     ) -> None:
-        super().__init__(flows, store, head)
+        super().__init__(scheduler, host, shared, store, head)
         self._space: Final = space
-        self._names: Final = PageNames(flows)
-        self.kept: Final = KeptPages(flows, head, self._names, store.page_of)
+        self._names: Final = PageNames(host)
+        self.kept: Final = KeptPages(scheduler, head, self._names, store.page_of)
         self.damage = ""
         self._replaced: list[PageId] = []
         """By checkpoints whose root is not committed yet."""
         self._writing: Collection[PageId] = ()
         self.is_running = False
-        self._changed_at = flows.now if head.tail else inf
+        self._changed_at = scheduler.now if head.tail else inf
         self._not_before = -inf
         self._clears = 0
 
     def changed(self) -> None:
         """Note that rows have changed."""
-        self._changed_at = min(self._changed_at, self._flows.now)
+        self._changed_at = min(self._changed_at, self._scheduler.now)
         if self.rows.clears != self._clears:
             self._clears, self.damage = self.rows.clears, ""
             self._space.sweep_soon(REMOVE_AFTER_S)
-        self._flows.nudge()
+        self._scheduler.nudge()
 
     def take_replaced(self) -> list[bytes]:
         """Return the keys of the pages that are unused once the present root is committed."""
@@ -195,30 +213,29 @@ class Checkpoints(LoadedTree):
 
     def run(self, tail_bytes: int) -> Flow[None]:
         """Make a checkpoint whenever the tail has so many bytes, or is old."""
-        flows = self._flows
         while True:
             quiet_s = RETRY_S if self._space.is_full else QUIET_S
             # The answers to polls lengthen the tail, too, but are no change that has to be saved.
             is_long = self.rows.tail_bytes > tail_bytes and self._changed_at < inf
             due_at = -inf if is_long else self._changed_at + quiet_s
             due_at = inf if self.is_running or self.rows.is_held else max(due_at, self._not_before)
-            if due_at > flows.now:
+            if due_at > self._scheduler.now:
                 yield due_at
                 continue
             try:
                 yield from self._checkpoint()
             except LostPageError:  # the leader says so, once it knows that it still leads
-                self._not_before = flows.now + RETRY_S
+                self._not_before = self._scheduler.now + RETRY_S
             except StoreFailedError as error:
-                self._not_before = flows.now + RETRY_S
-                flows.lines.append(("warning", f"pages cannot be written now: {error}"))
+                self._not_before = self._scheduler.now + RETRY_S
+                self._host.outbox.log("warning", f"pages cannot be written now: {error}")
 
     def follow_budget(self) -> Flow[None]:
         """Trim the cache between commits, too: a database may be idle, or wait for its turn."""
         while True:
             while self._counted_bytes <= CACHE_BYTES_MIN:
                 yield inf
-            yield from self._flows.sleep(SHRINK_S)
+            yield from self._scheduler.sleep(SHRINK_S)
             if self.is_in_use or not (self.is_running or self._loaders):  # these keep their turn
                 self.trim()
 
@@ -229,7 +246,7 @@ class Checkpoints(LoadedTree):
         changed_at, self._changed_at, self.is_running = self._changed_at, inf, True
 
         try:
-            yield from self._flows.before_copy(filter(None, all_changes.values()))
+            yield from self._shared.before_copy(filter(None, all_changes.values()))
             changes = yield from self._loaded_among(root, all_changes)
             if len(changes) < tail_rows:
                 self._changed_at = -inf
@@ -243,7 +260,7 @@ class Checkpoints(LoadedTree):
                 self._space.reserve_bytes -= new.growth_bytes
                 self._forget(new.replaced)
                 self._writing, self.damage = (), ""
-                self._flows.counts.checkpoints += 1
+                self._host.counts.checkpoints += 1
         except StoreFailedError as error:
             self._changed_at = min(self._changed_at, changed_at)
             if isinstance(error, LostPageError) and rows.clears == clears:
@@ -251,14 +268,14 @@ class Checkpoints(LoadedTree):
             raise
         finally:
             self.is_running = False
-            self._flows.nudge()
+            self._scheduler.nudge()
             unpublished, self._writing = self._writing, ()
             self._forget(unpublished)
             self._space.add_pages(unpublished)
             self.trim()
 
     def _page_bytes(self, key: bytes) -> int:
-        return self._flows.limits.page_bytes * (MEMBER_PAGES if key.startswith(MEMBER) else 1)
+        return self._host.limits.page_bytes * (MEMBER_PAGES if key.startswith(MEMBER) else 1)
 
     def _loaded_among(
         self, root: PageId, changes: dict[bytes, bytes | None]

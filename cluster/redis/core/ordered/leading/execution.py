@@ -17,7 +17,6 @@ from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.budget import TOO_LARGE, transaction_bytes_max, why_beyond_budget
 from cluster.redis.core.ordered.commands.blocking import group_of, wait_of
 from cluster.redis.core.ordered.commands.database import Database
-from cluster.redis.core.ordered.flows import Flows
 from cluster.redis.core.ordered.leading import redelivery, tasks
 from cluster.redis.core.ordered.leading.calls import (
     FULL,
@@ -28,6 +27,8 @@ from cluster.redis.core.ordered.leading.calls import (
 from cluster.redis.core.ordered.leading.foresight import missing_pages
 from cluster.redis.core.ordered.leading.waiters import STREAM, Waiters
 from cluster.redis.core.ordered.rows import Rows, TooManyRowsError
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.transactions import (
     PLACE_BYTES,
     PLACES_OF_A_LEADER,
@@ -75,15 +76,18 @@ class Executor:
         has_changed: whether rows have changed since the caller has cleared this.
     """
 
-    def __init__(self, flows: Flows, database: int, rows: Rows, stamp: Stamp) -> None:
-        self._flows: Final = flows
+    def __init__(
+        self, scheduler: FlowScheduler, host: OrderedHost, database: int, rows: Rows, stamp: Stamp
+    ) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
         self._database: Final = database
         self._rows: Final = rows
-        rows.visits.missed_until(flows.wall_ms)
+        rows.visits.missed_until(scheduler.wall_ms)
         self.waiters: Final = Waiters(int.from_bytes(reading_of(stamp)) * PLACES_OF_A_LEADER + 1)
         self._watched: Final = OrderedDict[int, tuple[bytes, bool]]()
         """By the hash of a key that is unchanged since WATCH: its token, and whether it exists."""
-        self._tokens: Final = count(flows.rng.getrandbits(63) << 64)
+        self._tokens: Final = count(host.rng.getrandbits(63) << 64)
         self._time_us = 0
         self._due: Final[list[bytes]] = []
         self._rows_written = 0
@@ -94,11 +98,17 @@ class Executor:
         self, node: NodeId, transaction: Transaction, *, is_full: bool, has_reserve: bool = False
     ) -> TransactionOutcome:
         """Execute a transaction of a node."""
-        rows, limits = self._rows, self._flows.limits
-        budget_bytes = self._flows.budget.access.size_bytes()
+        rows, limits = self._rows, self._host.limits
+        budget_bytes = self._host.budget.size_bytes()
         bytes_max = min(limits.bytes_max, transaction_bytes_max(budget_bytes, limits.value_max))
         calls = TransactionCalls(
-            self._flows, self._database, rows, transaction, self._next_time_us, bytes_max
+            self._scheduler,
+            self._host,
+            self._database,
+            rows,
+            transaction,
+            self._next_time_us,
+            bytes_max,
         )
         calls.uses_reserve, is_full = is_full and has_reserve, is_full and not has_reserve
         if transaction.kind in POPS:
@@ -108,7 +118,7 @@ class Executor:
         else:
             run = partial(self._all, node)
         steps_max = limits.steps_max
-        if self._flows.in_turns and not rows.is_held:
+        if self._host.in_turns and not rows.is_held:
             steps_max = min(steps_max, SLICES_AT_ONCE * limits.slice_steps)
         rows.allow(steps_max, limits.bytes_max)
         try:
@@ -132,7 +142,7 @@ class Executor:
             rows.allow(inf, inf)
 
     def _why_refused(self, limit: TooManyRowsError, calls: TransactionCalls) -> str:
-        rows, limits = self._rows, self._flows.limits
+        rows, limits = self._rows, self._host.limits
         if isinstance(limit, LimitMetError):
             return str(limit)
         if rows.steps_left < 0:
@@ -141,7 +151,7 @@ class Executor:
         answers_too_much = calls.answer_bytes > allowed_bytes == calls.answer_bytes_max
         is_budgeted = answers_too_much or rows.command_bytes_max == allowed_bytes
         if is_budgeted and allowed_bytes < limits.bytes_max:
-            self._flows.counts.refused_full += 1
+            self._host.counts.refused_full += 1
             return why_beyond_budget(int(allowed_bytes))
         return f"ERR {TOO_LARGE} {limits.bytes_max} bytes here (--ordered-bytes-max)"
 
@@ -168,10 +178,10 @@ class Executor:
 
     def _next_time_us(self) -> int:
         """Limiters use the time as the name of a member, so scripts should not see the same one."""
-        if self._time_us // 1000 == self._flows.wall_ms:
+        if self._time_us // 1000 == self._scheduler.wall_ms:
             self._time_us += 1
         else:
-            self._time_us = self._flows.wall_ms * 1000 + self._flows.rng.randrange(_FIRST_US_MAX)
+            self._time_us = self._scheduler.wall_ms * 1000 + self._host.rng.randrange(_FIRST_US_MAX)
         return self._time_us
 
     # ------------------------------------------------------------------ kinds of transactions
@@ -188,7 +198,7 @@ class Executor:
         tag = tasks.recorded_by(transaction)
         is_full = is_full and not (tag and redelivery.is_held(self._rows, tag))  # it only moves
         if is_full and any(map(needs_memory, transaction.commands)):
-            self._flows.counts.refused_full += 1
+            self._host.counts.refused_full += 1
             return TransactionOutcome(Ending.REFUSED, [encoded(FULL)])
         answers = [
             calls.written(calls.call(words, is_full=is_full)) for words in transaction.commands
@@ -222,7 +232,7 @@ class Executor:
                 del calls.messages[published:]
                 break
             is_over = rows.steps_left < share_left or calls.answer_bytes > SHARE_BYTES
-            if is_over or rows.is_held or self._flows.busy_s > SHARE_S:
+            if is_over or rows.is_held or self._scheduler.busy_s > SHARE_S:
                 break
         return TransactionOutcome(Ending.DONE, answers, calls.messages)
 
@@ -255,7 +265,7 @@ class Executor:
         if group is not None or self._has_turn(ticket, transaction, awaited, calls.database):
             answer = calls.call(words, is_full=is_full)
         if may_wait and (answer is None or answer is NO_LIST):
-            place = self.waiters.add(ticket, awaited, self._flows.now, transaction.place, group)
+            place = self.waiters.add(ticket, awaited, self._scheduler.now, transaction.place, group)
             return TransactionOutcome(Ending.BLOCKED, [place.to_bytes(PLACE_BYTES)])
         written = calls.written(NO_LIST if answer is None else answer)  # also for BLMOVE
         outcome = self._held(node, transaction, TransactionOutcome(Ending.DONE, [written]))
@@ -269,7 +279,7 @@ class Executor:
         if pop.redelivers or pop.redelivers_tasks:
             push = redelivery.undoing(pop.commands[0], outcome.answers[0])
             if (tag := tasks.tag_of(push)) or (push and pop.redelivers):
-                redelivery.hold(self._rows, (node, pop.ticket), push, self._flows.wall_ms)
+                redelivery.hold(self._rows, (node, pop.ticket), push, self._scheduler.wall_ms)
                 outcome.ending = Ending.HELD
             if tag:
                 outcome.expected = redelivery.note_task(self._rows, node, pop, push, tag)
@@ -294,7 +304,7 @@ class Executor:
     # ------------------------------------------------------------------ without a client
 
     def _own_view(self) -> Database:
-        return Database(self._rows, self._flows.wall_ms, self._flows.limits.value_max, 0)
+        return Database(self._rows, self._scheduler.wall_ms, self._host.limits.value_max, 0)
 
     def wake(self) -> dict[NodeId, list[int]]:
         """Return the pops that have to be woken, for each node."""
@@ -308,11 +318,11 @@ class Executor:
                 self._rows.undo(mark)
                 return 1
 
-        return self._whole(database, partial(self.waiters.wake, length, self._flows.now))
+        return self._whole(database, partial(self.waiters.wake, length, self._scheduler.now))
 
     def upkeep(self, *, has_time: bool) -> int:
         """Remove what has expired, and undo late pops. Returns when more is due; 0: never."""
-        database, wall_ms = self._own_view(), self._flows.wall_ms
+        database, wall_ms = self._own_view(), self._scheduler.wall_ms
         rows_max = min(self._rows_written + has_time * UPKEEP_ROWS, UPKEEP_ROWS_MAX)
 
         def change() -> tuple[int, int]:
@@ -321,7 +331,7 @@ class Executor:
             return put_back, min(filter(None, (late_ms, expiry_ms)), default=0)
 
         put_back, due_ms = self._whole(database, change)
-        self._flows.counts.redelivered += put_back
+        self._host.counts.redelivered += put_back
         self._rows_written = 0
         return due_ms
 

@@ -19,18 +19,21 @@ from typing import Final
 from cluster.core.values import NODE_ID_CHARS_MAX, NodeId, Stamp, hash_of
 from cluster.redis.core.commands.answers import Problem, encoded
 from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
-from cluster.redis.core.ordered.flows import Flow, Flows
 from cluster.redis.core.ordered.head import NODE_BYTES, Head
 from cluster.redis.core.ordered.leading import redelivery
 from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
 from cluster.redis.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, SHARE_S, Executor
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues, QueueWatch
+from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.leading.slices import in_slices
 from cluster.redis.core.ordered.leading.space import DatabaseSpace
 from cluster.redis.core.ordered.leading.waiters import STREAM
 from cluster.redis.core.ordered.names import register_key
 from cluster.redis.core.ordered.packing import nested_pieces, unpacked
 from cluster.redis.core.ordered.parts import outcome_in, outcome_pieces
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import DatabaseStore, LostPageError, StoreFailedError
 from cluster.redis.core.ordered.transactions import (
     BatchCommitted,
@@ -89,9 +92,17 @@ class DatabaseLeader:
     """
 
     def __init__(
-        self, flows: Flows, database: int, store: DatabaseStore, space: DatabaseSpace
+        self,
+        scheduler: FlowScheduler,
+        host: OrderedHost,
+        shared: SharedLeaderState,
+        database: int,
+        store: DatabaseStore,
+        space: DatabaseSpace,
     ) -> None:
-        self._flows: Final = flows
+        self._scheduler: Final = scheduler
+        self._host: Final = host
+        self._shared: Final = shared
         self._database: Final = database
         self._store: Final = store
         self._space: Final = space
@@ -102,7 +113,7 @@ class DatabaseLeader:
         self.failure = ""
         self._began, self._disk_lost_s = inf, 0.0
         self._taken_at: Final[dict[NodeId, float]] = {}
-        self._flow: Final = flows.start(self._lead())
+        self._flow: Final = scheduler.start(self._lead())
 
     @property
     def damage(self) -> str:
@@ -120,57 +131,68 @@ class DatabaseLeader:
             return  # its node sends it again, unbound
         known = self._waiting.get(node) or self._under_way.get(node)
         if known is None or known.number < batch.number:
-            self._waiting[node], self._taken_at[node] = batch, self._flows.clock()
-            self._flows.nudge()
+            self._waiting[node], self._taken_at[node] = batch, self._host.clock()
+            self._scheduler.nudge()
         elif known.number == batch.number:
-            self._flows.send(node, self._database, BatchUnderWay(batch.number, self._is_long()))
+            self._host.outbox.send(
+                node, self._database, BatchUnderWay(batch.number, self._is_long())
+            )
 
     def _is_long(self) -> bool:
-        return self._flows.failed_at < self._began <= self._flows.clock() - LONG_S
+        return self._shared.failed_at < self._began <= self._host.clock() - LONG_S
 
     def renew(self, node: NodeId, tickets: Sequence[int]) -> None:
         """Note the pops that sleep at a node, and wake those that should not."""
         if self._term is not None:
-            waiters, now = self._term.executor.waiters, self._flows.now
+            waiters, now = self._term.executor.waiters, self._scheduler.now
             if missed := [each for each in tickets if not waiters.renew((node, each), now)]:
-                self._flows.send(node, self._database, WakePops(missed))
+                self._host.outbox.send(node, self._database, WakePops(missed))
 
     def forget(self, node: NodeId) -> None:
         """Note that a node cannot be reached: it would not get what its pops take."""
         self._waiting.pop(node, None)
         if self._term is not None:
             self._term.executor.waiters.drop(node)
-            self._flows.nudge()
+            self._scheduler.nudge()
 
     def _lead(self) -> Flow[None]:
-        flows, why = self._flows, ""
+        why = ""
         try:
             stamp, head = yield from self._store.take_over()
-            flows.counts.takeovers += 1
-            for node in flows.reachable:
-                if node != flows.node:
-                    flows.send(node, self._database, TookOver())
-            flows.lines.append(("info", f"this node leads ordered database {self._database}"))
-            self._term = _Term(flows, self._database, self._store, self._space, stamp, head)
+            self._host.counts.takeovers += 1
+            for node in self._host.reachable:
+                if node != self._host.node:
+                    self._host.outbox.send(node, self._database, TookOver())
+            self._host.outbox.log("info", f"this node leads ordered database {self._database}")
+            self._term = _Term(
+                self._scheduler,
+                self._host,
+                self._shared,
+                self._database,
+                self._store,
+                self._space,
+                stamp,
+                head,
+            )
             yield from self._commit_all(self._term)
         except StoreFailedError as error:
             why = str(error)
-        flows.lines.append(
-            ("info", f"this node does not lead ordered database {self._database}: {why}")
+        self._host.outbox.log(
+            "info", f"this node does not lead ordered database {self._database}: {why}"
         )
         self.has_ended, self.failure = True, why
-        flows.serving.pop(self._flow, None)
+        self._shared.tracer.end(self._flow)
         waiting = [] if self._term is None else self._term.end()
-        for node in dict.fromkeys([flows.node, *self._under_way, *self._waiting, *waiting]):
-            flows.send(node, self._database, NotLeading())
+        for node in dict.fromkeys([self._host.node, *self._under_way, *self._waiting, *waiting]):
+            self._host.outbox.send(node, self._database, NotLeading())
 
     def _commit_all(self, term: "_Term") -> Flow[None]:
         for commits in count(1):
-            while not self._waiting and (due_at := term.due_at) > self._flows.now:
+            while not self._waiting and (due_at := term.due_at) > self._scheduler.now:
                 yield due_at
             yield from self._commit_waiting(term, is_first=commits == 1)
             is_slow = self._disk_lost_s >= DISK_LOST_S
-            if is_slow or not commits % self._flows.limits.hand_over_commits:
+            if is_slow or not commits % self._host.limits.hand_over_commits:
                 self._hand_over(is_slow=is_slow)
 
     def _commit_waiting(self, term: "_Term", *, is_first: bool) -> Flow[None]:
@@ -183,55 +205,59 @@ class DatabaseLeader:
         for node, batch in self._under_way.items():
             if self._is_long():  # it may have answered no repeat meanwhile
                 self.take(node, batch)
-            self._flows.waited(batch.number, "execution", max(began, self._flows.now))
+            self._host.record_wait(batch.number, "execution", max(began, self._scheduler.now))
         term.note_stall(began)
-        sent_at, self._flows.disk_s = self._flows.clock(), 0.0
+        sent_at = self._host.clock()
+        self._shared.disk_s = 0.0
         yield from term.commit(has_answers=self._needs_check(term, outcomes))
         term.note_stall(began)
-        lost_s = self._flows.disk_s - DISK_SHARE * (self._flows.clock() - sent_at)
+        lost_s = self._shared.disk_s - DISK_SHARE * (self._host.clock() - sent_at)
         self._disk_lost_s = max(0.0, self._disk_lost_s + min(lost_s, DISK_LOST_S / 4))
-        for trace in [x for batch in self._flows.serving.pop(self._flow) for x in batch.traces]:
-            self._flows.emit_commit(trace, began)
+        for trace in [x for batch in self._shared.tracer.end(self._flow) for x in batch.traces]:
+            self._host.emit_commit(trace, began)
         for node, batch in self._under_way.items():
-            self._flows.send(node, self._database, term.answer(node, batch, outcomes[node]))
+            self._host.outbox.send(node, self._database, term.answer(node, batch, outcomes[node]))
         self._under_way = {}
 
     def _needs_check(
         self, term: "_Term", outcomes: Mapping[NodeId, Sequence[TransactionOutcome]]
     ) -> bool:
         """Whether the batches under way are answered only if this node still leads."""
-        if self._flows.now >= term.checked_at + UNCHECKED_S:
+        if self._scheduler.now >= term.checked_at + UNCHECKED_S:
             return bool(outcomes)
         return not all(_only_waits(self._under_way[node], outcomes[node]) for node in outcomes)
 
     def _trace_start(self, *, is_first: bool) -> float:
-        flows, what = self._flows, "the takeover" if is_first else "the commit before"
-        flows.serving[self._flow] = [*self._under_way.values()]
+        what = "the takeover" if is_first else "the commit before"
+        self._shared.tracer.begin(self._flow, [*self._under_way.values()])
         for node, batch in self._under_way.items():
-            flows.waited(batch.number, what, self._taken_at.pop(node))
-        return flows.clock()
+            self._host.record_wait(batch.number, what, self._taken_at.pop(node))
+        return self._host.clock()
 
     def _hand_over(self, *, is_slow: bool) -> None:
         """Commits wait for the leader's disk. They take two rounds if it is no owner."""
-        flows, self._disk_lost_s = self._flows, 0.0 if is_slow else self._disk_lost_s
-        owners = flows.owners_of(register_key(self._database))
-        reachable = [each for each in owners if each in flows.reachable]
-        is_due = flows.hand_over_at.get(self._database, -inf) <= flows.now
-        if reachable and (is_slow or flows.node not in owners) and is_due:
-            flows.hand_over_at[self._database] = flows.now + HAND_OVER_S
-            self._ask_to_lead(flows.rng.choice(reachable))
+        if is_slow:
+            self._disk_lost_s = 0.0
+        owners = self._host.owners_of(register_key(self._database))
+        reachable = [each for each in owners if each in self._host.reachable]
+        is_due = self._shared.hand_over_at.get(self._database, -inf) <= self._scheduler.now
+        if reachable and (is_slow or self._host.node not in owners) and is_due:
+            self._shared.hand_over_at[self._database] = self._scheduler.now + HAND_OVER_S
+            self._ask_to_lead(self._host.rng.choice(reachable))
 
     def resign(self) -> Flow[None]:
         """Ask other nodes to lead, owners first. It serves until one of them does."""
-        flows, owners = self._flows, self._flows.owners_of(register_key(self._database))
-        for node in sorted(flows.reachable, key=lambda each: each not in owners)[:SUCCESSORS_MAX]:
-            if not self.has_ended and node in flows.reachable:
+        owners = self._host.owners_of(register_key(self._database))
+        successors = sorted(self._host.reachable, key=lambda each: each not in owners)
+        for node in successors[:SUCCESSORS_MAX]:
+            if not self.has_ended and node in self._host.reachable:
                 self._ask_to_lead(node)
-                yield from flows.wait_for(lambda: self.has_ended, RESIGN_S)
+                yield from self._scheduler.wait_for(lambda: self.has_ended, RESIGN_S)
 
     def _ask_to_lead(self, node: NodeId) -> None:
-        flows = self._flows
-        flows.send(node, self._database, LeadInstead(flows.limits.value_max, flows.has_lua))
+        self._host.outbox.send(
+            node, self._database, LeadInstead(self._host.limits.value_max, self._host.has_lua)
+        )
 
 
 class _Term:
@@ -239,53 +265,57 @@ class _Term:
 
     def __init__(
         self,
-        flows: Flows,
+        scheduler: FlowScheduler,
+        host: OrderedHost,
+        shared: SharedLeaderState,
         database: int,
         store: DatabaseStore,
         space: DatabaseSpace,
         stamp: Stamp,
         head: Head,
     ) -> None:
-        self._flows: Final = flows
+        self._scheduler: Final = scheduler
+        self._host: Final = host
+        self._shared: Final = shared
         self._database: Final = database
         self._store: Final = store
         self._space: Final = space
         self._stamp = stamp
         self._head: Final = head
         self.number: Final = hash_of(stamp) or 1
-        self.checked_at = flows.now
+        self.checked_at = scheduler.now
         """When the register was last seen to have this leader's stamp."""
         self._unsaved: Final = set[NodeId]()
         """The nodes whose last batch has answers of writes that no commit has yet."""
-        self._tree: Final = Checkpoints(flows, store, space, head)
+        self._tree: Final = Checkpoints(scheduler, host, shared, store, space, head)
         self._rows: Final = self._tree.rows
-        self.queues: Final = QueueWatch(flows, database, self._tree)
-        self.executor: Final = Executor(flows, database, self._rows, stamp)
-        self._upkeep_at = flows.now + UPKEEP_S
+        self.queues: Final = QueueWatch(scheduler, database, self._tree)
+        self.executor: Final = Executor(scheduler, host, database, self._rows, stamp)
+        self._upkeep_at = scheduler.now + UPKEEP_S
         self.damage = ""
         self._suspicion = ""
         """A page was missing. It is lost if the next commit shows that this node still leads."""
         self._clears, self._must_commit = 0, False
         space.begin()
-        tail_bytes = min(flows.limits.checkpoint_bytes, self._tail_bytes_max() // 2)
-        self._checkpoints: Final = flows.start(self._tree.run(tail_bytes))
-        self._trims: Final = flows.start(self._tree.follow_budget())
+        tail_bytes = min(host.limits.checkpoint_bytes, self._tail_bytes_max() // 2)
+        self._checkpoints: Final = scheduler.start(self._tree.run(tail_bytes))
+        self._trims: Final = scheduler.start(self._tree.follow_budget())
 
     def end(self) -> list[NodeId]:
         """Stop; returns the nodes whose pops wait here."""
-        self._flows.cancel(self._checkpoints)
-        self._flows.cancel(self._trims)
+        self._scheduler.cancel(self._checkpoints)
+        self._scheduler.cancel(self._trims)
         self._tree.close()
         self._space.end()
         return self.executor.waiters.nodes
 
     def note_stall(self, began: float) -> None:
         """Put upkeep off if a commit began long ago; see `STALL_S`."""
-        if self._flows.now >= began + STALL_S:
-            self._upkeep_at = max(self._upkeep_at, self._flows.now + UPKEEP_S)
+        if self._scheduler.now >= began + STALL_S:
+            self._upkeep_at = max(self._upkeep_at, self._scheduler.now + UPKEEP_S)
 
     def _tail_bytes_max(self) -> int:
-        limits = self._flows.limits
+        limits = self._host.limits
         left = limits.value_max - _HEAD_BYTES - _NODE_BYTES * len(self._head.numbers)
         return max(0, min(limits.tail_bytes_max, left))
 
@@ -304,7 +334,7 @@ class _Term:
         """Execute a batch, unless that was done before; returns its outcomes."""
         self._tree.is_in_use = True
         if batch.number == self._head.numbers.get(node):
-            self._flows.counts.repeats += 1
+            self._host.counts.repeats += 1
             self._must_commit |= node in self._unsaved and not batch.term
             return (yield from self._repeat(node, batch))
         if batch.number <= self._head.last_of(node):
@@ -314,13 +344,13 @@ class _Term:
             yield from self._prepare_large(batch.transactions[-1])
         self._must_commit |= not batch.is_alone
         self._unsaved.discard(node)
-        room_bytes = self._flows.limits.value_max - _HEAD_BYTES
+        room_bytes = self._host.limits.value_max - _HEAD_BYTES
         for forgotten in self._head.note(node, batch.number, room_bytes):
             self._rows.delete(_ANSWERS + forgotten.encode())
         for ticket in batch.confirmed:
             redelivery.confirm(self._rows, (node, ticket))
         for ticket in batch.renewed:
-            redelivery.renew(self._rows, (node, ticket), self._flows.wall_ms)
+            redelivery.renew(self._rows, (node, ticket), self._scheduler.wall_ms)
         for ticket in batch.left:
             self.executor.waiters.remove((node, ticket))
         self._keep()
@@ -331,9 +361,9 @@ class _Term:
         ]
         if any(stored):
             pieces = nested_pieces([[batch.number.to_bytes(8)], *stored])
-            yield from self._flows.before_copy(pieces)
+            yield from self._shared.before_copy(pieces)
             row = b"".join(pieces)
-            yield from self._flows.before_copy([row])
+            yield from self._shared.before_copy([row])
             self._rows.put(_ANSWERS + node.encode(), row)
             if batch.term:
                 self._rows.keep()  # the next commit saves it, together with the batch's number
@@ -347,7 +377,7 @@ class _Term:
 
         Pages are taken beyond the owners' limit, so the next checkpoint would learn that too late.
         """
-        yield from self._flows.wait_for_memory(self._database, transaction.size_bytes)
+        yield from self._shared.wait_for_memory(self._database, transaction.size_bytes)
         if transaction.may_write:
             yield from self._tree.shorten_tail(self._tail_bytes_max())
             self._space.note_room((yield from self._store.has_room()), self._rows.tail_bytes)
@@ -373,7 +403,7 @@ class _Term:
                 )
             except LostPageError as error:
                 row, self._suspicion = None, str(error)
-            yield from self._flows.before_copy([row or b""])
+            yield from self._shared.before_copy([row or b""])
             number, *items = unpacked(memoryview(row)) if row else [memoryview(b"")]
             stored = dict(enumerate(items)) if int.from_bytes(number) == batch.number else {}
         reads = [each for each, write in zip(batch.transactions, writes, strict=True) if not write]
@@ -390,7 +420,7 @@ class _Term:
         rows_max = self.executor.rows_used + SHARE_ROWS
         for transaction in transactions:
             is_over = answer_bytes > SHARE_BYTES or self.executor.rows_used > rows_max
-            if failure or is_over or (outcomes and self._flows.busy_s > SHARE_S):
+            if failure or is_over or (outcomes and self._scheduler.busy_s > SHARE_S):
                 outcomes.append(TransactionOutcome(Ending.LATER))
                 continue
             try:
@@ -412,7 +442,7 @@ class _Term:
         has_reserve = self._space.is_full and self._space.has_reserve(transaction.size_bytes)
         room = {"is_full": self._space.is_full, "has_reserve": has_reserve}
         run = partial(self.executor.run, node, transaction, **room)
-        outcome = yield from in_slices(self._flows, self._tree, run)
+        outcome = yield from in_slices(self._scheduler, self._host, self._tree, run)
         if self._rows.clears != self._clears:
             self._clears, self.damage, self._suspicion = self._rows.clears, "", ""
             self._tree.changed()
@@ -422,52 +452,51 @@ class _Term:
 
     def commit(self, *, has_answers: bool) -> Flow[None]:
         """Do what is due, and replace the register; raises `StoreFailedError`."""
-        flows, head, executor = self._flows, self._head, self.executor
+        head, executor = self._head, self.executor
         self._tree.is_in_use = True
-        if self._upkeep_at <= flows.now:
+        if self._upkeep_at <= self._scheduler.now:
             yield from self._upkeep()
         for node, tickets in executor.wake().items():  # asking again does no harm
-            flows.send(node, self._database, WakePops(tickets))
+            self._host.outbox.send(node, self._database, WakePops(tickets))
         has_changed, executor.has_changed = executor.has_changed, False
         if has_changed:
-            self._upkeep_at = min(self._upkeep_at, flows.now + UPKEEP_S)
+            self._upkeep_at = min(self._upkeep_at, self._scheduler.now + UPKEEP_S)
             self._tree.changed()
         yield from self._tree.shorten_tail(self._tail_bytes_max())
         unused = yield from self._swept()
         suspicion, self._suspicion = self._suspicion or self._tree.damage, ""
-        kept, began_ms = self._tree.kept, flows.wall_ms
+        kept, began_ms = self._tree.kept, self._scheduler.wall_ms
         is_new = head.root != self._rows.root or head.keep_until_ms < kept.until_ms
-        if has_changed or is_new or self._must_commit or kept.due_at <= flows.now:
+        if has_changed or is_new or self._must_commit or kept.due_at <= self._scheduler.now:
             unused += self._tree.take_replaced()
             head.root, head.tail = self._rows.root, self._rows.tail()
             head.keep_until_ms, self._must_commit = kept.until_ms, False
             self._stamp = yield from self._store.commit(self._stamp, head)
-            self.checked_at = flows.now
+            self.checked_at = self._scheduler.now
             self._unsaved.clear()
-            flows.counts.commits += 1
+            self._host.counts.commits += 1
         elif has_answers or unused or suspicion:
             yield from self._store.confirm(self._stamp)
-            self.checked_at = flows.now
+            self.checked_at = self._scheduler.now
         self._space.add_keys(kept.committed(unused, began_ms))
         if suspicion and not self.damage:
             self.damage = suspicion
-            flows.lines.append(("error", f"ordered database {self._database}: {suspicion}"))
+            self._host.outbox.log("error", f"ordered database {self._database}: {suspicion}")
         self._tree.is_in_use = False
         self._tree.trim()
 
     def _upkeep(self) -> Flow[None]:
-        flows = self._flows
         has_time = self._space.has_few_unused and not self._tree.is_running
-        has_time = has_time and self._rows.tail_bytes <= flows.limits.checkpoint_bytes
+        has_time = has_time and self._rows.tail_bytes <= self._host.limits.checkpoint_bytes
         try:
             due_ms = yield from self._tree.loading(partial(self.executor.upkeep, has_time=has_time))
         except StoreFailedError as error:
             self._note(error, "expired keys cannot be removed now")
-            self._upkeep_at = flows.now + UPKEEP_MAX_S / 10
+            self._upkeep_at = self._scheduler.now + UPKEEP_MAX_S / 10
             return
-        wait_s = (due_ms - flows.wall_ms) / 1000
+        wait_s = (due_ms - self._scheduler.wall_ms) / 1000
         wait_s = UPKEEP_PAUSE_S if wait_s <= 0 else min(max(wait_s, UPKEEP_S), UPKEEP_MAX_S)
-        self._upkeep_at = flows.now + wait_s if due_ms else inf
+        self._upkeep_at = self._scheduler.now + wait_s if due_ms else inf
 
     def _swept(self) -> Flow[list[bytes]]:
         """The keys of a sweep that are unused, once a commit that begins now has succeeded.
@@ -488,7 +517,7 @@ class _Term:
         if isinstance(error, LostPageError):
             self._suspicion = str(error)
         else:
-            self._flows.lines.append(("warning", f"{what}: {error}"))
+            self._host.outbox.log("warning", f"{what}: {error}")
 
 
 def _only_waits(batch: TransactionBatch, outcomes: Sequence[TransactionOutcome]) -> bool:

@@ -13,9 +13,10 @@ import attrs
 
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.keys import key_in
-from cluster.redis.core.ordered.flows import Flow, Flows
 from cluster.redis.core.ordered.leading.checkpoints import LoadedTree
 from cluster.redis.core.ordered.leading.waiters import Awaited
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import StoreFailedError
 
 KEPT_MAX: Final = 1_000
@@ -56,13 +57,13 @@ class DatabaseQueues:
 class QueueWatch:
     """Follows the queues in a tree; see the module."""
 
-    def __init__(self, flows: Flows, database: int, tree: LoadedTree) -> None:
-        self._flows: Final = flows
+    def __init__(self, scheduler: FlowScheduler, database: int, tree: LoadedTree) -> None:
+        self._scheduler: Final = scheduler
         self._database: Final = database
         self._tree: Final = tree
         self._rows: dict[bytes, bytes] = {}
         """The rows of their keys."""
-        self._older, self._newer = [(flows.now, dict[bytes, bytes]()) for _ in range(2)]
+        self._older, self._newer = [(scheduler.now, dict[bytes, bytes]()) for _ in range(2)]
         """The same at two earlier times."""
         self._cursor = layout.KEY if tree.rows.root or tree.rows.tail_bytes else b""
         """Where the search goes on; empty: it is over."""
@@ -71,10 +72,12 @@ class QueueWatch:
         tree.rows.on_keep = self._note
 
     def _note(self, keys: Iterable[bytes], rows: Mapping[bytes, bytes | None]) -> None:
-        if self._flows.now >= self._newer[0] + TREND_S:
-            is_old = self._flows.now >= self._newer[0] + 2 * TREND_S
-            self._older = (self._flows.now - TREND_S, self._rows.copy()) if is_old else self._newer
-            self._newer = self._flows.now, self._rows.copy()
+        if self._scheduler.now >= self._newer[0] + TREND_S:
+            is_old = self._scheduler.now >= self._newer[0] + 2 * TREND_S
+            self._older = (
+                (self._scheduler.now - TREND_S, self._rows.copy()) if is_old else self._newer
+            )
+            self._newer = self._scheduler.now, self._rows.copy()
         if self._clears != self._tree.rows.clears:
             self._clears, self._rows, self._has_forgotten = self._tree.rows.clears, {}, False
         for key in keys:
@@ -107,19 +110,18 @@ class QueueWatch:
 
     def look(self, waiting: Mapping[Awaited, int] | None, until: float) -> Flow[DatabaseQueues]:
         """Search until some time, and return the queues. `waiting` is None without a leader."""
-        flows = self._flows
         try:
-            while self._cursor and flows.now < until:
+            while self._cursor and self._scheduler.now < until:
                 yield from self._tree.loading(self._search)
                 self._tree.trim()
-                yield from flows.sleep(SEARCH_PAUSE_S)
+                yield from self._scheduler.sleep(SEARCH_PAUSE_S)
             gap = "its keys are still being searched" if self._cursor else ""
         except StoreFailedError as error:
             self._tree.trim()
             gap = str(error)
         self._note((), {})
         lengths, before = self._lengths(self._rows), self._lengths(self._older[1])
-        seconds, pops = max(1.0, flows.now - self._older[0]), waiting or {}
+        seconds, pops = max(1.0, self._scheduler.now - self._older[0]), waiting or {}
         awaited = islice((each for each in pops if _PRIORITY not in each[0]), KEPT_MAX)
         queues = [
             QueueState(x[0], x[1], length, (length - before.get(x, 0)) / seconds, pops.get(x, 0))
@@ -132,7 +134,7 @@ class QueueWatch:
         return {
             (key_in(row), _TYPES[row[:1]]): _length(row)
             for row in rows.values()
-            if not 0 < layout.HEAD.unpack_from(row)[1] <= self._flows.wall_ms
+            if not 0 < layout.HEAD.unpack_from(row)[1] <= self._scheduler.wall_ms
         }
 
 

@@ -8,29 +8,37 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from math import inf
 
-from cluster.redis.core.ordered.flows import Flow, Flows
 from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
 from cluster.redis.core.ordered.leading.execution import NeedsSlicesError
 from cluster.redis.core.ordered.rows import Pause
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import StoreFailedError
 from cluster.redis.core.ordered.transactions import TransactionOutcome
 from cluster.redis.core.ordered.tree import MissingPagesError
 
 
 def in_slices(
-    flows: Flows, tree: Checkpoints, run: Callable[[], TransactionOutcome]
+    scheduler: FlowScheduler,
+    host: OrderedHost,
+    tree: Checkpoints,
+    run: Callable[[], TransactionOutcome],
 ) -> Flow[TransactionOutcome]:
     """Execute a transaction. After `StoreFailedError`, nothing was done."""
     with suppress(NeedsSlicesError):
         return (yield from tree.loading(run))
-    yield from flows.pause()
+    yield from scheduler.pause()
     while tree.is_running:
         yield inf
-    return (yield from _sliced(flows, tree, run))
+    return (yield from _sliced(scheduler, host, tree, run))
 
 
 def _sliced(
-    flows: Flows, tree: Checkpoints, run: Callable[[], TransactionOutcome]
+    scheduler: FlowScheduler,
+    host: OrderedHost,
+    tree: Checkpoints,
+    run: Callable[[], TransactionOutcome],
 ) -> Flow[TransactionOutcome]:
     outcomes, failures = list[TransactionOutcome](), list[StoreFailedError]()
 
@@ -41,7 +49,7 @@ def _sliced(
                 raise failures[0]
 
         # The failure only has to undo the transaction here, which takes further slices.
-        with tree.rows.held(pause, flows.limits.slice_steps), suppress(StoreFailedError):
+        with tree.rows.held(pause, host.limits.slice_steps), suppress(StoreFailedError):
             outcomes.append(run())
 
     def run_slice() -> None:
@@ -51,18 +59,18 @@ def _sliced(
             finally:
                 del missing  # as in `Rows`
 
-    assert flows.in_turns is not None, "else no transaction needs slices"
-    with closing(flows.in_turns(run_held)) as turns:
+    assert host.in_turns is not None, "else no transaction needs slices"
+    with closing(host.in_turns(run_held)) as turns:
         while tree.rows.is_held or not (outcomes or failures):
             if tree.rows.is_held:
-                yield from flows.pause()
+                yield from scheduler.pause()
                 tree.trim()
-            flows.counts.slices += 1
+            host.counts.slices += 1
             try:
                 yield from tree.loading(run_slice)
             except StoreFailedError as error:
                 failures.append(error)
-    flows.nudge()
+    scheduler.nudge()
     if failures:
         raise failures[0]
     return outcomes[0]

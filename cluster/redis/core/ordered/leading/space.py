@@ -12,7 +12,9 @@ from math import inf
 from typing import Final
 
 from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
-from cluster.redis.core.ordered.flows import Flow, Flows
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
 from cluster.redis.core.ordered.tree import PageId
 
@@ -40,8 +42,9 @@ class DatabaseSpace:
         listed: the keys of all pages, while they wait for the leader; else None.
     """
 
-    def __init__(self, flows: Flows, store: DatabaseStore) -> None:
-        self._flows: Final = flows
+    def __init__(self, scheduler: FlowScheduler, host: OrderedHost, store: DatabaseStore) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
         self._store: Final = store
         self._unused: Final = deque[tuple[float, bytes]]()
         self._sweep_at = inf
@@ -50,7 +53,7 @@ class DatabaseSpace:
         self.reserve_bytes = 0
         self.listed: Sequence[bytes] | None = None
         for flow in (self._remove(), self._list(), self._look_for_room()):
-            flows.start(flow)
+            scheduler.start(flow)
 
     def begin(self) -> None:
         """This node has taken over."""
@@ -68,7 +71,7 @@ class DatabaseSpace:
 
     def note_room(self, has_room: bool, tail_bytes: int) -> None:
         """Take the answer of the owners. A tail from before they were full takes no reserve."""
-        most = self._flows.budget.access.reserve_bytes() + tail_bytes
+        most = self._host.budget.reserve_bytes() + tail_bytes
         self.reserve_bytes = min(self.reserve_bytes, most) if self.is_full else most
         self.is_full = not has_room
 
@@ -78,8 +81,8 @@ class DatabaseSpace:
 
     def sweep_soon(self, within_s: float = SWEEP_SOON_S) -> None:
         """Note that there may be unused pages that nobody knows of."""
-        self._sweep_at = min(self._sweep_at, self._flows.now + within_s)
-        self._flows.nudge()
+        self._sweep_at = min(self._sweep_at, self._scheduler.now + within_s)
+        self._scheduler.nudge()
 
     def add_pages(self, pages: Iterable[PageId]) -> None:
         """Remove these pages."""
@@ -90,36 +93,35 @@ class DatabaseSpace:
         if len(self._unused) >= UNUSED_MAX:
             self.sweep_soon()
         elif keys:
-            self._unused.extend([(self._flows.now + REMOVE_AFTER_S, key) for key in keys])
-            self._flows.nudge()
+            self._unused.extend([(self._scheduler.now + REMOVE_AFTER_S, key) for key in keys])
+            self._scheduler.nudge()
 
     def _remove(self) -> Flow[None]:
-        flows, unused = self._flows, self._unused
+        unused = self._unused
         while True:
-            if not unused or unused[0][0] > flows.now:
+            if not unused or unused[0][0] > self._scheduler.now:
                 yield unused[0][0] if unused else inf
                 continue
             keys = list[bytes]()
-            while unused and unused[0][0] <= flows.now:
+            while unused and unused[0][0] <= self._scheduler.now:
                 keys.append(unused.popleft()[1])
             try:
                 yield from self._store.remove(keys)
             except StoreFailedError as error:  # the leader finds them again
-                flows.lines.append(("warning", f"unused pages cannot be removed now: {error}"))
+                self._host.outbox.log("warning", f"unused pages cannot be removed now: {error}")
                 self.sweep_soon()
-            yield from flows.sleep(REMOVE_AFTER_S)
+            yield from self._scheduler.sleep(REMOVE_AFTER_S)
 
     def _list(self) -> Flow[None]:
-        flows = self._flows
         while True:
-            if not self._is_leading or self._sweep_at > flows.now:
+            if not self._is_leading or self._sweep_at > self._scheduler.now:
                 yield self._sweep_at if self._is_leading else inf
                 continue
-            self._sweep_at = flows.now + flows.limits.sweep_s
+            self._sweep_at = self._scheduler.now + self._host.limits.sweep_s
             try:
                 self.listed = yield from self._store.listed()
             except StoreFailedError as error:
-                flows.lines.append(("warning", f"unused pages cannot be listed now: {error}"))
+                self._host.outbox.log("warning", f"unused pages cannot be listed now: {error}")
                 self.sweep_soon()
 
     def _look_for_room(self) -> Flow[None]:
@@ -129,12 +131,12 @@ class DatabaseSpace:
                 sweep_s, sweep_at = FULL_SWEEP_S, inf
                 yield inf
                 continue
-            if sweep_at <= self._flows.now:
+            if sweep_at <= self._scheduler.now:
                 sweep_s, sweep_at = 2 * sweep_s, inf
                 self.sweep_soon(0.0)
-            sweep_at = min(sweep_at, self._flows.now + sweep_s)
-            yield from self._flows.sleep(ROOM_S)
+            sweep_at = min(sweep_at, self._scheduler.now + sweep_s)
+            yield from self._scheduler.sleep(ROOM_S)
             try:
                 self.is_full = not (yield from self._store.has_room())
             except StoreFailedError as error:
-                self._flows.lines.append(("warning", f"the room for pages is unknown: {error}"))
+                self._host.outbox.log("warning", f"the room for pages is unknown: {error}")

@@ -12,7 +12,8 @@ from typing import Final
 import attrs
 
 from cluster.core.values import NodeId
-from cluster.redis.core.ordered.flows import Flows
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.transactions import BatchCommitted, Transaction, TransactionBatch
 
@@ -25,8 +26,15 @@ class SentBatch:
         chains: the ids of its transactions in traces.
     """
 
-    def __init__(self, flows: Flows, number: int, members: Sequence[PendingTransaction]) -> None:
-        self._flows: Final = flows
+    def __init__(
+        self,
+        scheduler: FlowScheduler,
+        host: OrderedHost,
+        number: int,
+        members: Sequence[PendingTransaction],
+    ) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
         self._number: Final = number
         self._members: Final = [*members]
         self._in_time: Final = deque(members)
@@ -59,15 +67,15 @@ class SentBatch:
     def pass_first_deadline(self) -> PendingTransaction | None:
         """Give up the first transaction in time, and return it; None if it becomes overdue."""
         pending = self._in_time.popleft()
-        if not pending.is_awaited(self._flows.now):
+        if not pending.is_awaited(self._scheduler.now):
             return pending
-        self._flows.counts.overdue += 1
+        self._host.counts.overdue += 1
         self._overdue.append(pending)
         return None
 
     def give_up_abandoned(self) -> list[PendingTransaction]:
         """Remove and return the overdue transactions for which no client waits any more."""
-        abandoned = [each for each in self._overdue if not each.is_awaited(self._flows.now)]
+        abandoned = [each for each in self._overdue if not each.is_awaited(self._scheduler.now)]
         for pending in abandoned:
             self._overdue.remove(pending)
         return abandoned
@@ -121,4 +129,4 @@ class SentBatch:
     def trace(self, kind: str, name: str, node: NodeId) -> None:
         """Add a step of the batch to the trace of each of its transactions."""
         for chain in self.chains:
-            self._flows.record(kind, name, chain, self._number, node, 0.0)
+            self._host.record(kind, name, chain, self._number, node, 0.0)

@@ -8,7 +8,8 @@ the node takes over.
 from math import inf
 from typing import Final
 
-from cluster.redis.core.ordered.flows import Flows
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 
 CHECK_S: Final = 1.0, 3.0
 """After a random time between these, a node without clients sees to it that there is a leader."""
@@ -21,8 +22,9 @@ class LeaderChecks:
         is_due: whether a batch has to leave as soon as possible.
     """
 
-    def __init__(self, flows: Flows) -> None:
-        self._flows: Final = flows
+    def __init__(self, scheduler: FlowScheduler, host: OrderedHost) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
         self._scheduled_at = inf
         self.is_due = False
 
@@ -32,11 +34,11 @@ class LeaderChecks:
 
     def schedule(self) -> None:
         """Plan a check after a random time. Nodes that can run scripts come first."""
-        wait_s = self._flows.rng.uniform(*CHECK_S)
-        if not self._flows.has_lua:
+        wait_s = self._host.rng.uniform(*CHECK_S)
+        if not self._host.has_lua:
             wait_s += max(CHECK_S)
-        self._scheduled_at = min(self._scheduled_at, self._flows.now + wait_s)
-        self._flows.nudge()
+        self._scheduled_at = min(self._scheduled_at, self._scheduler.now + wait_s)
+        self._scheduler.nudge()
 
     def postpone(self) -> None:
         """Check later instead of now, since no node can lead while the store fails."""
@@ -53,9 +55,9 @@ class LeaderChecks:
 
     def advance(self) -> float:
         """Make the planned check due if its time has come; returns when to call this again."""
-        if self._scheduled_at <= self._flows.now:
+        if self._scheduled_at <= self._scheduler.now:
             self._scheduled_at = inf
-            if self._flows.may_lead:
+            if self._host.may_lead():
                 self.demand()
-            self._flows.nudge()
+            self._scheduler.nudge()
         return self._scheduled_at

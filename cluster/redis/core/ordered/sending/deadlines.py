@@ -4,7 +4,8 @@ from math import inf
 from typing import Final
 
 from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
-from cluster.redis.core.ordered.flows import Flows
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 
 RESEND_S: Final = 0.25
 RESEND_BYTES_S: Final = 4 << 20
@@ -26,8 +27,9 @@ class BatchDeadlines:
         resend_at: when the next copy of the batch is due.
     """
 
-    def __init__(self, flows: Flows) -> None:
-        self._flows: Final = flows
+    def __init__(self, scheduler: FlowScheduler, host: OrderedHost) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
         self._began_at = -inf
         self._travel_s = 0.0
         """How long one copy of the batch may take to arrive."""
@@ -41,7 +43,7 @@ class BatchDeadlines:
     @property
     def empty_batch_until(self) -> float:
         """When a batch is given up that has no transactions, and so no deadline of theirs."""
-        return max(self._began_at + self._flows.limits.give_up_s, self._works_until)
+        return max(self._began_at + self._host.limits.give_up_s, self._works_until)
 
     def extended(self, deadline: float, *, allows_takeover: bool) -> float:
         """Return a transaction's deadline with the time that long work has added to it."""
@@ -52,7 +54,7 @@ class BatchDeadlines:
 
     def begin_batch(self, size_bytes: int) -> None:
         """Note that a batch begins. However large it is, there is time to send it twice."""
-        self._began_at = self._flows.now
+        self._began_at = self._scheduler.now
         self._travel_s = self._next_travel_s = size_bytes / RESEND_BYTES_S
         self._travel_max_s = self._travel_s * (BACKOFF_MAX if size_bytes >= LARGE_WORK_BYTES else 1)
         self._works_until = max(self._works_until, self._began_at + 2 * self._travel_s)
@@ -62,17 +64,17 @@ class BatchDeadlines:
         """Note that a copy of the batch has left."""
         self._travel_s = self._next_travel_s
         self._next_travel_s = min(2 * self._travel_s, self._travel_max_s)
-        self.resend_at = self._flows.now + RESEND_S + self._travel_s
+        self.resend_at = self._scheduler.now + RESEND_S + self._travel_s
 
     def note_heard(self) -> None:
         """Put the next copy off, since it would make the leader send its whole answer again."""
-        self.resend_at = max(self.resend_at, self._flows.now + RESEND_S)
+        self.resend_at = max(self.resend_at, self._scheduler.now + RESEND_S)
 
     def note_long_work(self, first_deadline: float) -> None:
         """Extend deadlines beyond the leader's next sign of work, given the batch's earliest."""
-        give_up_s = self._flows.limits.give_up_s
+        give_up_s = self._host.limits.give_up_s
         # That sign answers the next copy, which both leaves and arrives later if it is large.
         next_sign_s = RESEND_S + self._travel_s + self._next_travel_s
-        self._works_until = self._flows.clock() + (next_sign_s + give_up_s / 2)
+        self._works_until = self._host.clock() + (next_sign_s + give_up_s / 2)
         if self._works_until > first_deadline + USUAL_CLIENT_S:
             self._takeover_until = self._works_until + give_up_s

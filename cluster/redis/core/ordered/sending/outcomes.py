@@ -3,8 +3,8 @@
 from typing import Final
 
 from cluster.redis.core.ordered.confirmations import PopConfirmations
-from cluster.redis.core.ordered.flows import OrderedCounts
 from cluster.redis.core.ordered.leading import redelivery, tasks
+from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.transactions import POPS, Ending, TransactionOutcome
 

@@ -8,7 +8,8 @@ from typing import Final
 
 import attrs
 
-from cluster.redis.core.ordered.flows import Flows
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.transactions import POPS, Transaction, TransactionOutcome
 
 LATE_START_S: Final = 0.5
@@ -102,8 +103,9 @@ class PendingTransaction:
 class TransactionQueue:
     """The transactions that wait for the next batch, in the order of their deadlines."""
 
-    def __init__(self, flows: Flows) -> None:
-        self._flows: Final = flows
+    def __init__(self, scheduler: FlowScheduler, host: OrderedHost) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
         self._waiting: Final = deque[PendingTransaction]()
 
     def __iter__(self) -> Iterator[PendingTransaction]:
@@ -117,18 +119,18 @@ class TransactionQueue:
     def add(self, pending: PendingTransaction) -> None:
         """Queue a transaction, and give it a new deadline."""
         assert pending.pop_state is not PopState.ASLEEP, "a pop is woken before it is queued"
-        pending.queued_at = self._flows.now
-        pending.late_at = self._flows.now + LATE_START_S
-        pending.deadline = self._flows.now + self._flows.limits.give_up_s
+        pending.queued_at = self._scheduler.now
+        pending.late_at = self._scheduler.now + LATE_START_S
+        pending.deadline = self._scheduler.now + self._host.limits.give_up_s
         self._waiting.append(pending)
-        self._flows.nudge()
+        self._scheduler.nudge()
 
     def put_back(self, postponed: Sequence[PendingTransaction]) -> None:
         """Queue transactions that the leader has postponed. They keep their turns and deadlines."""
         for pending in reversed(postponed):
-            pending.queued_at = self._flows.now
+            pending.queued_at = self._scheduler.now
             self._waiting.appendleft(pending)
-        self._flows.nudge()
+        self._scheduler.nudge()
 
     def take(self) -> PendingTransaction:
         """Remove and return the first transaction."""

@@ -10,7 +10,8 @@ from typing import Final
 
 import attrs
 
-from cluster.redis.core.ordered.flows import Flow, Flows
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.sending.pending import (
     PendingTransaction,
     PopState,
@@ -33,8 +34,8 @@ class BlockingPops:
         left: the tickets of the pops that wait no longer, until a batch tells the leader.
     """
 
-    def __init__(self, flows: Flows, queue: TransactionQueue) -> None:
-        self._flows: Final = flows
+    def __init__(self, scheduler: FlowScheduler, queue: TransactionQueue) -> None:
+        self._scheduler: Final = scheduler
         self._queue: Final = queue
         self._by_ticket: Final[dict[int, PendingTransaction]] = {}
         """The oldest pop comes first."""
@@ -73,7 +74,7 @@ class BlockingPops:
         """Prepare a pop for a batch. If its timeout has passed, this is its last attempt."""
         assert pop.pop_state is not PopState.ASLEEP, "a sleeping pop is not in the queue"
         pop.pop_state = PopState.ASKING
-        if pop.blocks_until <= self._flows.now:
+        if pop.blocks_until <= self._scheduler.now:
             pop.transaction = attrs.evolve(pop.transaction, kind=TransactionKind.POP_LAST)
 
     def let_sleep(self, pop: PendingTransaction, place: int) -> None:
@@ -99,7 +100,7 @@ class BlockingPops:
 
     def wake_timed_out(self) -> None:
         """Wake the pops whose timeouts have passed, for their last attempts."""
-        now = self._flows.now
+        now = self._scheduler.now
         next_at = inf
         for pop in self._by_ticket.values():
             if pop.blocks_until <= now:
@@ -117,10 +118,10 @@ class BlockingPops:
         first = self._next_sample if self._next_sample < len(self._by_ticket) else 0
         self._next_sample = first + SAMPLE_POPS_MAX
         sample = [*self._by_ticket.values()][first : self._next_sample]
-        yield from call_roll(self._flows, sample)
+        yield from call_roll(self._scheduler, sample)
         if not any(pop.is_abandoned for pop in sample):
             return
-        yield from call_roll(self._flows, self._by_ticket.values())
+        yield from call_roll(self._scheduler, self._by_ticket.values())
         for pop in self._by_ticket.values():
             if pop.is_abandoned:
                 self._wake(pop)
@@ -132,5 +133,5 @@ class BlockingPops:
             self._queue_again(pop)
 
     def _queue_again(self, pop: PendingTransaction) -> None:
-        pop.blocked_s += self._flows.now - pop.queued_at
+        pop.blocked_s += self._scheduler.now - pop.queued_at
         self._queue.add(pop)

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.core.values import NodeId
-from cluster.redis.core.ordered.flows import Flows
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.transactions import LeaderProbe, Relayed
 
 RELAYS_MAX: Final = 3
@@ -20,8 +21,9 @@ DIRECT: Final = ""
 class Relays:
     """The ways from this node to others, for the messages of one database."""
 
-    def __init__(self, flows: Flows, database: int) -> None:
-        self._flows: Final = flows
+    def __init__(self, scheduler: FlowScheduler, host: OrderedHost, database: int) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
         self._database: Final = database
         self._way_by_node: Final[dict[NodeId, NodeId]] = {}
         self._probed: NodeId | None = None
@@ -49,19 +51,18 @@ class Relays:
 
     def probe(self, node: NodeId, sleeping: Sequence[int], *, tries_new_relays: bool) -> None:
         """Probe a node directly and by its relay, and tell it the tickets of the sleeping pops."""
-        flows = self._flows
         ways = [DIRECT, self.way_to(node)]
         if tries_new_relays:
-            others = [each for each in flows.reachable if each != node]
-            ways += flows.rng.sample(others, min(len(others), RELAYS_MAX))
+            others = [each for each in self._host.reachable if each != node]
+            ways += self._host.rng.sample(others, min(len(others), RELAYS_MAX))
         self._probed = node
         self._open_ways = []
         for way in dict.fromkeys(ways):
             first_hop = node if way == DIRECT else way
-            if first_hop in flows.reachable or node == flows.node:
+            if first_hop in self._host.reachable or node == self._host.node:
                 self._open_ways.append(way)
-                probe = Relayed(flows.node, node, LeaderProbe(sleeping))
-                flows.send(first_hop, self._database, probe)
+                probe = Relayed(self._host.node, node, LeaderProbe(sleeping))
+                self._host.outbox.send(first_hop, self._database, probe)
 
     def on_probed(self, node: NodeId, way: NodeId, *, is_reached: bool) -> None:
         """Take the result of a probe on one way. The first way that reaches the node is kept."""
@@ -73,7 +74,7 @@ class Relays:
             self._open_ways.clear()
         else:
             self._open_ways.remove(way)
-        self._flows.nudge()
+        self._scheduler.nudge()
 
     def forget(self, lost: NodeId) -> list[NodeId]:
         """Drop the ways to and through a lost node; returns the nodes to which they led."""

@@ -6,16 +6,17 @@ pop is sent, whose element would then be lost. So the sender asks right before i
 
 from collections.abc import Iterable
 
-from cluster.redis.core.ordered.flows import Absentees, Flow, Flows, RollCall
+from cluster.redis.core.ordered.runtime.flows import Absentees, Flow, RollCall
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 
 
-def call_roll(flows: Flows, transactions: Iterable[PendingTransaction]) -> Flow[bool]:
+def call_roll(scheduler: FlowScheduler, transactions: Iterable[PendingTransaction]) -> Flow[bool]:
     """Update what transactions know of their clients; returns False if the port gives no answer."""
     by_chain = {each.chain: each for each in transactions if each.connected}
     if not by_chain:
         return True
-    reply = yield RollCall(*flows.new_request(), tuple(by_chain))
+    reply = yield RollCall(*scheduler.new_request(), tuple(by_chain))
     if not isinstance(reply, Absentees):
         return False
     for chain, still_connected in reply.transactions:

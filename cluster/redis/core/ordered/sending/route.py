@@ -22,10 +22,13 @@ import attrs
 
 from cluster.core.backoff import RetryDelays
 from cluster.core.values import NodeId
-from cluster.redis.core.ordered.flows import Flow, Flows
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
+from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.leading.space import DatabaseSpace
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.sending.checks import LeaderChecks
 from cluster.redis.core.ordered.sending.pops import BlockingPops
 from cluster.redis.core.ordered.sending.relays import Relays
@@ -84,17 +87,26 @@ class LeaderRoute:
     """
 
     def __init__(
-        self, flows: Flows, database: int, relays: Relays, pops: BlockingPops, checks: LeaderChecks
+        self,
+        scheduler: FlowScheduler,
+        host: OrderedHost,
+        shared: SharedLeaderState,
+        database: int,
+        relays: Relays,
+        pops: BlockingPops,
+        checks: LeaderChecks,
     ) -> None:
-        self._flows: Final = flows
+        self._scheduler: Final = scheduler
+        self._host: Final = host
+        self._shared: Final = shared
         self._database: Final = database
         self._relays: Final = relays
         self._pops: Final = pops
         self._checks: Final = checks
-        self._store: Final = DatabaseStore(flows, database)
+        self._store: Final = DatabaseStore(scheduler, host, database)
         self._space: DatabaseSpace | None = None
         """It is made at the first takeover, and serves all later leaders of this node."""
-        self._pauses: Final = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, flows.rng)
+        self._pauses: Final = RetryDelays(PAUSE_FIRST_S, PAUSE_MAX_S, host.rng)
         self._target = _Target()
         self._avoided: NodeId | None = None
         """This node takes over if the register still names that one."""
@@ -108,9 +120,9 @@ class LeaderRoute:
         """The present state, which follows from the target and its silence."""
         if self._target.node is None:
             return RouteState.SEARCHING
-        if self._target.node == self._flows.node:
+        if self._target.node == self._host.node:
             return RouteState.LEADING
-        is_patient = self._flows.now < self._patient_until
+        is_patient = self._scheduler.now < self._patient_until
         limit = PATIENT_UNANSWERED_MAX if is_patient else UNANSWERED_MAX
         return RouteState.SILENT if self._target.unanswered >= limit else RouteState.FOLLOWING
 
@@ -150,7 +162,7 @@ class LeaderRoute:
         is_first_attempt = is_newcomer and not self._pauses.failures
         pause_s = self._pauses.next_delay()
         if not is_first_attempt:
-            yield from self._flows.wait_for(lambda: self.target, pause_s)
+            yield from self._scheduler.wait_for(lambda: self.target, pause_s)
         if self.target is not None:
             return None
         try:
@@ -162,11 +174,12 @@ class LeaderRoute:
 
     def follow_or_take_over(self, named: NodeId) -> Flow[None]:
         """Follow the leader that the register names, or take over if that one is of no use."""
-        flows = self._flows
-        may_follow = named not in ("", self._avoided, flows.node)
-        if may_follow and named not in flows.reachable:
+        may_follow = named not in ("", self._avoided, self._host.node)
+        if may_follow and named not in self._host.reachable:
             self._probe(named, tries_new_relays=True)
-            yield from flows.wait_for(lambda: self.target or self._relays.is_probe_over, RELAYS_S)
+            yield from self._scheduler.wait_for(
+                lambda: self.target or self._relays.is_probe_over, RELAYS_S
+            )
             may_follow = not self._relays.is_probe_unanswered
         if self.target is not None:
             return  # a new leader has announced itself meanwhile
@@ -178,9 +191,11 @@ class LeaderRoute:
     def _take_over(self) -> None:
         assert self.leader is None, "a node has one leader of a database at most"
         if self._space is None:
-            self._space = DatabaseSpace(self._flows, self._store)
-        leader = DatabaseLeader(self._flows, self._database, self._store, self._space)
-        self._target = _Target(self._flows.node, leader)
+            self._space = DatabaseSpace(self._scheduler, self._host, self._store)
+        leader = DatabaseLeader(
+            self._scheduler, self._host, self._shared, self._database, self._store, self._space
+        )
+        self._target = _Target(self._host.node, leader)
         self._checks.note_begun()  # the takeover itself shows whether this node can lead
 
     def _probe(self, node: NodeId, *, tries_new_relays: bool) -> None:
@@ -228,7 +243,7 @@ class LeaderRoute:
         A newcomer still has to read the register, which has the number for its first batch.
         """
         if self.target not in (None, node):
-            self._patient_until = self._flows.now + PATIENT_S
+            self._patient_until = self._scheduler.now + PATIENT_S
         if self.state is RouteState.LEADING:
             self._rival = node
             self._checks.demand()  # a batch tells which takeover came later
@@ -244,7 +259,7 @@ class LeaderRoute:
             self._displace_target(f"{node} could not commit")
         elif self.leader is not None and self.leader.has_ended:  # else an earlier one has said it
             self._displace_target(f"{node} could not commit ({self.leader.failure})")
-            if self._rival in self._flows.reachable:
+            if self._rival in self._host.reachable:
                 self._target = _Target(self._rival)
                 self._rival = None
 
@@ -273,12 +288,12 @@ class LeaderRoute:
         """Prepare for a leader that has another term, and does not know the sleeping pops."""
         self._target.term = 0
         self._pops.wake_all()
-        self._flows.nudge()
+        self._scheduler.nudge()
 
     def _displace_target(self, obstacle: str) -> None:
         """Search again, and take over if the register still names the present target."""
         self._avoided = self.target
-        self._patient_until = self._flows.now + PATIENT_S
+        self._patient_until = self._scheduler.now + PATIENT_S
         self._lose_target(obstacle)
 
     def _lose_target(self, obstacle: str) -> None:

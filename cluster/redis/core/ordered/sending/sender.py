@@ -13,9 +13,12 @@ from typing import Final
 
 from cluster.core.values import NodeId
 from cluster.redis.core.ordered.confirmations import PopConfirmations
-from cluster.redis.core.ordered.flows import Flow, Flows
 from cluster.redis.core.ordered.leading import tasks
 from cluster.redis.core.ordered.leading.leader import DatabaseLeader
+from cluster.redis.core.ordered.leading.shared import SharedLeaderState
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.sending.batch import SentBatch
 from cluster.redis.core.ordered.sending.checks import LeaderChecks
 from cluster.redis.core.ordered.sending.deadlines import RESEND_S, BatchDeadlines
@@ -67,25 +70,30 @@ class DatabaseSender:
         is_leaving: whether this node stops, and has yet to hand over.
     """
 
-    def __init__(self, flows: Flows, database: int) -> None:
-        self._flows: Final = flows
+    def __init__(
+        self, scheduler: FlowScheduler, host: OrderedHost, shared: SharedLeaderState, database: int
+    ) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
         self._database: Final = database
-        self._queue: Final = TransactionQueue(flows)
-        self._pops: Final = BlockingPops(flows, self._queue)
-        self._deadlines: Final = BatchDeadlines(flows)
-        self.confirmations: Final = PopConfirmations(flows, database)
-        self.relays: Final = Relays(flows, database)
-        self.checks: Final = LeaderChecks(flows)
-        self.route: Final = LeaderRoute(flows, database, self.relays, self._pops, self.checks)
+        self._queue: Final = TransactionQueue(scheduler, host)
+        self._pops: Final = BlockingPops(scheduler, self._queue)
+        self._deadlines: Final = BatchDeadlines(scheduler, host)
+        self.confirmations: Final = PopConfirmations(scheduler, host, database)
+        self.relays: Final = Relays(scheduler, host, database)
+        self.checks: Final = LeaderChecks(scheduler, host)
+        self.route: Final = LeaderRoute(
+            scheduler, host, shared, database, self.relays, self._pops, self.checks
+        )
         self._number = 0
         """The highest number that a batch of this node may have had; 0: none is known."""
-        self._batch = SentBatch(flows, self._number, ())
+        self._batch = SentBatch(scheduler, host, self._number, ())
         self._waits_for = ""
         """What holds up the queue, in the words of traces."""
         self._renew_at = inf
         self.is_leaving = False
-        flows.start(self._send_batches())
-        flows.start(self._keep_times())
+        scheduler.start(self._send_batches())
+        scheduler.start(self._keep_times())
 
     @property
     def leader(self) -> DatabaseLeader | None:
@@ -112,11 +120,11 @@ class DatabaseSender:
         self.confirmations.drain()
         self.route.expect_new_leader()
         self.is_leaving = True
-        self._flows.start(self._leave())
+        self._scheduler.start(self._leave())
 
     def _leave(self) -> Flow[None]:
         """Give the last batches a moment, and then let this node's leader hand over."""
-        yield from self._flows.wait_for(self._is_all_answered, RESEND_S)
+        yield from self._scheduler.wait_for(self._is_all_answered, RESEND_S)
         if self.leader is not None:
             yield from self.leader.resign()
         self.is_leaving = False
@@ -127,12 +135,12 @@ class DatabaseSender:
 
     def _end(self, pending: PendingTransaction, outcome: TransactionOutcome) -> None:
         self._pops.discard(pending.transaction.ticket)
-        deliver_outcome(pending, outcome, self._flows.counts, self.confirmations)
+        deliver_outcome(pending, outcome, self._host.counts, self.confirmations)
 
     def _fail(self, pending: PendingTransaction, ending: Ending) -> None:
         """End a transaction that no leader has answered, and tell its client why."""
         self._end(pending, TransactionOutcome(ending, [self.route.obstacle.encode()]))
-        self._flows.nudge()
+        self._scheduler.nudge()
 
     # ------------------------------------------------------------------ other nodes
 
@@ -163,7 +171,7 @@ class DatabaseSender:
         self.heard(node, is_long=False)
         if self._batch.accept(node, news):
             self.route.note_term(node, news.term)
-            self._flows.nudge()
+            self._scheduler.nudge()
 
     def heard(self, node: NodeId, *, is_long: bool) -> None:
         """Note that a node is working for this one. For long work, transactions wait longer."""
@@ -185,9 +193,9 @@ class DatabaseSender:
     def _keep_times(self) -> Flow[None]:
         """Do whatever is due, and sleep until the next thing is."""
         while True:
-            if self._renew_at <= self._flows.now:
+            if self._renew_at <= self._scheduler.now:
                 self._renew()
-            if self._pops.timeout_at <= self._flows.now:
+            if self._pops.timeout_at <= self._scheduler.now:
                 self._pops.wake_timed_out()
             check_at = self.checks.advance()
             sent_until = self._expire_sent()
@@ -200,7 +208,7 @@ class DatabaseSender:
         """Act on the deadlines in the batch that have passed; returns the next one."""
         while (deadline := self._batch.first_deadline) < inf:
             until = self._deadlines.extended(deadline, allows_takeover=True)
-            if self._flows.now < until:
+            if self._scheduler.now < until:
                 return until
             if given_up := self._batch.pass_first_deadline():
                 self._fail(given_up, Ending.UNKNOWN)
@@ -213,9 +221,9 @@ class DatabaseSender:
             is_batch_in_time = self._batch.first_deadline < inf
             deadline = self._deadlines.extended(first.deadline, allows_takeover=is_batch_in_time)
             until = deadline - LATE_START_S
-            if self._flows.now < until:
+            if self._scheduler.now < until:
                 return until
-            self._flows.waited(first.chain, self._waits_for, first.queued_at)
+            self._host.record_wait(first.chain, self._waits_for, first.queued_at)
             self._fail(self._queue.take(), Ending.UNAVAILABLE)
         return inf
 
@@ -225,11 +233,11 @@ class DatabaseSender:
         if self.relays.is_probe_unanswered:  # it was lost, or the leader runs 0.2.0
             self._pops.wake_all()
         elif self._pops:
-            self._flows.start(self._pops.wake_abandoned())
+            self._scheduler.start(self._pops.wake_abandoned())
         self.route.renew()
         if self._pops:
             self.checks.demand()
-        self._flows.nudge()
+        self._scheduler.nudge()
 
     # ------------------------------------------------------------------ batches
 
@@ -237,7 +245,7 @@ class DatabaseSender:
         """Send a batch whenever there is work. Pops that have left are not worth a search."""
         while True:
             confirm_at = self.confirmations.due_at
-            has_work = self._queue.first or confirm_at <= self._flows.now or self.checks.is_due
+            has_work = self._queue.first or confirm_at <= self._scheduler.now or self.checks.is_due
             if has_work and self.route.state is RouteState.SEARCHING:
                 yield from self._find_leader(may_renumber=True)
             elif has_work or (self._pops.left and self.route.state is not RouteState.SEARCHING):
@@ -252,14 +260,14 @@ class DatabaseSender:
         if head is None:
             return
         if may_renumber:
-            self._number_above(head.last_of(self._flows.node))
+            self._number_above(head.last_of(self._host.node))
         yield from self.route.follow_or_take_over(head.leader)
 
     def _number_above(self, last: int) -> None:
         """Go past the numbers of an earlier process, also those that may still be on their way."""
         assert not self._batch.is_awaited, "the answer to a batch is known by the present number"
         if last > self._number:
-            self._number = last + (1 << _COUNTER_BITS) + self._flows.rng.getrandbits(_COUNTER_BITS)
+            self._number = last + (1 << _COUNTER_BITS) + self._host.rng.getrandbits(_COUNTER_BITS)
 
     def _send_batch(self) -> Flow[None]:
         """Make a batch of all that waits, get its answer, and pass the outcomes on."""
@@ -271,7 +279,7 @@ class DatabaseSender:
         confirmed, aged, renewed = self.confirmations.take()
         message = self._next_message(members, confirmed + aged, renewed)
         self._number = message.number
-        self._batch = SentBatch(self._flows, message.number, members)
+        self._batch = SentBatch(self._scheduler, self._host, message.number, members)
         self._waits_for = "the commit before"
         self._deadlines.begin_batch(size_bytes)
         self.route.note_new_batch()
@@ -289,11 +297,11 @@ class DatabaseSender:
         """Call the roll for the front of the queue; returns the transactions that may leave it."""
 
         def is_in_doubt(pending: PendingTransaction) -> bool:
-            return pending.needs_its_clients(self._flows.now) and not pending.is_abandoned
+            return pending.needs_its_clients(self._scheduler.now) and not pending.is_abandoned
 
         front = [*islice(self._queue, BATCH_TRANSACTIONS_MAX)]
         asked = [*filter(is_in_doubt, front)]
-        is_answered = yield from call_roll(self._flows, asked)
+        is_answered = yield from call_roll(self._scheduler, asked)
         # A transaction that has become late meanwhile waits for the next roll call.
         cleared = {each for each in front if not is_in_doubt(each)}
         if is_answered:
@@ -308,12 +316,12 @@ class DatabaseSender:
         size_bytes = 0
         while self._queue.first in cleared and size_bytes < BATCH_BYTES_MAX:
             pending = self._queue.take()
-            if pending.needs_its_clients(self._flows.now) and pending.is_abandoned:
+            if pending.needs_its_clients(self._scheduler.now) and pending.is_abandoned:
                 self._end_abandoned(pending)
                 continue
             if pending.transaction.kind in POPS:
                 self._pops.begin_attempt(pending)
-            self._flows.waited(pending.chain, self._waits_for, pending.queued_at)
+            self._host.record_wait(pending.chain, self._waits_for, pending.queued_at)
             members.append(pending)
             size_bytes += pending.transaction.size_bytes
         return members, size_bytes
@@ -330,10 +338,11 @@ class DatabaseSender:
         self, members: Sequence[PendingTransaction], confirmed: list[int], renewed: list[int]
     ) -> TransactionBatch:
         """Build the message of the next batch, with a number above all earlier ones."""
-        flows = self._flows
         last_answer = self._batch.answer
         # The clock only makes it unlikely that a number is too low for the leader.
-        by_clock = flows.wall_ms << _COUNTER_BITS | flows.rng.getrandbits(_COUNTER_BITS - 1)
+        by_clock = self._scheduler.wall_ms << _COUNTER_BITS | self._host.rng.getrandbits(
+            _COUNTER_BITS - 1
+        )
         return TransactionBatch(
             number=max(self._number + 1, by_clock),
             transactions=[each.transaction for each in members],
@@ -357,15 +366,15 @@ class DatabaseSender:
                 case RouteState.SILENT:
                     self.route.give_up_silent_target()
                 case RouteState.SEARCHING:
-                    since = self._flows.now
+                    since = self._scheduler.now
                     yield from self._find_leader(may_renumber=False)
                     for chain in self._batch.chains:
-                        self._flows.waited(chain, self._waits_for, since)
+                        self._host.record_wait(chain, self._waits_for, since)
 
     def _give_up_abandoned_writes(self) -> Flow[bool]:
         """Fail the overdue writes that no client awaits; returns whether the port has answered."""
         patient = [each for each in self._batch.awaited() if each.patience_s]
-        is_answered = yield from call_roll(self._flows, patient)
+        is_answered = yield from call_roll(self._scheduler, patient)
         for pending in self._batch.give_up_abandoned():
             self._fail(pending, Ending.UNKNOWN)
         return is_answered
@@ -378,18 +387,20 @@ class DatabaseSender:
             return self._batch.is_awaited
         if self.route.state is RouteState.SEARCHING and not (message.confirmed or message.renewed):
             return False  # the batch has nothing that the next leader needs
-        return self._flows.now < self._deadlines.empty_batch_until
+        return self._scheduler.now < self._deadlines.empty_batch_until
 
     def _send_copy(self, message: TransactionBatch) -> Flow[None]:
         """Send the batch once, and wait for its answer, another target or the time to resend."""
         target = self.route.target
         assert target is not None, "a node that is searching sends nothing"
-        self._flows.send(target, self._database, self._batch.next_copy(message, self.route.term))
+        self._host.outbox.send(
+            target, self._database, self._batch.next_copy(message, self.route.term)
+        )
         self._batch.trace("attempt", "LeaderBatch", target)
         self.route.note_sent()
         self._deadlines.note_sent()
         while self._needs_answer(message) and self.route.target == target:
-            if self._deadlines.resend_at <= self._flows.now:
+            if self._deadlines.resend_at <= self._scheduler.now:
                 return
             yield self._deadlines.resend_at
 
@@ -420,4 +431,4 @@ class DatabaseSender:
                 self._end(pending, outcome)
         self._queue.put_back(postponed)
         if self._pops or self.route.is_relayed:
-            self._renew_at = min(self._renew_at, self._flows.now + RENEW_S)
+            self._renew_at = min(self._renew_at, self._scheduler.now + RENEW_S)

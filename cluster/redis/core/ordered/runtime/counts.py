@@ -1,0 +1,27 @@
+"""The counts behind the metrics of ordered databases."""
+
+import attrs
+
+
+@attrs.define
+class OrderedCounts:
+    """What has happened in all ordered databases at one node; see its metrics."""
+
+    transactions: int = 0
+    unavailable: int = 0
+    unknown: int = 0
+    overdue: int = 0
+    commits: int = 0
+    takeovers: int = 0
+    relayed: int = 0
+    repeats: int = 0
+    slices: int = 0
+    checkpoints: int = 0
+    pages_loaded: int = 0
+    pages_written: int = 0
+    pages_removed: int = 0
+    refused_full: int = 0
+    memory_waits: int = 0
+    redelivered: int = 0
+    unprotected_pops: int = 0
+    record_checks: int = 0

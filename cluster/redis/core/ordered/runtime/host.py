@@ -1,0 +1,103 @@
+"""What a node provides to its ordered databases."""
+
+import random
+from collections.abc import Callable, Collection, Generator, Mapping, Sequence
+from typing import Any, Final, TypeAlias
+
+import attrs
+
+from cluster.core.values import NodeId
+from cluster.redis.core.commands.answers import Answer
+from cluster.redis.core.ordered.budget import BudgetAccess
+from cluster.redis.core.ordered.runtime.counts import OrderedCounts
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from cluster.redis.core.ordered.transactions import OrderedMessage
+
+WAIT_MIN_S: Final = 0.001
+"""Shorter waits are not traced."""
+
+ScriptCall: TypeAlias = Callable[[list[bytes]], Answer]
+ScriptRunner: TypeAlias = Callable[
+    [bytes, Sequence[bytes], Sequence[bytes], ScriptCall, int, Callable[[int], float]], Answer
+]
+"""Runs a script, given its source, keys, arguments, the function for its commands, a seed, and
+`Rows.spend`. Raises `CommandError`, and whatever these functions raise."""
+
+
+class OrderedOutbox:
+    """The messages and log lines of the databases, until they are taken."""
+
+    def __init__(self) -> None:
+        self._messages: list[tuple[NodeId, int, OrderedMessage]] = []
+        self._lines: list[tuple[str, str]] = []
+
+    def send(self, node: NodeId, database: int, message: OrderedMessage) -> None:
+        """Send a message to a node, which may be this one. The message may be lost."""
+        self._messages.append((node, database, message))
+
+    def log(self, level: str, text: str) -> None:
+        """Add a line for the log."""
+        self._lines.append((level, text))
+
+    def take_messages(self) -> list[tuple[NodeId, int, OrderedMessage]]:
+        """Remove and return the messages, each after its receiver and database."""
+        messages = self._messages
+        self._messages = []
+        return messages
+
+    def take_lines(self) -> list[tuple[str, str]]:
+        """Remove and return the lines for the log, each after its level."""
+        lines = self._lines
+        self._lines = []
+        return lines
+
+
+@attrs.frozen(kw_only=True)
+class OrderedHost:
+    """The node, as its ordered databases see it. With the defaults it has no budget and no trace.
+
+    Attributes:
+        node: its id.
+        limits: of all databases.
+        counts: for its metrics.
+        rng: for names and pauses.
+        clock: returns the present time, which goes on during a long command.
+        reachable: the nodes that it has a link to. The node keeps this up to date.
+        members: returns the other nodes of the ring, reachable or not, but none of 0.2.0.
+        owners_of: returns the owners of a key; none while they change, or are unknown.
+        wary_until: by lost node, until when clients may fail to record tasks there. The node keeps
+            this up to date.
+        may_lead: returns whether it takes over without a client of its own.
+        run_script: runs a Lua script.
+        has_lua: whether `run_script` works.
+        in_turns: runs a function as a generator; None: long transactions run at once.
+        budget: its memory for pages and large work.
+        session: the id under which it passes requests to the store.
+        record: adds kind, type, chain, linked chain, node and duration to its trace.
+        emit_commit: ends the span of a commit, given the context of its parent and its start.
+        outbox: takes messages and lines for the log.
+    """
+
+    node: NodeId
+    limits: OrderedLimits
+    counts: OrderedCounts
+    rng: random.Random
+    clock: Callable[[], float]
+    reachable: Collection[NodeId]
+    members: Callable[[], Collection[NodeId]]
+    owners_of: Callable[[bytes], Sequence[NodeId]]
+    wary_until: Mapping[NodeId, float] = attrs.field(factory=dict)
+    may_lead: Callable[[], bool] = lambda: True
+    run_script: ScriptRunner
+    has_lua: bool = True
+    in_turns: Callable[[Callable[..., None]], Generator[Any, None, None]] | None = None
+    budget: BudgetAccess = attrs.field(factory=BudgetAccess)
+    session: int = 0
+    record: Callable[[str, str, int, int, NodeId, float], None] = lambda *_: None
+    emit_commit: Callable[[bytes, float], None] = lambda *_: None
+    outbox: OrderedOutbox = attrs.field(factory=OrderedOutbox, init=False)
+
+    def record_wait(self, chain: int, what: str, since: float) -> None:
+        """Trace the end of a wait."""
+        if chain and (took_s := self.clock() - since) >= WAIT_MIN_S:
+            self.record("wait", what, chain, 0, "", took_s)
