@@ -331,7 +331,7 @@ class Channels:
             ) from None
         return {
             "listeners": {to_base64(name): count for name, count in found.listeners.items()},
-            "patterns": [*map(to_base64, found.patterns)],
+            "patterns": [*map(to_base64, sorted(found.patterns))],
         }
 
 

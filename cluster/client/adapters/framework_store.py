@@ -153,7 +153,7 @@ class FrameworkStore:
     def get_many(self, keys: Iterable[str]) -> dict[str, Any]:
         """Return the stored values of those keys whose value exists and can be decoded."""
         keys = list(keys)
-        for key in self._noted(keys):
+        for key in sorted(self._noted(keys)):
             self._remove_old(key)
         try:
             return self.client.get_many(keys, timeout=self.left_s)

@@ -68,4 +68,4 @@ class OwnerPoll:
         late.update(dict.fromkeys(awaited - hung if asks_all else errors, trio.current_time()))
         for owner in answers:
             late.pop(owner, None)
-        return answers, errors | {owner: Timeout("no answer in time") for owner in awaited}
+        return answers, errors | {owner: Timeout("no answer in time") for owner in sorted(awaited)}

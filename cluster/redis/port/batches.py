@@ -17,6 +17,7 @@ its keys again when the node has room for its answer (`CommandBatch.apart`).
 
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Any, Final, TypeAlias
 
 import attrs
@@ -26,7 +27,7 @@ from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.replicator.replication.admission import TTL_MS_MAX
 from cluster.core.storage.record import BYTES, FLAGS_AT, HEADER_BYTES, STR
 from cluster.errors import ClusterError, Effect
-from cluster.redis.core.commands.answers import OK, Answer, Problem, bytes_in
+from cluster.redis.core.commands.answers import OK, Answer, Problem, SetMembers, bytes_in
 from cluster.redis.core.commands.calls import TOO_MUCH, Call, body_of_calls, condition_of, execute
 from cluster.redis.core.commands.cell import CommandError, KeyCell, cell_of
 from cluster.redis.core.commands.hyperloglog.commands import count_of, merged
@@ -622,7 +623,16 @@ def _of_successes(join: Join, answers: Sequence[Answer]) -> Answer:
         return OK
     if join is Join.SUM:
         return sum(each for each in answers if isinstance(each, int))
-    return _SETS[join](*(each for each in answers if isinstance(each, frozenset)))
+    return _of_sets(join, [each for each in answers if isinstance(each, SetMembers)])
+
+
+def _of_sets(join: Join, sets: Sequence[SetMembers]) -> SetMembers:
+    """Join sets. The members keep the order in which they first occur."""
+    if join is Join.UNION:
+        return SetMembers(chain.from_iterable(sets))
+    first, *others = sets
+    kept = first.intersection(*others) if join is Join.INTERSECTION else first.difference(*others)
+    return SetMembers(filter(kept.__contains__, first))
 
 
 def _of_sketches(join: Join, answers: Sequence[Answer]) -> Answer:
@@ -650,11 +660,6 @@ def _failure_of_write(problems: Sequence[Problem], answers: Sequence[Answer]) ->
     return worst
 
 
-_SETS: Final[Mapping[Join, Callable[..., frozenset[bytes]]]] = {
-    Join.UNION: frozenset.union,
-    Join.INTERSECTION: frozenset.intersection,
-    Join.DIFFERENCE: frozenset.difference,
-}
 _BYTES: Final = bytes((BYTES,))
 """With what the body of a text begins."""
 _SETS_ALWAYS: Final = frozenset((b"mset", b"set"))

@@ -641,6 +641,26 @@ async def test_a_script_takes_out_the_members_that_it_has_seen():
         assert await say("SMEMBERS s") == frozenset(members) - frozenset(taken)
 
 
+@pytest.mark.parametrize("database", [0, 16])
+@virtual()
+async def test_the_order_of_a_set_in_an_answer_does_not_depend_on_the_hash_seed(database):
+    members = [b"%02d" % number for number in range(30)]
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
+        await say(f"SELECT {database}")
+        await say("SADD all", *members)
+        await say("SADD first", *members[:15])
+        say.client.protocol = 2  # sets arrive as lists
+        _, stored = await say("SSCAN all 0 COUNT 100")
+        first = [each for each in stored if each in members[:15]]
+        rest = [each for each in stored if each not in first]
+        assert sorted(stored) == members
+        assert await say("SMEMBERS all") == stored
+        assert await say("SUNION first all") == first + rest
+        assert await say("SINTER all first") == first
+        assert await say("SDIFF all first") == rest
+
+
 @virtual()
 async def test_calls_that_a_node_of_redis_would_not_send_harm_nobody():
     """Any client may send `calls` that do not come from a node's Redis port."""

@@ -131,8 +131,9 @@ class DirectOwner:
         for key, record in zip(message.keys, context.table.get_many(message.keys), strict=True):
             if record is not None:
                 owners = context.routes.of_key(key).owners
-                for node in set(message.nodes).intersection(owners) - {context.settings.node_id}:
-                    context.missed(node, [key], [record])
+                for node in owners:
+                    if node in message.nodes and node != context.settings.node_id:
+                        context.missed(node, [key], [record])
 
     # ------------------------------------------------------------------ what is refused
 
@@ -161,7 +162,7 @@ class DirectOwner:
             return FailureCode.INVALID
         boot, wall_ms = client_boot_bytes(session_id), context.wall_ms
         latest_ms = wall_ms + context.clock.offset_max_ms // 2
-        for each in _stamps_of(records, lowest, highest):
+        for each in sorted(_stamps_of(records, lowest, highest)):
             if each[READING_BYTES:] != boot or is_ballot(each):
                 return FailureCode.INVALID
             if not wall_ms - self._age_max_ms <= hlc_of(each) >> COUNTER_BITS <= latest_ms:

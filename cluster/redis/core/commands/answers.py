@@ -5,7 +5,7 @@ between RESP 2 and 3; the second has types for maps, sets and numbers with a fra
 writes as lists and values.
 """
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from math import isfinite
 from typing import Any, Final, Self, TypeAlias
@@ -107,6 +107,26 @@ class MapItems(list["Answer"]):
     __slots__ = ()
 
 
+class SetMembers(frozenset[bytes]):
+    """A set that keeps the order in which its members were given.
+
+    The order of a plain set depends on the hash seed, so a simulated run could not be repeated.
+    Sorting a large one would hold up the node.
+    """
+
+    __slots__ = ("_in_order",)
+    _in_order: tuple[bytes, ...]
+
+    def __new__(cls, names: Iterable[bytes]) -> Self:  # noqa: D102
+        distinct = dict.fromkeys(names)
+        members = super().__new__(cls, distinct)
+        members._in_order = tuple(distinct)
+        return members
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._in_order)
+
+
 class SetItems(list["Answer"]):
     """A set whose members may be any answers, as a script makes it."""
 
@@ -125,7 +145,7 @@ class Verbatim(bytes):
     __slots__ = ()
 
 
-Answer: TypeAlias = _Plain | Sequence["Answer"] | dict[bytes, "Answer"] | frozenset[bytes] | Written
+Answer: TypeAlias = _Plain | Sequence["Answer"] | dict[bytes, "Answer"] | SetMembers | Written
 
 OK: Final = "OK"
 RESP2: Final = 2
@@ -218,7 +238,7 @@ def _marked(text: bytes, protocol: int) -> bytes:
 
 
 def _opened(
-    answer: Sequence[Answer] | dict[bytes, Answer] | frozenset[bytes], protocol: int
+    answer: Sequence[Answer] | dict[bytes, Answer] | SetMembers, protocol: int
 ) -> tuple[bytes, Collection[Answer]]:
     """The line with which a list, set or map begins, and the items that follow."""
     if isinstance(answer, dict):
@@ -238,7 +258,7 @@ def pieces(answer: Answer, protocol: int) -> Iterator[bytes]:
     if isinstance(answer, Written):
         yield from answer.pieces()
         return
-    if not isinstance(answer, list | dict | frozenset):
+    if not isinstance(answer, list | dict | SetMembers):
         yield encoded(answer, protocol)
         return
     head, items = _opened(answer, protocol)
@@ -262,12 +282,12 @@ def bytes_in(answer: Answer) -> int:
         answer = [*answer, *answer.values()]
     elif isinstance(answer, Pairs):
         answer = [each for pair in answer for each in pair]
-    if isinstance(answer, list | frozenset):
+    if isinstance(answer, list | SetMembers):
         return sum([len(each) for each in answer if isinstance(each, bytes)])
     return 0
 
 
-def _kind_of(answer: Sequence[Answer] | frozenset[bytes], protocol: int) -> bytes:
+def _kind_of(answer: Sequence[Answer] | SetMembers, protocol: int) -> bytes:
     """The first byte of a list or set."""
     if protocol == RESP2:
         return b"*"
@@ -277,7 +297,7 @@ def _kind_of(answer: Sequence[Answer] | frozenset[bytes], protocol: int) -> byte
         return b"("
     if isinstance(answer, MapOfPairs):
         return b"{"
-    return b"~" if isinstance(answer, frozenset | SetItems) else b"*"
+    return b"~" if isinstance(answer, SetMembers | SetItems) else b"*"
 
 
 def decoded(data: bytes) -> Answer:
@@ -333,7 +353,7 @@ _LISTS: Final[Mapping[bytes, Callable[[Any], Answer]]] = {
     b">": Push,
     b"(": Pairs,
     b"{": MapOfPairs,
-    b"~": frozenset,
+    b"~": SetMembers,
     b"%": lambda items: dict(zip(items[::2], items[1::2], strict=True)),
 }
 """Answers that are made of others."""

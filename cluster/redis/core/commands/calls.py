@@ -30,6 +30,7 @@ from cluster.redis.core.commands.answers import (
     Answer,
     AnswerError,
     Problem,
+    SetMembers,
     bytes_in,
     decoded,
     encoded,
@@ -201,7 +202,7 @@ def execute(calls: Sequence[Call], cell: KeyCell, *, is_sent: bool = False) -> C
             left_bytes -= bytes_in(answer)
         if isinstance(answer, bytes):
             cell.handled += len(answer) // member_bytes
-        elif isinstance(answer, list | dict | frozenset):
+        elif isinstance(answer, list | dict | SetMembers):
             cell.handled += len(answer)
         answers.append(answer)
     return CallOutcome(cell.body, cell.expiry_ms, cell.is_changed, answers)

@@ -5,7 +5,7 @@ from itertools import repeat
 from typing import Any, Final, cast
 
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
-from cluster.redis.core.commands.answers import OK, Answer, Pairs
+from cluster.redis.core.commands.answers import OK, Answer, Pairs, SetMembers
 from cluster.redis.core.commands.cell import SYNTAX, CommandError, count_in, integer
 from cluster.redis.core.commands.interface import Named, Value
 from cluster.redis.core.commands.packed import Hash, Set
@@ -204,7 +204,7 @@ def without(cell: Value, members: Named[Any], names: Sequence[bytes]) -> int:
 
 def smembers(cell: Value, _: Sequence[bytes]) -> Answer:
     """SMEMBERS key; SUNION, SINTER and SDIFF join the answers for several keys."""
-    return frozenset(cell.members(Set))
+    return SetMembers(cell.members(Set))
 
 
 def sismember(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -228,7 +228,7 @@ def spop(cell: Value, arguments: Sequence[bytes]) -> Answer:
     count, members = count_in(arguments), cell.members(Set)
     names = chosen(cell, members, count)
     without(cell, members, names)
-    return frozenset(names) if arguments else next(iter(names), None)
+    return SetMembers(names) if arguments else next(iter(names), None)
 
 
 def srandmember(cell: Value, arguments: Sequence[bytes]) -> Answer:

@@ -13,6 +13,7 @@ from cluster.redis.core.commands.answers import (
     Pairs,
     Problem,
     SetItems,
+    SetMembers,
     Verbatim,
     Written,
     number_text,
@@ -42,7 +43,7 @@ def to_lua(bridge: Bridge, answer: Answer, protocol: int) -> Any:
 
 
 def _table_of(
-    bridge: Bridge, answer: Sequence[Answer] | dict[bytes, Answer] | frozenset[bytes], protocol: int
+    bridge: Bridge, answer: Sequence[Answer] | dict[bytes, Answer] | SetMembers, protocol: int
 ) -> Any:
     is_old = protocol == RESP2
     if isinstance(answer, dict):
@@ -50,7 +51,7 @@ def _table_of(
             fields = [(key, to_lua(bridge, value, protocol)) for key, value in answer.items()]
             return bridge.table([(b"map", bridge.table(fields))])
         answer = [part for pair in answer.items() for part in pair]
-    elif isinstance(answer, frozenset):
+    elif isinstance(answer, SetMembers):
         answer = sorted(answer)  # a script that runs again sees the same order
         if not is_old:
             return bridge.table([(b"set", bridge.table((each, True) for each in answer))])

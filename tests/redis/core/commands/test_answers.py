@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 from cluster.redis.core.commands.answers import (
     PIECE_ITEMS,
     Pairs,
+    SetMembers,
     Written,
     bytes_in,
     encoded,
@@ -20,7 +21,7 @@ ANSWERS = (
     None,
     [b"1", [b"2"]],
     WORDS,
-    frozenset(WORDS),
+    SetMembers(WORDS),
     dict.fromkeys(WORDS, 1.5),
     Pairs([(word, 1.0) for word in WORDS]),
 )
@@ -44,7 +45,7 @@ def test_pieces_are_the_whole_answer(answer, protocol):
 def test_the_size_of_an_answer_includes_fields_and_members_with_scores():
     assert bytes_in({b"field": b"value"}) == 10
     assert bytes_in(Pairs([(b"member", 1.0), (b"other", 2.0)])) == 11
-    assert bytes_in([b"a", None, b"bc"]) == bytes_in(frozenset((b"a", b"bc"))) == 3
+    assert bytes_in([b"a", None, b"bc"]) == bytes_in(SetMembers((b"a", b"bc"))) == 3
 
 
 def test_numbers_are_written_as_by_redis():

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from cluster.core.storage import record as rec
 from cluster.redis.core.commands import calls as calls_module
 from cluster.redis.core.commands import cell
-from cluster.redis.core.commands.answers import AnswerError, Problem, decoded, encoded
+from cluster.redis.core.commands.answers import AnswerError, Problem, SetMembers, decoded, encoded
 from cluster.redis.core.commands.calls import (
     TOO_MUCH,
     WORDS_MAX,
@@ -41,7 +41,7 @@ ANSWERS = st.recursive(
     lambda inner: st.one_of(
         st.lists(inner, max_size=3),
         st.dictionaries(st.binary(max_size=3), inner, max_size=3),
-        st.frozensets(st.binary(max_size=3), max_size=3),
+        st.lists(st.binary(max_size=3), max_size=3).map(SetMembers),
     ),
     max_leaves=9,
 )
@@ -105,7 +105,7 @@ def test_both_versions_of_resp():
         3.0,
         True,
         {b"k": b"v"},
-        frozenset([b"m"]),
+        SetMembers([b"m"]),
     ]
     old = b"*10\r\n$-1\r\n:1\r\n$1\r\na\r\n+OK\r\n-ERR b\r\n$3\r\n1.5\r\n$1\r\n3\r\n:1\r\n"
     new = b"*10\r\n_\r\n:1\r\n$1\r\na\r\n+OK\r\n-ERR b\r\n,1.5\r\n,3\r\n#t\r\n"

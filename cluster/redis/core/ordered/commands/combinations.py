@@ -12,7 +12,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.redis.core.commands.answers import OK, Answer
+from cluster.redis.core.commands.answers import OK, Answer, SetMembers
 from cluster.redis.core.commands.cell import SYNTAX, CommandError, integer, integer_from
 from cluster.redis.core.commands.hyperloglog.commands import count_of, merged, pfadd
 from cluster.redis.core.commands.sorted_sets import range_to_store, score_in, told
@@ -107,7 +107,7 @@ def _of_sets(operation: _Operation, keys: KeyRows, names: Sequence[bytes]) -> _I
 
 
 def _sets(operation: _Operation, keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return frozenset(name for name, _ in _of_sets(operation, keys, arguments))
+    return SetMembers(name for name, _ in _of_sets(operation, keys, arguments))
 
 
 def _store_sets(operation: _Operation, keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
