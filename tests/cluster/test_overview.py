@@ -26,9 +26,9 @@ from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from tests.cli.backups.test_ordered import call
 from tests.cli.commands.test_survey import RING
 from tests.cli.kit.simulated_shell import SimulatedShell
-from tests.cli.test_load_checks import HEADROOM
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.core.telemetry.test_history import sample
+from tests.management.diagnosis.test_load_checks import HEADROOM
 
 
 @pytest.mark.slow

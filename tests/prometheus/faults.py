@@ -5,7 +5,7 @@ Each fault has a cluster of its own, so that one run plays them all.
 Values are in the notation of `promtool`: `5` stays, `0+5` rises by 5 every minute.
 """
 
-from tests.cli.test_load_checks import LOADS
+from tests.management.diagnosis.test_load_checks import LOADS
 
 WELL = 90
 """Minutes before the faults begin."""

@@ -11,8 +11,8 @@ import pytest
 from cluster.management.diagnosis.answers import Answer
 from cluster.management.diagnosis.checks import diagnose
 from tests.cli.commands.test_doctor import NO_RING, survey
-from tests.cli.test_data_checks import MIB, seen_by
-from tests.cli.test_load_checks import in_container, loaded, minutes, with_samples
+from tests.management.diagnosis.test_data_checks import MIB, seen_by
+from tests.management.diagnosis.test_load_checks import in_container, loaded, minutes, with_samples
 from tests.prometheus.faults import FAULTS
 from tests.prometheus.test_files import PAGES
 

@@ -7,8 +7,8 @@ from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
 from tests.cli.commands.test_survey import status
-from tests.cli.test_data_checks import MIB, seen_by
 from tests.core.telemetry.test_history import sample
+from tests.management.diagnosis.test_data_checks import MIB, seen_by
 
 HEADROOM = "the others can take the load of a node"
 REFUSALS = "no requests are refused for overload"

@@ -13,9 +13,9 @@ from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.host_checks import check_hosts, may_share_hosts
 from tests.cli.commands.test_survey import status, three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
-from tests.cli.test_data_checks import DAY_S, DISK, seen_by
-from tests.cli.test_load_checks import finding
 from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.management.diagnosis.test_data_checks import DAY_S, DISK, seen_by
+from tests.management.diagnosis.test_load_checks import finding
 
 
 @pytest.mark.parametrize(
