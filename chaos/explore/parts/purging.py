@@ -6,7 +6,7 @@ With a `memory_max` nodes purge early, except for the one whose number is `purge
 
 import itertools
 import random
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from math import inf
 from typing import Final
 
@@ -30,6 +30,9 @@ from cluster.core.values import CoreError
 
 AGE_MS: Final = MESSAGE_LIFETIME_MS + 2000
 """Enough time between two comparisons, although clocks differ."""
+
+_SESSION_MS: Final = "2100"
+"""Enough time for a repair session to end, and far less than a message lives."""
 
 _WORK_MAX: Final = 10_000
 
@@ -82,11 +85,21 @@ class Purging(WorldPart):
                 node.settle()
 
     def move(self, rng: random.Random) -> Iterator[Step]:
-        """Delete `x` or get nearer to purging it, perhaps without one owner; then use the key."""
-        world = self.world
-        owners = world.owners_of("x")
+        """Draw an order of the owners of `x`, and a way in which they purge it."""
+        owners = self.world.owners_of("x")
         rng.shuffle(owners)
-        first, last, digits = owners[0], owners[-1], "".join(name[1] for name in owners)
+        if self.world.view.is_changing and rng.randrange(2):
+            current = self.world.view.table.rows[PARTITION_OF["x"]]
+            owners.sort(key=lambda name: name not in current)  # new owners last
+            return self._miss_delete(owners[0], owners[-1], _digits_of(owners))
+        if rng.randrange(4):
+            return self._approach_purge(rng, owners)
+        ways = (self._miss_delete, self._leave_and_return, self._outrun_write, self._outrun_copy)
+        return rng.choice(ways)(owners[0], owners[-1], _digits_of(owners))
+
+    def _approach_purge(self, rng: random.Random, owners: list[str]) -> Iterator[Step]:
+        """Delete `x` or get nearer to purging it, perhaps without one owner; then use the key."""
+        first, last, digits = owners[0], owners[-1], _digits_of(owners)
         is_apart = not rng.randrange(3)
         if all(self._owners[name].gc.idle for name in owners):
             yield from [("set", first, "x", "A"), ("suspect", first, last)] * is_apart
@@ -109,6 +122,64 @@ class Purging(WorldPart):
         for name, peer in ((first, last), (last, first))[: rng.choice((0, 1, 2, 2))]:
             yield from (("suspect", name, peer), ("get", name, "x", level), ("trust", name, peer))
 
+    def _miss_delete(self, first: str, last: str, digits: str) -> Iterator[Step]:
+        """Let `last` miss a delete and refuse its repair, perhaps until a ring change has ended."""
+        yield "set", first, "x", "A"
+        yield from self._pulls()
+        yield from _missed(first, last, ("delete", first, "x"), ("age",))
+        yield "refuse", last, "FULL"
+        yield from _proof(digits)
+        yield "wait", _SESSION_MS
+        yield "purge", digits
+        yield "refuse", last
+        if self.world.view.is_changing:
+            yield "ring", first, "finish"
+
+    def _leave_and_return(self, first: str, last: str, _digits: str) -> Iterator[Step]:
+        """Delete and purge `x` while `last` is out of the ring, and then take it in again."""
+        members = _digits_of(each.id for each in self.world.view.members)
+        others = _digits_of(name for name in self.world.names if name != last)
+        yield "set", first, "x", "A"
+        yield from self._change_ring(first, others)
+        yield "delete", first, "x"
+        yield ("age",)
+        yield from _proof(others)
+        yield "purge", others
+        yield from self._change_ring(first, members)
+
+    def _change_ring(self, driver: str, digits: str) -> Iterator[Step]:
+        yield "ring", driver, digits
+        yield from self._pulls()
+        yield "ring", driver, "finish"
+
+    def _pulls(self) -> list[Step]:
+        return [("pull", name) for name, node in self.world.nodes.items() if node.is_lacking]
+
+    def _outrun_write(self, first: str, last: str, digits: str) -> Iterator[Step]:
+        """Try to purge an expired value while the write before it is on its way to `last`.
+
+        It uses `z`, since `last` must have no record of the key.
+        """
+        yield from _delayed(first, last, ("set", first, "z"))
+        yield "ttl", "50"
+        yield from _missed(first, last, ("set", first, "z"), ("wait", _SESSION_MS))
+        yield "ttl", str(self.world.setup.ttl_ms)
+        yield from _hasty_purge(digits)
+        yield "unpark", first, last
+
+    def _outrun_copy(self, first: str, last: str, digits: str) -> Iterator[Step]:
+        """Try to purge the register `z` and to write anew while a copy is on its way to `last`."""
+        yield from _missed(first, last, ("delete", first, "z", "L"), ("age",))
+        yield from _proof(digits)
+        yield from _delayed(first, last, ("repair", first, last, "z"))
+        yield from _missed(first, last, ("purge", digits))  # so that the copy is not resent
+        yield from _hasty_purge(digits)
+        yield "hold", first, last
+        yield "set", first, "z"
+        yield "unpark", first, last
+        yield "lose", first, last
+        yield "incr", last, "z"
+
     def situations(self) -> Iterator[tuple[Hashable, int]]:
         """Name the copies of `x`. It is dangerous if only some owners have purged it."""
         world, states, has_purged = self.world, [], False
@@ -122,6 +193,39 @@ class Purging(WorldPart):
         if states:
             danger = 2 + 2 * has_purged + 2 * (len(set(states)) > 1)
             yield ("aged", has_purged, *sorted(states)), danger
+
+
+def _digits_of(names: Iterable[str]) -> str:
+    return "".join(name[1] for name in names)
+
+
+def _missed(sender: str, receiver: str, *steps: Step) -> Iterator[Step]:
+    """Play steps while the sender takes the receiver for unreachable."""
+    yield "suspect", sender, receiver
+    yield from steps
+    yield "trust", sender, receiver
+
+
+def _delayed(sender: str, receiver: str, step: Step) -> Iterator[Step]:
+    """Play a step, and park the frames that it sends over one link."""
+    yield "hold", sender, receiver
+    yield step
+    yield "park", sender, receiver
+
+
+def _proof(digits: str) -> Iterator[Step]:
+    """Compare twice, further apart than a message lives."""
+    yield "compare", digits
+    yield ("age",)
+    yield "compare", digits
+
+
+def _hasty_purge(digits: str) -> Iterator[Step]:
+    """Compare twice within the life of a message, and purge what that allows."""
+    for _ in range(2):
+        yield "wait", _SESSION_MS
+        yield "compare", digits
+    yield "purge", digits
 
 
 class _Owner(Extension):

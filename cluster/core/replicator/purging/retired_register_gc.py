@@ -36,6 +36,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.core.storage.merkle import LEAVES
+from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import BootId, NodeId, hash_of
 
@@ -102,18 +103,14 @@ class _Partition:
 class RetiredRegisterGc:
     """Removes the retired registers of one table; see the module."""
 
-    def __init__(
-        self, table: RecordTable, settle_ms: int, is_current: Callable[[NodeId, BootId], bool]
-    ) -> None:
+    def __init__(self, table: RecordTable, is_current: Callable[[NodeId, BootId], bool]) -> None:
         """Start without any comparisons.
 
         Args:
             table: the table.
-            settle_ms: least time between the two comparisons.
             is_current: whether no newer boot of a node is known.
         """
         self._table: Final = table
-        self._settle_ms: Final = settle_ms
         self._is_current: Final = is_current
         self._known: Final[dict[int, _Partition]] = {}
 
@@ -194,4 +191,4 @@ class RetiredRegisterGc:
         lasts = [(other, *known.last.get(other, (0, 0))) for other in others]
         if not all(self._is_current(other, boot) for other, boot, _ in lasts):
             return -1
-        return min((last_ms for _, _, last_ms in lasts), default=wall_ms) - self._settle_ms
+        return min((last_ms for _, _, last_ms in lasts), default=wall_ms) - MESSAGE_LIFETIME_MS

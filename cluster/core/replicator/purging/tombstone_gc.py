@@ -146,7 +146,6 @@ class TombstoneGc:
         tombstone_ttl_ms: int,
         offset_ms: int,
         purges_early: bool = False,
-        settle_ms: int = MESSAGE_LIFETIME_MS,
         is_hinted: Callable[[int], bool] = lambda _: False,
         is_current: Callable[[NodeId, BootId], bool] = lambda _node, _boot: True,
     ) -> None:
@@ -159,7 +158,6 @@ class TombstoneGc:
             tombstone_ttl_ms: least age of a tombstone before it is purged.
             offset_ms: how far two clocks may differ.
             purges_early: whether this node has a memory limit; see the module.
-            settle_ms: least time between the two comparisons.
             is_hinted: whether this node queues hints for a partition.
             is_current: whether no newer boot of a node is known.
         """
@@ -172,7 +170,6 @@ class TombstoneGc:
         self._early_peers: Final[set[NodeId]] = set()
         """The owners whose last comparison with this node has agreed on early purging."""
         self._offset_ms: Final = offset_ms
-        self._settle_ms: Final = settle_ms
         self._is_hinted: Final = is_hinted
         self._view: RingView | None = None
         self._since_ms = 0
@@ -189,7 +186,7 @@ class TombstoneGc:
         """Partitions that this pass has not looked at yet."""
         self._given_up_rest: list[int] = []
         """Partitions with retired registers that this pass has not looked at yet."""
-        self._retired_gc: Final = RetiredRegisterGc(table, settle_ms, is_current)
+        self._retired_gc: Final = RetiredRegisterGc(table, is_current)
         self.counters: Final = TombstoneGcCounters()
 
     @property
@@ -333,7 +330,7 @@ class TombstoneGc:
         if due_ms is None or others is None or self._is_hinted(partition):
             return 0
         if not others:
-            began_ms = wall_ms - self._settle_ms
+            began_ms = wall_ms - MESSAGE_LIFETIME_MS
             if began_ms < due_ms or began_ms < self._not_before_ms.get(partition, 0):
                 return 0
             return self._scan(partition, began_ms, _NONE, limit)
@@ -341,7 +338,7 @@ class TombstoneGc:
         proofs = [known[node] for node in others if node in known]
         if len(proofs) < len(others):
             return 0
-        settled_ms = max(each.first.ended_ms for each in proofs) + self._settle_ms
+        settled_ms = max(each.first.ended_ms for each in proofs) + MESSAGE_LIFETIME_MS
         if any(each.last.began_ms < settled_ms for each in proofs):
             return 0
         began_ms = min(each.first.began_ms for each in proofs)

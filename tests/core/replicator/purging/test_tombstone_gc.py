@@ -1,11 +1,14 @@
 """Deleted values never come back, and tombstones are purged in the end."""
 
 import itertools
+import math
 
 import attrs
 import pytest
 
-from cluster.core.messages.operations import Origin
+from chaos.explore.calls import KEYS
+from chaos.explore.replay import make_world
+from cluster.core.messages.operations import Origin, ReplicaWrite
 from cluster.core.replicator.purging.tombstone_gc import PURGE_COST, PURGED_MAX, TombstoneGc
 from cluster.core.ring.decisions import begin, cancel
 from cluster.core.ring.ring import RingView
@@ -17,15 +20,18 @@ from cluster.core.storage.sealing import seal
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import hash_of, partition_of
 from tests.core.anti_entropy.digests import fold
-from tests.core.replicator.purging.purge_world import KEYS, OUTSIDER, ReturnedError, Rules, World
+from tests.core.replicator.purging.three_owners import (
+    KEY,
+    OFFSET_MS,
+    PARTITION,
+    TTL_MS,
+    VIEW,
+    ThreeOwners,
+)
 from tests.core.replicator.replication.coordination import START_MS, view_of
 
-TTL_MS, OFFSET_MS = 3_600_000, 500
-KEY = b"key"
-VIEW = view_of(3)
 LATER = RingView.of(cancel(begin(VIEW, VIEW.members)))
 """A ring with the same owners, two epochs later."""
-PARTITION = partition_of(KEY, VIEW.shift)
 
 
 class Desk:
@@ -334,94 +340,36 @@ def test_forgetting_counts_within_a_slice_and_a_partition_is_gone_through_in_sev
     assert (len(desk.table), desk.purge.idle) == (0, True)
 
 
-# --------------------------------------------------------------------------- fixed cases
-
-
-def world_with_old_and_new():
-    """Return a world in which n3 lacks two values of a key, and the older value.
-
-    The older value never expires. The one that replaced it expires after a second.
-    """
-    world = World(1)
-    old = r.make(stamp(world.wall_ms + 1000 << 16, 1), b"\x01old")
-    new = r.make(stamp(world.wall_ms + 2000 << 16, 1), b"\x01new", world.wall_ms + 3000)
-    world.wall_ms += 2000
-    for record in (old, new):
-        for name in ("n1", "n2"):
-            world.deliver(name, KEYS[0], record, Origin.CLIENT, OUTSIDER)
-        world.work()
-        world.check()
-    return world, old
-
-
 @pytest.mark.parametrize("again", [False, True], ids=["not looked", "not repaired"])
 def test_a_late_message_between_comparing_and_forgetting_brings_nothing_back(again):
-    world, old = world_with_old_and_new()
-    world.wall_ms += 3_000
-    world.compare_all()
-    assert world.owners["n3"].table.get(KEYS[0]) is None, "nothing to bring there"
-    world.wall_ms += 20_000
-    world.deliver("n3", KEYS[0], old, Origin.CLIENT, OUTSIDER)
-    world.rng.random = lambda: 0.99  # repairs are lost from now on
+    """`n3` has missed a value that never expires, and the one that replaced it and has expired."""
+    three = ThreeOwners()
+    old = r.make(stamp(START_MS - 1 << 16, 1), b"\x01old")
+    new = r.make(stamp(START_MS << 16, 1), b"\x01new", START_MS + 1000)
+    for name in ("n1", "n2"):
+        three.bring(name, new, Origin.CLIENT)
+    three.compare(3_000)
+    three.wall_ms += 20_000
+    three.bring("n3", old, Origin.CLIENT)
     if again:
-        world.wall_ms += 10_000
-        world.compare_all()
-        world.in_flight.clear()
+        three.compare(10_000)
     for _ in range(3):
-        world.wall_ms += 70_000
-        world.work()
-        world.check()
-        world.compare_all()
-        world.in_flight.clear()
-    assert world.owners["n1"].table.get(KEYS[0]) is not None, "n3 holds what is older"
+        three.wall_ms += 70_000
+        three.work()
+        assert three.held() == [r.expiry_marker(new), r.expiry_marker(new), old]
+        three.compare(0)
 
 
 def test_a_hint_from_before_what_is_over_and_forgotten_elsewhere_brings_nothing_back():
-    world, old = world_with_old_and_new()
-    world.wall_ms += 3_000
-    for _ in range(3):
-        world.compare_all()
-        world.wall_ms += 70_000
-        world.work()
-    assert [owner.table.get(KEYS[0]) for owner in world.owners.values()] == [None] * 3
-    world.deliver("n3", KEYS[0], old, Origin.HINT, OUTSIDER)
-    world.check()
-    assert world.owners["n3"].table.get(KEYS[0]) is None
-
-
-# --------------------------------------------------------------------------- the model
-
-
-@pytest.mark.parametrize("seed", range(40))
-def test_no_deleted_key_comes_back_and_marks_of_deletes_end(seed):
-    world = World(seed)
-    world.run(300)
-    world.settle()
-    tables = [owner.table for owner in world.owners.values()]
-    for table in tables:
-        statistics = table.statistics()
-        assert (statistics.tombstones, statistics.gone, statistics.expiring) == (0, 0, 0)
-    assert len({tuple(sorted(owner.versions().items())) for owner in world.owners.values()}) == 1
-
-
-@pytest.mark.parametrize(
-    ("rules", "first"),
-    [
-        (Rules(settle_ms=0), 120),
-        (Rules(skips_strangers=False), 20),
-        (Rules(excepts=False, reads=0), 75),
-    ],
-    ids=["no wait", "hints of strangers", "no exceptions"],
-)
-def test_the_model_finds_what_is_left_out(rules, first):
-    """The search starts at a seed that is close to a failing one."""
-    for seed in range(first, first + 400):
-        world = World(seed, rules)
-        try:
-            world.run(300)
-        except ReturnedError:
-            return
-    pytest.fail("nothing came back")
+    world = make_world("parts=purging")
+    node = world.nodes["n3"]
+    world.play("set n1 x A")
+    hint = ReplicaWrite(1, math.inf, [KEYS["x"]], [node.record("x")], [], Origin.HINT)
+    world.play("ttl 50; set n1 x A; age; compare 123; age; compare 123; purge 123")
+    assert [len(each.table) for each in world.nodes.values()] == [0] * 3
+    answer = node.timed().dispatcher.replica.write(hint, same_ring=True, sender="n9")
+    assert not answer.refused
+    assert not node.record("x")
 
 
 @pytest.mark.slow
