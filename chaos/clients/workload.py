@@ -78,8 +78,8 @@ class WorkloadPlan:
         tasks: how many operations each client performs at a time.
         burst_s: operations begin only at multiples of this time, so that many of them begin at the
             same moment; 0: at any time.
-        redis: whether they are Redis clients; see `redis.client`. These have no levels, near
-            cache, tasks, touch or hit.
+        redis: whether they are Redis clients; see `chaos.clients.redis.client`. These have no
+            levels, near cache, tasks, touch or hit.
         subscribers: how many further Redis clients listen to what these publish.
         readonly: whether Redis clients mostly ask for the copy of their node, by READONLY, and
             often read a key right after they have written it.

@@ -204,8 +204,8 @@ class World(OpenLoads, Changes, Settling):
         """Run clients while a block runs: `async with world.workload(rate=100): ...`.
 
         Args:
-            options: fields of `clients.workload.WorkloadPlan`: clients, keys, rate, mix, levels,
-                ttl_s, batch, timeout_s, key_prefix, redis, subscribers, readonly.
+            options: fields of `chaos.clients.workload.WorkloadPlan`: clients, keys, rate, mix,
+                levels, ttl_s, batch, timeout_s, key_prefix, redis, subscribers, readonly.
 
         Raises:
             ScenarioError: one of them is unknown or makes no sense.

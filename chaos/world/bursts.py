@@ -42,7 +42,7 @@ class Bursts(Faults):
             apart_ms: about how far the clocks and the links of the owners differ meanwhile.
             is_steady: whether a majority of the owners is healthy and stays so. Then every
                 operation has to succeed.
-            options: fields of `clients.burst.BurstPlan`.
+            options: fields of `chaos.clients.burst.BurstPlan`.
 
         Raises:
             ScenarioError: an option is unknown or makes no sense.

@@ -85,7 +85,7 @@ class Transacting(Faults):
         """Run clients of an ordered database while a block runs.
 
         Args:
-            options: fields of `clients.ordered.load.OrderedPlan`.
+            options: fields of `chaos.clients.ordered.load.OrderedPlan`.
 
         Raises:
             ScenarioError: one of them is unknown or makes no sense.

@@ -1,7 +1,8 @@
 """The keys in which ordered databases are stored, and how the store treats them.
 
 * **Closed and hidden.** Only the node's own actor `ordered` reads and writes them
-  (`replication.admission`). Scans leave them out unless they ask for them (`storage.scanning`).
+  (`replicator.replication.admission`). Scans leave them out unless they ask for them
+  (`storage.scanning`).
 * **Never evicted**, and no watermark stands for them (`storage.memory.watermarks`).
 * **Always admitted**, since a database needs new pages before it can free old ones. Its leader
   learns by *room keys* when to stop growing (`storage.memory.limit`).

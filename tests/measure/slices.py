@@ -233,7 +233,7 @@ def measure_routes(members):
 
 
 def roots_of(table, partitions):
-    """Return the root digests of some partitions, as `recovery.page_receiver` does."""
+    """Return the root digests of some partitions, as `replicator.recovery.page_receiver` does."""
     found, looked = [], 0
     for partition in partitions:
         if looked > ROOTS_LOOKED_MAX:

@@ -1,8 +1,9 @@
 """Evicts records while a journal is replayed, so that it loads within a lower `--memory-max`.
 
-A record is dropped, and a watermark stands for it, as after any eviction (`memory.watermarks`).
-Markers go first: the journal has one for each key that was evicted lately. Then the oldest values
-go, since popularity is not saved. Registers and reserved keys stay: no owner may end them alone.
+A record is dropped, and a watermark stands for it, as after any eviction
+(`storage.memory.watermarks`). Markers go first: the journal has one for each key that was evicted
+lately. Then the oldest values go, since popularity is not saved. Registers and reserved keys stay:
+no owner may end them alone.
 
 Only the final state decides which values go, since the other owners evict them, too. If an earlier
 state takes too much memory, some partitions are left to a further pass over the journal.

@@ -110,7 +110,8 @@ class AtomicKind(enum.IntEnum):
 
 
 NO_LOCK: Final = bytes(17)
-"""As the condition of an ADD: the value is no lock (`paxos.locks`). Nodes up to 0.4.0 ignore it."""
+"""As the condition of an ADD: the value is no lock (`replicator.paxos.locks`). Nodes up to 0.4.0
+ignore it."""
 
 
 class Origin(enum.IntEnum):

@@ -27,7 +27,7 @@ owners, W = quorum(n) and R = n - W + 1:
   in later boots.
 * A node that had saved all its records before a clean shutdown, and has loaded them from its disk,
   has forgotten nothing either (`remembered`). Owners with disks have a third rule, by which a
-  majority of them is enough: see `transfer.majority`.
+  majority of them is enough: see `replicator.recovery.majority`.
 
 Sources: Michael et al., "Recovering Shared Objects Without Stable Storage" (DISC 2017), whose crash
 vectors are the boots that travel with pulls and answers here.

@@ -2,7 +2,7 @@
 
 A record may reach an owner again after a newer one has replaced it: as a resend, or from a reader.
 The owner acknowledges it, since a client may have read it there. It refuses a record that it has
-never held. `replication.verdict` decides by these answers.
+never held. `replicator.replication.verdict` decides by these answers.
 
 Records are remembered as 64-bit marks, a hash of key and stamp. The last byte of the stamp is kept
 apart, since `expire` raises it. Registers are left out: they know their ancestors.

@@ -1,16 +1,17 @@
 """Promises: the ballots that an owner has promised for keys, beside the records that it holds.
 
 Before a proposer changes a key at level LINEARIZABLE, it has the promises of a quorum of the key's
-owners (`paxos.acceptor`). Writes of other levels must not slip in between: an owner that has
-promised refuses them, and names the ballot that blocks them. Records that owners pass on to each
-other are merged all the same, since proposals are made from the newest record that a quorum holds.
+owners (`replicator.paxos.acceptor`). Writes of other levels must not slip in between: an owner that
+has promised refuses them, and names the ballot that blocks them. Records that owners pass on to
+each other are merged all the same, since proposals are made from the newest record that a quorum
+holds.
 
 **Promises are few.** An accepted record replaces the promise to accept it. An owner keeps
 `OPEN_MAX` open promises at most, and makes no more until some of these have ended. Many operations
 at one moment must not lead to that: owners full of promises for different keys would have to wait
 for each other. So coordinators have no more proposals under way than all owners have room for
 (`key_queues.PROPOSALS_MAX`). Promises of proposers that have failed are cleared by
-`paxos.abandoned_promises`.
+`replicator.paxos.abandoned_promises`.
 
 A retired register (`retired_registers`) blocks ordinary writes in the same way.
 """

@@ -2,9 +2,9 @@
 
 Owners purge tombstones and expired records one after the other. In between, a reader finds such a
 record at one owner and not at another, and sends it there: a key that is read often would never be
-purged. But an owner that has the proof (`anti_entropy.tombstone_gc`) knows that no owner holds
-anything older of such a key, even if it never had the key itself. So the record has nothing left to
-protect against.
+purged. But an owner that has the proof (`replicator.purging.tombstone_gc`) knows that no owner
+holds anything older of such a key, even if it never had the key itself. So the record has nothing
+left to protect against.
 """
 
 from typing import Final

@@ -7,7 +7,7 @@ The first 16 bytes are the stamp. The flags are, from the top: TOMBSTONE, EXPIRE
 that must be zero, and three bits of encoding. KEPT is for records of level LINEARIZABLE
 (`acceptor`). Such a record may have to be written again under a higher stamp without a change of
 its value. Then it also carries the stamp that the value was written with, which is the one that
-clients see. A lock has such a stamp from the start (`paxos.locks`).
+clients see. A lock has such a stamp from the start (`replicator.paxos.locks`).
 
 A tombstone is 17 bytes long: no encoding, no expiry, no value. An expired record may drop its value
 and become an expiry marker (encoding GONE, 25 bytes). It keeps its stamp and expiry, and with them
@@ -104,7 +104,7 @@ def make(stamp: Stamp, body: bytes, expiry_ms: int = 0) -> bytes:
 
     Args:
         stamp: 16 bytes.
-        body: a body that `replication.admission` has accepted.
+        body: a body that `replicator.replication.admission` has accepted.
         expiry_ms: absolute wall clock time of expiry, or 0 for never.
     """
     if not expiry_ms:
@@ -273,7 +273,10 @@ def is_token(record: bytes) -> bool:
 
 
 def is_lock(record: bytes) -> bool:
-    """Whether a value was written as a lock (`paxos.locks`). It may still lack its expiry."""
+    """Whether a value was written as a lock (`replicator.paxos.locks`).
+
+    It may still lack its expiry.
+    """
     stamp = value_stamp_of(record)
     if not is_ballot(stamp) or is_no_lock_stamp(stamp):
         return False

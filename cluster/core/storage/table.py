@@ -18,9 +18,9 @@ work for every write of one, and containers that grow to millions of keys where 
 time to live.
 
 **Markers**, which here are all records without a value and the ballots of retired registers, stay
-until the owners agree (`anti_entropy.tombstone_gc`). That takes minutes, so their memory depends on
-the rate of deletes, not on the size of a cache. Up to `uncounted_bytes_max` it does not count as
-held.
+until the owners agree (`replicator.purging.tombstone_gc`). That takes minutes, so their memory
+depends on the rate of deletes, not on the size of a cache. Up to `uncounted_bytes_max` it does not
+count as held.
 
 The table reads no clock and checks no record: records from outside were checked before
 (`values.check_key`, `record.check`). It does not know owners and quorums. It reports its changes to

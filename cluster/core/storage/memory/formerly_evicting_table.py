@@ -2,7 +2,7 @@
 
 They stand for tombstones and eviction markers that the node dropped while it still evicted, and an
 owner that was away may hold the values. So the node goes on refusing older records. It drops no
-more markers, and its watermarks are purged like tombstones (`anti_entropy.tombstone_gc`).
+more markers, and its watermarks are purged like tombstones (`replicator.purging.tombstone_gc`).
 """
 
 from collections.abc import Collection, Sequence
