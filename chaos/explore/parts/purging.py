@@ -85,17 +85,22 @@ class Purging(WorldPart):
                 node.settle()
 
     def move(self, rng: random.Random) -> Iterator[Step]:
-        """Draw an order of the owners of `x`, and a way in which they purge it."""
-        owners = self.world.owners_of("x")
+        """Draw an order of the owners of `x`, and a way in which they purge."""
+        view, owners = self.world.view, self.world.owners_of("x")
         rng.shuffle(owners)
-        if self.world.view.is_changing and rng.randrange(2):
-            current = self.world.view.table.rows[PARTITION_OF["x"]]
+        if view.is_changing and rng.randrange(2):
+            current = view.table.rows[PARTITION_OF["x"]]
             owners.sort(key=lambda name: name not in current)  # new owners last
-            return self._miss_delete(owners[0], owners[-1], _digits_of(owners))
+            return self._miss_delete(rng, owners)
         if rng.randrange(4):
             return self._approach_purge(rng, owners)
-        ways = (self._miss_delete, self._leave_and_return, self._outrun_write, self._outrun_copy)
-        return rng.choice(ways)(owners[0], owners[-1], _digits_of(owners))
+        ways = (
+            self._miss_delete(rng, owners),
+            self._leave_and_return(owners),
+            self._outrun_write(owners),
+            self._outrun_copy(owners),
+        )
+        return rng.choice(ways)
 
     def _approach_purge(self, rng: random.Random, owners: list[str]) -> Iterator[Step]:
         """Delete `x` or get nearer to purging it, perhaps without one owner; then use the key."""
@@ -122,8 +127,10 @@ class Purging(WorldPart):
         for name, peer in ((first, last), (last, first))[: rng.choice((0, 1, 2, 2))]:
             yield from (("suspect", name, peer), ("get", name, "x", level), ("trust", name, peer))
 
-    def _miss_delete(self, first: str, last: str, digits: str) -> Iterator[Step]:
-        """Let `last` miss a delete and refuse its repair, perhaps until a ring change has ended."""
+    def _miss_delete(self, rng: random.Random, owners: list[str]) -> Iterator[Step]:
+        """Let the last owner miss a delete. It refuses the repair, or is not compared at all."""
+        first, last = owners[0], owners[-1]
+        digits = _digits_of(rng.choice((owners, owners[:-1])))
         yield "set", first, "x", "A"
         yield from self._pulls()
         yield from _missed(first, last, ("delete", first, "x"), ("age",))
@@ -135,8 +142,9 @@ class Purging(WorldPart):
         if self.world.view.is_changing:
             yield "ring", first, "finish"
 
-    def _leave_and_return(self, first: str, last: str, _digits: str) -> Iterator[Step]:
-        """Delete and purge `x` while `last` is out of the ring, and then take it in again."""
+    def _leave_and_return(self, owners: list[str]) -> Iterator[Step]:
+        """Delete and purge `x` while the last owner is out of the ring; then take it in again."""
+        first, last = owners[0], owners[-1]
         members = _digits_of(each.id for each in self.world.view.members)
         others = _digits_of(name for name in self.world.names if name != last)
         yield "set", first, "x", "A"
@@ -155,11 +163,12 @@ class Purging(WorldPart):
     def _pulls(self) -> list[Step]:
         return [("pull", name) for name, node in self.world.nodes.items() if node.is_lacking]
 
-    def _outrun_write(self, first: str, last: str, digits: str) -> Iterator[Step]:
-        """Try to purge an expired value while the write before it is on its way to `last`.
+    def _outrun_write(self, owners: list[str]) -> Iterator[Step]:
+        """Try to purge an expired value while the write before it is on its way to the last owner.
 
-        It uses `z`, since `last` must have no record of the key.
+        It uses `z`, since that owner must have no record of the key.
         """
+        first, last, digits = owners[0], owners[-1], _digits_of(owners)
         yield from _delayed(first, last, ("set", first, "z"))
         yield "ttl", "50"
         yield from _missed(first, last, ("set", first, "z"), ("wait", _SESSION_MS))
@@ -167,8 +176,9 @@ class Purging(WorldPart):
         yield from _hasty_purge(digits)
         yield "unpark", first, last
 
-    def _outrun_copy(self, first: str, last: str, digits: str) -> Iterator[Step]:
-        """Try to purge the register `z` and to write anew while a copy is on its way to `last`."""
+    def _outrun_copy(self, owners: list[str]) -> Iterator[Step]:
+        """Try to purge the register `z` and to write anew, while a copy of it is under way."""
+        first, last, digits = owners[0], owners[-1], _digits_of(owners)
         yield from _missed(first, last, ("delete", first, "z", "L"), ("age",))
         yield from _proof(digits)
         yield from _delayed(first, last, ("repair", first, last, "z"))
