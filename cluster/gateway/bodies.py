@@ -1,7 +1,7 @@
 """Formats the state of a node as JSON-like bodies, for users of HTTP and control topics.
 
-These are pure functions from the answers of actors, and from metrics, to plain data. `control.api`
-decides which topic gets which body.
+These are pure functions from the answers of actors, and from metrics, to plain data.
+`management.control.api` decides which topic gets which body.
 """
 
 import base64

@@ -1,7 +1,8 @@
 """Counts HTTP requests for data towards the limits of their identity, like one more connection.
 
 If an identity has as many requests in flight as it may, further ones wait here, before they take
-one of the places that all identities share. Then each request takes a turn (`access.turns`).
+one of the places that all identities share. Then each request takes a turn
+(`gateway.access.turns`).
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -1,6 +1,6 @@
 """Sends published messages to the other nodes, and checks that this node has missed none.
 
-The rules are those of `control.channels`, which receives the messages.
+The rules are those of `redis.channels`, which receives the messages.
 """
 
 from collections import defaultdict
