@@ -293,9 +293,13 @@ async def test_after_a_full_stop_nodes_say_what_to_do_and_found_no_two_rings():
     advice = "start each of them with --bootstrap-expect 4"
     async with empty_cluster() as cluster:
         for expected in ({}, {"bootstrap_expect": 3}):
+            # They meet in pairs first. Three that met before the fourth would rightly found a ring.
+            cluster.network.faults.partition(everyone[:2], everyone[2:])
             for name in everyone:
                 await cluster.start(name, seeds=everyone, **expected)
-            await trio.sleep(15)
+            await trio.sleep(1)
+            cluster.network.faults.clear()
+            await trio.sleep(30)
             for name in everyone:
                 assert (await cluster.ask(name, "ring"))["epoch"] == 0
                 assert cluster.logged(f"{name} warning", advice)

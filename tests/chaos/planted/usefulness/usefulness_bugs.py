@@ -4,7 +4,6 @@ from unittest.mock import patch
 
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.methods import lock_line
-from cluster.core.replicator.paxos import locks
 from cluster.core.ring_tenders.absence import AbsenceWatch
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import is_ballot
@@ -12,6 +11,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.values import Level
+from cluster.redis.core import register_steps
 
 
 def expiry_markers_become_watermarks_at_once():
@@ -43,7 +43,7 @@ def reads_make_no_key_popular():
 
 def locks_of_redis_clients_are_values():
     """`SET NX` does not note that it takes a lock."""
-    return patch.object(locks, "takes_lock", lambda *_: False)
+    return patch.object(register_steps, "takes_lock", lambda *_: False)
 
 
 def stale_reads_ask_all_owners():
