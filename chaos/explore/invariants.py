@@ -13,8 +13,8 @@ from chaos.explore.network import START_S, QueuedFrame
 from chaos.explore.node import Extension, NodeHost
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.operations import DirectWrite, ReplicaWrite
+from cluster.core.replicator.common.output import Effects
 from cluster.core.replicator.paxos.ancestry import is_of
-from cluster.core.replicator.replication.context import Effects
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_final
 from cluster.core.values import Stamp, quorum
 
@@ -160,7 +160,7 @@ class Invariants(WorldPart):
         world, nodes = self.world, self.world.nodes.values()
         if world.network.now > START_S + _SHORT_S or len(nodes) < len(world.names):
             return
-        if any(e.is_lacking or e.context.clock.refused or e.view != world.view for e in nodes):
+        if any(e.is_lacking or e.coordinator.clock.refused or e.view != world.view for e in nodes):
             return
         for call in (each for node in nodes for each in node.calls.values()):
             waiting = [each for each in call.operations if each.outcome == "open"]

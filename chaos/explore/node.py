@@ -21,9 +21,10 @@ from cluster.core.messages.transfer import (
 from cluster.core.rebalancer.pace import MovePace
 from cluster.core.rebalancer.pulls import Pulls
 from cluster.core.rebalancer.wanted import Pulled
+from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.dispatch import Dispatcher
 from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
-from cluster.core.replicator.replication.context import Effects, NodeReply, NodeRequest, Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.replicator.requests.replica import TOMBSTONE_TTL_MS_DEFAULT
 from cluster.core.ring.ring import RingView
@@ -76,7 +77,6 @@ class NodeHost:
         limit = make_memory_limit(self.table, settings.memory_max, evicts=settings.evicts)
         clock = HybridClock(setup.options.get("offset_max_ms", OFFSET_MAX_MS_DEFAULT))
         self.coordinator = Coordinator(settings, clock, self.table, network.new_id, limit)
-        self.context = self.coordinator.context
         ttl_ms = setup.options.get("tombstone_ttl_ms", TOMBSTONE_TTL_MS_DEFAULT)
         self.dispatcher = Dispatcher(self.coordinator, tombstone_ttl_ms=ttl_ms)
         self.voting, self.recovery = self.dispatcher.voting, self.dispatcher.recovery
@@ -101,8 +101,8 @@ class NodeHost:
 
     def timed(self) -> "NodeHost":
         """Give the cores the current time."""
-        self.context.now = self.network.now
-        self.context.wall_ms = self.wall_ms
+        self.coordinator.time.now = self.network.now
+        self.coordinator.time.wall_ms = self.wall_ms
         return self
 
     def record(self, key: str) -> bytes:
@@ -152,7 +152,7 @@ class NodeHost:
     def take(self, frame: QueuedFrame) -> None:
         """Handle a frame."""
         sender, first = frame.sender, frame.messages[0]
-        if (late_s := self.timed().context.now - frame.sent_at) > _LATE_S:
+        if (late_s := self.timed().coordinator.time.now - frame.sent_at) > _LATE_S:
             frame.messages = [_delayed(each, late_s) for each in frame.messages]
         if not isinstance(sender, NodeHost):
             self._take_client(frame)
@@ -200,11 +200,11 @@ class NodeHost:
         for message in () if asks else frame.messages:
             if self.refusal is FailureCode.OVERLOADED and hasattr(message, "request_id"):
                 refused = messages.Refused(message.request_id, self.refusal, "", RETRY_AFTER_MS)
-                self.context.answer(session, refused)
+                self.coordinator.output.answer(session, refused)
             elif not isinstance(message, messages.DirectRequest):
                 self.coordinator.submit(session, [message])
             elif answer := self.dispatcher.direct.serve(session, message, same_ring=same):
-                self.context.answer(session, answer)
+                self.coordinator.output.answer(session, answer)
 
     def tick(self) -> None:
         """Do what is due."""
@@ -262,8 +262,8 @@ class NodeHost:
 
     def header(self) -> FrameHeader:
         """Return the header for a frame that leaves now."""
-        context, view = self.context, self.view
-        return FrameHeader(context.clock.read(context.wall_ms), view.epoch, view.digest)
+        reading = self.coordinator.clock.read(self.coordinator.time.wall_ms)
+        return FrameHeader(reading, self.view.epoch, self.view.digest)
 
     def send(self, receiver: Host, some: Sequence[Any]) -> None:
         """Send a frame now."""
@@ -277,6 +277,7 @@ class NodeHost:
             effects = self._let_out()
             for each in self.extensions:
                 has_more |= each.settled(effects)
+        self.coordinator.check_invariants()
         self.wake_at = self.coordinator.wake_at or inf
         for each in self.extensions:
             self.wake_at = min(self.wake_at, each.wake_at)
@@ -287,15 +288,16 @@ class NodeHost:
             self.wake_at = min(self.wake_at, recovery.announcer.wake_at or inf)
 
     def _let_out(self) -> Effects | None:
-        context, out, self._answers = self.context, self._answers, {}
-        if effects := context.take_output():
+        output = self.coordinator.output
+        out, self._answers = self._answers, {}
+        if effects := output.take_effects():
             for name, requests in effects.sends.items():
                 out.setdefault(name, []).extend(requests)
         for name, some in out.items():
             if name in self.links:
                 self.send(self.links[name], some)
-        if context.replies:
-            replies, context.replies = context.replies, {}
+        if output.replies:
+            replies, output.replies = output.replies, {}
             for session, some in replies.items():
                 self.sessions[session](some)
         return effects

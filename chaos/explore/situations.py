@@ -15,7 +15,7 @@ from chaos.explore.network import QueuedFrame
 from chaos.explore.node import NodeHost
 from chaos.explore.world import World, WorldPart
 from cluster.core.rare_branches import REACHED
-from cluster.core.replicator.replication.context import NodeReply
+from cluster.core.replicator.common.output import NodeReply
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, hlc_of, is_final
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Stamp
 
@@ -86,7 +86,12 @@ class Situations(WorldPart):
         if min(copies.values(), default=b"") == newest:
             return
         states = sorted(
-            (copy < floor, copy == newest, node in mute, bool(node.context.promises.open))
+            (
+                copy < floor,
+                copy == newest,
+                node in mute,
+                bool(node.coordinator.copies.promises.open),
+            )
             for node, copy in copies.items()
         )
         empty = [node for node in mute if node.boot >> COUNTER_BITS > EPOCH_MS]  # after a restart
@@ -116,13 +121,13 @@ class Situations(WorldPart):
             if 0 < retired < len(copies):
                 yield ("retired", retired), 6
         for node, copy in copies.items() if newest > LOWEST_BALLOT else ():
-            age_ms = node.context.wall_ms - (hlc_of(newest) >> COUNTER_BITS)
-            if node.context.counters.register_adoptions and node.coordinator.pending:
+            age_ms = node.coordinator.time.wall_ms - (hlc_of(newest) >> COUNTER_BITS)
+            if node.coordinator.counters.register_adoptions and node.coordinator.pending:
                 yield ("late", "adopted", min(3, len(pending))), 5
             elif (
                 copy < LOWEST_BALLOT
                 and age_ms > SUCCESSOR_MAX_MS
-                and not node.context.promises.open
+                and not node.coordinator.copies.promises.open
             ):
                 yield ("late", bool(copy), bool(pending), len(node.links)), 5 - bool(pending)
 

@@ -127,8 +127,8 @@ class World:
             node = self._boot(name, EPOCH_MS, int(skew or 0), self.view)
             node.voting.enter_ring(self.view, node.boot, {})
             node.voting.set_votes(-1, votes=True)
-            node.context.wall_ms = EPOCH_MS
-            node.context.clock.advance_to(node.boot)  # as by the frames of the bootstrap
+            node.coordinator.time.wall_ms = EPOCH_MS
+            node.coordinator.clock.advance_to(node.boot)  # as by the frames of the bootstrap
             node.adopt(self.view, confirmed=True)
         for node, peer in itertools.permutations(self.nodes.values(), 2):
             node.peer_up(peer)
@@ -303,7 +303,7 @@ class World:
             vars(node.dispatcher.replica).pop("refusal", None)
             if node.refusal is FailureCode.OVERLOADED:
                 vars(node.dispatcher.replica)["refusal"] = lambda **_: FailureCode.OVERLOADED
-            if not node.context.settings.memory_max:
+            if not node.coordinator.settings.memory_max:
                 _set_fullness(node, is_full=node.refusal is FailureCode.FULL)
 
     def do_clock(self, name: str, ms: str) -> None:
@@ -344,7 +344,9 @@ class World:
         """Restart a killed node, empty. With a peer, it has the ring of that peer, unconfirmed."""
         if before := self._killed.pop(name, None):
             self.network.do_wait("2")
-            boot_ms = max(before.timed().context.wall_ms, (before.boot >> COUNTER_BITS) + 1)
+            boot_ms = max(
+                before.timed().coordinator.time.wall_ms, (before.boot >> COUNTER_BITS) + 1
+            )
             peers, view = list(self.nodes.values()), self.nodes.get(ring_of, self).view
             node = self._boot(name, boot_ms, before.skew_ms, view).timed()
             node.adopt(view, confirmed=not ring_of)
@@ -418,7 +420,7 @@ class World:
             self.step(("start", name))
         latest_ms = max(node.timed().header().clock for node in self.nodes.values()) >> COUNTER_BITS
         for node in self.nodes.values():
-            node.skew_ms += latest_ms - node.context.wall_ms - self.network.rewound_ms
+            node.skew_ms += latest_ms - node.coordinator.time.wall_ms - self.network.rewound_ms
             self._skews_ms.add(node.skew_ms)
             node.send(node, [self.view])
             for peer in node.links.values():  # comparisons of copies carry clocks between all nodes
@@ -476,9 +478,9 @@ class _NoRoom(MemoryLimit):
 def _set_fullness(node: NodeHost, *, is_full: bool) -> None:
     """Fill a node without `memory_max`, or give it room. As a real one, it keeps a limit then."""
     if is_full:
-        node.context.memory_limit = _NoRoom(node.table, 1, evicts=False)
-    elif node.context.memory_limit is not None:
-        node.context.memory_limit = MemoryLimit(node.table, ROOM_BYTES_MAX, evicts=False)
+        node.coordinator.copies.memory_limit = _NoRoom(node.table, 1, evicts=False)
+    elif node.coordinator.copies.memory_limit is not None:
+        node.coordinator.copies.memory_limit = MemoryLimit(node.table, ROOM_BYTES_MAX, evicts=False)
 
 
 @contextlib.contextmanager

@@ -143,7 +143,7 @@ def _gauges(life: Life) -> dict[str, float]:
     coordinator = replicator._coordinator  # noqa: SLF001 - an answer would come too late, see above
     sessions = coordinator._reply_cache._sessions.values()  # noqa: SLF001 - as above
     return gauges_of(tree, getattr, coordinator.gauges()) | {
-        "rounds to deliver": len(coordinator._writes._delivery),  # noqa: SLF001 - as above
+        "rounds to deliver": len(coordinator._parts.stragglers),  # noqa: SLF001 - as above
         "outcomes of a session": max((len(each.outcomes) for each in sessions), default=0),
     }
 

@@ -7,7 +7,7 @@ from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring
 from cluster.config.requests import USUAL_FRAME_BYTES
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.replicator.replication.context import Settings
+from cluster.core.replicator.common.settings import Settings
 from cluster.redis.core.register_steps import KEY_COMMANDS
 from cluster.services.journal.journal import Journal, JournalOptions
 from cluster.services.journal.loading import LoadedJournal

@@ -46,7 +46,7 @@ REDIS_GROUPS = {
 }
 """Titles of groups, where they differ from the name."""
 COUNTED = (
-    "cluster.core.replicator.replication.context:Counters",
+    "cluster.core.replicator.common.counters:Counters",
     "cluster.core.replicator.requests.coordinator:Coordinator.gauges",
     "cluster.core.replicator.requests.replica:ReplicaCounters",
     "cluster.core.replicator.digest_responder:ResponderCounters",

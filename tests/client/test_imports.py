@@ -33,7 +33,7 @@ LIBRARIES = {"msgpack", "xxhash"}
 
 SERVER = [
     "actors", "asyncio", "cattrs", "hypercorn", "loguru", "rich", "starlette",
-    "cluster.core.replicator.replication.context", "cluster.core.ring.placement.assign",
+    "cluster.core.replicator.common.output", "cluster.core.ring.placement.assign",
     "cluster.core.storage.table", "cluster.core.replicator.recovery.source", "cluster.gateway",
     "cluster.config", "cluster.services", "cluster.wire.messages",
 ]  # fmt: skip

@@ -123,7 +123,7 @@ class Balloting(WorldPart):
     def situations(self) -> Iterator[tuple[Hashable, int]]:
         """Name the owners while a promise is open. A recovering one is dangerous."""
         owners = [node for name, node in self.world.nodes.items() if name in self._owners()]
-        promising = sum(bool(node.context.promises.open) for node in owners)
+        promising = sum(bool(node.coordinator.copies.promises.open) for node in owners)
         if promising:
             lacking = sum(node.is_lacking for node in owners)
             unbound = len(self._unbound())

@@ -14,7 +14,7 @@ from chaos.explore.history import KeyOperation
 from chaos.explore.node import Extension, NodeHost
 from chaos.explore.schedule import ScheduleError, Step
 from chaos.explore.world import World, WorldPart
-from cluster.core.replicator.replication.context import Effects
+from cluster.core.replicator.common.output import Effects
 from cluster.core.storage.clock import LOWEST_BALLOT
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
@@ -166,7 +166,9 @@ class _Memory(Extension):
         self.table: Final[EvictingTable] = node.table
         Watermarks.__init__(self.table.watermarks, PARTITIONS, 1)  # `x` and `z` share one
         self.table.watermarks.lacking = node.voting.recovering_bits
-        self._limit: Final = _Pressure(self.table, node.context.settings.memory_max, evicts=True)
+        self._limit: Final = _Pressure(
+            self.table, node.coordinator.settings.memory_max, evicts=True
+        )
         rng, uses = random.Random(node.boot), self.table.popularity  # noqa: S311 - it has to repeat
         self._evictor: Final = node.coordinator.evictor(self._limit, uses, rng)
         no_room = MemoryLimit(self.table, 1, evicts=True)

@@ -44,7 +44,7 @@ class Expiring(WorldPart):
     def do_sweep(self, name: str) -> None:
         """Let a node replace its expired values by expiry markers."""
         if node := self.world.awake(name):
-            node.table.expire(node.context.wall_ms, _SWEPT_MAX)
+            node.table.expire(node.coordinator.time.wall_ms, _SWEPT_MAX)
             node.settle()
 
     def move(self, rng: random.Random) -> Iterator[Step]:

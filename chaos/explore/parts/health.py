@@ -41,7 +41,7 @@ class Health(WorldPart):
         if self._has_had_trouble or self._slow_ms > slow_max_ms:
             return False
         skews = [node.skew_ms for node in world.nodes.values()]
-        return max(skews) - min(skews) < world.nodes["n1"].context.clock.offset_max_ms
+        return max(skews) - min(skews) < world.nodes["n1"].coordinator.clock.offset_max_ms
 
     def stepping(self, step: Step) -> None:
         """Note a trouble, or the time for which frames may have to wait."""

@@ -20,7 +20,7 @@ from chaos.explore.node import Extension, NodeHost
 from chaos.explore.schedule import Step
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.ordered import OrderedPart
-from cluster.core.replicator.replication.context import Effects
+from cluster.core.replicator.common.output import Effects
 from cluster.core.storage.record import value_of
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases
@@ -290,8 +290,8 @@ class _Databases(Extension):
 
     def timed(self) -> OrderedDatabases:
         """Return the core with its time set. It runs when the node settles."""
-        context = self._node.context
-        self.core.scheduler.set_time(context.now, context.wall_ms)
+        time = self._node.coordinator.time
+        self.core.scheduler.set_time(time.now, time.wall_ms)
         self._has_news = True
         return self.core
 

@@ -21,9 +21,9 @@ from cluster.core.anti_entropy.differences import PurgeAges
 from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.messages import digests
 from cluster.core.messages.operations import Origin
+from cluster.core.replicator.common.output import Effects
 from cluster.core.replicator.digest_responder import DigestResponder
 from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
-from cluster.core.replicator.replication.context import Effects
 from cluster.core.storage.clock import LOWEST_BALLOT
 from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.core.values import CoreError
@@ -54,7 +54,7 @@ class Purging(WorldPart):
 
     def _purges_early(self, node: NodeHost) -> bool:
         late = self.world.setup.options.get("purges_late")
-        return bool(node.context.settings.memory_max) and node.name != f"n{late}"
+        return bool(node.coordinator.settings.memory_max) and node.name != f"n{late}"
 
     def do_age(self) -> None:
         """Wait for longer than a message lives: frames that are under way are lost."""
@@ -81,7 +81,7 @@ class Purging(WorldPart):
         """Let these nodes purge and retire all that their comparisons allow."""
         for digit in digits:
             if node := self.world.awake("n" + digit):
-                self._owners[node.name].gc.work(node.context.wall_ms, _WORK_MAX)
+                self._owners[node.name].gc.work(node.coordinator.time.wall_ms, _WORK_MAX)
                 node.settle()
 
     def move(self, rng: random.Random) -> Iterator[Step]:
@@ -243,11 +243,12 @@ class _Owner(Extension):
 
     def __init__(self, node: NodeHost, purges_early: bool) -> None:
         self._node: Final = node
-        context, ttl_ms = node.context, 2 * node.dispatcher.replica.age_max_ms
-        self._ages: Final = PurgeAges(ttl_ms, context.clock.offset_max_ms, purges_early)
+        coordinator = node.coordinator
+        ttl_ms = 2 * node.dispatcher.replica.age_max_ms
+        self._ages: Final = PurgeAges(ttl_ms, coordinator.clock.offset_max_ms, purges_early)
         self.gc: Final = TombstoneGc(
-            node.name, node.table, context.promises, tombstone_ttl_ms=ttl_ms,
-            offset_ms=self._ages.offset_ms, is_current=context.routes.is_current,
+            node.name, node.table, coordinator.copies.promises, tombstone_ttl_ms=ttl_ms,
+            offset_ms=self._ages.offset_ms, is_current=coordinator.routes.is_current,
             purges_early=purges_early,
         )  # fmt: skip
         self._responder: Final = DigestResponder(
@@ -265,7 +266,7 @@ class _Owner(Extension):
 
     def adopted(self) -> None:
         self._responder.view = self._node.view
-        self.gc.set_view(self._node.view, self._node.context.wall_ms)
+        self.gc.set_view(self._node.view, self._node.coordinator.time.wall_ms)
         self._sessions.clear()
 
     def peer_changed(self, name: str) -> None:
@@ -276,17 +277,18 @@ class _Owner(Extension):
         if shared := self._responder.shared(peer.name):
             self._sessions[peer.name] = session = RepairSession(
                 peer.name, peer.boot, queries.Geometry(shared, node.view.shift, node.view.digest),
-                node.network.new_id, now=node.context.now, wall_ms=node.context.wall_ms,
+                node.network.new_id, now=node.coordinator.time.now,
+                wall_ms=node.coordinator.time.wall_ms,
                 ages=self._ages,
             )  # fmt: skip
             self._carry_out(session, session.start())
 
     def tick(self) -> None:
         for session in list(self._sessions.values()):
-            self._carry_out(session, session.tick(self._node.context.now))
+            self._carry_out(session, session.tick(self._node.coordinator.time.now))
 
     def settled(self, effects: Effects | None) -> bool:
-        self.gc.note_new_markers(self._node.context.wall_ms)
+        self.gc.note_new_markers(self._node.coordinator.time.wall_ms)
         delivered = effects.delivered if effects else ()
         for done in delivered:
             for session in list(self._sessions.values()):
@@ -306,16 +308,16 @@ class _Owner(Extension):
 
     def _on_answer(self, frame: QueuedFrame, answer: digests.Answer) -> None:
         if session := self._sessions.get(frame.sender.name):
-            self._carry_out(session, session.on_peer(answer, self._node.context.now))
+            self._carry_out(session, session.on_peer(answer, self._node.coordinator.time.now))
 
     def _on_compared(self, frame: QueuedFrame, told: digests.Compared) -> None:
-        peer, wall_ms = frame.sender, self._node.context.wall_ms
+        peer, wall_ms = frame.sender, self._node.coordinator.time.wall_ms
         shared = frozenset(self._responder.shared(peer.name))
         if isinstance(peer, NodeHost) and is_plausible(told, shared, wall_ms, self._ages.offset_ms):
             self._note(peer.name, peer.boot, told)
 
     def _note(self, peer: str, boot: int, told: digests.Compared) -> None:
-        wall_ms = self._node.context.wall_ms
+        wall_ms = self._node.coordinator.time.wall_ms
         self.gc.note_new_markers(wall_ms)
         found = min(told.at_ms, wall_ms), told.partitions, told.except_leaves
         self.gc.compared(
@@ -331,7 +333,7 @@ class _Owner(Extension):
                 case queries.AskOwn(request):
                     actions += session.on_own(self._answer(peer, request, session.ring))
                 case queries.PushThere(number, keys):
-                    until = node.context.now + 5
+                    until = node.coordinator.time.now + 5
                     node.coordinator.pusher.deliver(number, peer, keys, None, Origin.REPAIR, until)
                 case queries.MergeHere(number, keys, records):
                     try:

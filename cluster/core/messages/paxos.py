@@ -24,7 +24,7 @@ class RegisterPrepare:
             absent keys. A record with the same version is not sent back.
         chains: the trace ids of the client requests that this serves.
         settles: whether this is to clear an abandoned promise
-            (`replicator.paxos.abandoned_promises`). Even an owner with as many open promises as it
+            (`replicator.upkeep.abandoned_promises`). Even an owner with as many open promises as it
             may have does not refuse that.
         traces: the span of each of the chains; see `operations.ReplicaWrite`.
     """

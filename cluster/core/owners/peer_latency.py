@@ -17,7 +17,7 @@ This module decides only the order. Other modules know which peers are reachable
 needed.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from math import inf
 from typing import Final
 
@@ -100,8 +100,8 @@ class PeerLatency:
     def __init__(self) -> None:
         self._peers: dict[NodeId, _PeerTimes] = {}
         self._slow: dict[NodeId, _PeerTimes] = {}
-        self.behind: Collection[NodeId] = ()
-        """Peers that lack records which are about to be sent to them; set from outside."""
+        self.behind: Final[set[NodeId]] = set()
+        """Peers that lack records which are about to be sent to them; their sender notes them."""
 
     @property
     def any_slow(self) -> bool:

@@ -40,12 +40,16 @@ class OldPeers:
         self._own_until: dict[int, float] = {}
         """Until when this node is left out, by partition."""
         self._last_until = 0.0
-        self.changed_at = 0
+        self._changed_at = 0
         """The clock reading at which this node last learned of a restart or of other owners."""
+
+    def note_change(self, reading: int) -> None:
+        """Note that this node has learned of a restart or of other owners, at this reading."""
+        self._changed_at = reading + 1
 
     def forgotten(self, boot: BootId, wall_ms: int) -> Stamp:
         """Estimate `ReplicaWriteReply.forgotten` for an owner that has answered in this boot."""
-        return stamp(max(boot, self.changed_at, (wall_ms - REMEMBERED_MS) << COUNTER_BITS), 0)
+        return stamp(max(boot, self._changed_at, (wall_ms - REMEMBERED_MS) << COUNTER_BITS), 0)
 
     def note_write(self, message: ReplicaWrite, now: float) -> None:
         """Remember the owners that a write leaves out, before it is merged."""
@@ -93,6 +97,11 @@ class LeftOut(dict[NodeId, int]):
         for node, left_ms in owners:
             self[node] = max(left_ms, self.get(node, 0))
         self._young_ms = wall_ms - YOUNG_MS
+
+    @property
+    def lasts_s(self) -> float:
+        """Seconds until the last of these owners counts again."""
+        return max(self.values()) / 1000
 
     def counted(self, holders: tuple[NodeId, ...], record: bytes) -> tuple[NodeId, ...]:
         """The holders of a record whose copies count."""

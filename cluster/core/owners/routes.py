@@ -17,7 +17,7 @@ believed to be recovering until it reports which ones are.
 (`Route.joints`). A read at level ONE uses the current table alone (`Route.current_only`).
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 import attrs
@@ -71,14 +71,15 @@ class Route:
 class Routes:
     """The current ring and the reachable peers."""
 
-    def __init__(self, node_id: NodeId) -> None:
+    def __init__(self, node_id: NodeId, known_boots: KnownBoots | None = None) -> None:
+        """Start without a ring; `known_boots` are those that the node's disk has kept."""
         self.node_id = node_id
         self.view: RingView | None = None
         self._reachable: dict[NodeId, BootId] = {}
         self._known_boot: dict[NodeId, BootId] = {}
         self.fences: Final[dict[NodeId, BootId]] = {}
         """The nodes whose latest known boot is a fence, with that fence."""
-        self.known_boots = KnownBoots()
+        self.known_boots: Final = KnownBoots() if known_boots is None else known_boots
         """Takes every new boot; it is read where nodes are let in."""
         self._cache: dict[int, Route] = {}
         self._by_owners: dict[tuple[NodeId, ...], Route] = {}
@@ -95,8 +96,8 @@ class Routes:
         self._numbers: dict[tuple[int, tuple[NodeId, ...]], int] = {}
         self.warming_changes = 0
         """How often a node began or finished recovering partitions."""
-        self.on_boot: Callable[[], None] = lambda: None
-        """Called after a new boot was learned."""
+        self.boots_learned = 0
+        """How often a new boot was learned."""
         self._boots: list[tuple[NodeId, BootId]] | None = None
         self._boots_sum: int | None = None
         """The result of `boots`, and their sum as clients get it; None: they have changed."""
@@ -147,7 +148,7 @@ class Routes:
         if is_fence(boot):
             self.fences[node] = boot
         self.known_boots.note(node, boot)
-        self.on_boot()
+        self.boots_learned += 1
         if known != 0 and self.view is not None:
             self.set_warming(node, (1 << len(self.view.table.rows)) - 1)
         return known != 0

@@ -11,8 +11,8 @@ from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import ReplicaRead, ReplicaWrite
 from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.replicator.common.output import NodeReply, NodeRequest
 from cluster.core.replicator.recovery.recovery import Recovery
-from cluster.core.replicator.replication.context import NodeReply, NodeRequest
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.replicator.requests.direct import DirectOwner
 from cluster.core.replicator.requests.paxos_replica import PaxosReplica
@@ -33,15 +33,35 @@ class Dispatcher:
         *,
         tombstone_ttl_ms: int = TOMBSTONE_TTL_MS_DEFAULT,
     ) -> None:
-        context = coordinator.context
-        self._context: Final = context
+        settings = coordinator.settings
+        time = coordinator.time
+        clock = coordinator.clock
+        routes = coordinator.routes
+        copies = coordinator.copies
+        counters = coordinator.counters
+        self._time: Final = time
+        self._clock: Final = clock
+        self._routes: Final = routes
         self.coordinator: Final = coordinator
-        self.voting: Final = VotingCopies(context.settings.node_id, context.table.partitions)
+        self.voting: Final = VotingCopies(settings.node_id, copies.table.partitions)
         self.recovery: Final = Recovery(self.voting, coordinator, journal)
         self._announcer: Final = self.recovery.announcer
-        self.replica: Final = Replica(context, self.voting, tombstone_ttl_ms=tombstone_ttl_ms)
-        self.direct: Final = DirectOwner(context, self.replica)
-        self._registers: Final = PaxosReplica(context, coordinator.acceptor, self.replica)
+        self.replica: Final = Replica(
+            settings,
+            time,
+            clock,
+            routes,
+            copies,
+            coordinator.old_peers,
+            self.voting,
+            tombstone_ttl_ms=tombstone_ttl_ms,
+        )
+        self.direct: Final = DirectOwner(
+            settings, time, clock, routes, copies, coordinator.output, counters, self.replica
+        )
+        self._registers: Final = PaxosReplica(
+            settings, time, copies, counters, coordinator.acceptor, self.replica
+        )
         self._other_rings: Final[dict[NodeId, tuple[tuple[int, int], float]]] = {}
         """By peer: the digests of its last ring that differed from this node's, and of this node's
         ring then; and when to report it again."""
@@ -53,22 +73,21 @@ class Dispatcher:
             Whether its messages count. A fenced node may have writes that the other owners have
             gone on without.
         """
-        context = self._context
-        refused = context.clock.observe(reading, context.wall_ms)
-        if refused is not None or context.clock.ahead:
+        refused = self._clock.observe(reading, self._time.wall_ms)
+        if refused is not None or self._clock.ahead:
             self._weigh_clock(sender, reading, is_refused=refused is not None)
         self.coordinator.learn_boot(sender, boot)
         if same_ring and sender in self._other_rings:
             del self._other_rings[sender]
             self.coordinator.ring_matches(sender)  # it will accept the requests that it refused
-        return sender not in context.routes.fences
+        return sender not in self._routes.fences
 
     def note_other_ring(self, sender: NodeId, digest: int, own_digest: int) -> bool:
         """Note that a peer's frame names another ring. Returns whether to report that now.
 
         A report is answered with a whole ring, so there is not one for every frame.
         """
-        seen, now = (digest, own_digest), self._context.now
+        seen, now = (digest, own_digest), self._time.now
         before, again_at = self._other_rings.get(sender, (None, 0.0))
         if seen == before and now < again_at:
             return False
@@ -81,19 +100,18 @@ class Dispatcher:
             # While this node recovers copies, it has no vote about clocks either, and does not
             # count as a member.
             members = len(view.members) - bool(self.voting.recovering_bits)
-            self._context.clock.note_refusal(sender, reading, members, is_refused=is_refused)
+            self._clock.note_refusal(sender, reading, members, is_refused=is_refused)
 
     def hear_client(self, reading: int) -> bool:
         """Take the clock reading of a client. Returns False if the own clock may be wrong."""
-        context = self._context
-        if not context.is_clock_sure:
+        if not self.coordinator.is_clock_sure:
             return False
-        context.clock.observe_client(reading, context.wall_ms)
+        self._clock.observe_client(reading, self._time.wall_ms)
         return True
 
     def serve(self, sender: NodeId, message: NodeRequest, *, same_ring: bool) -> NodeReply | None:
         """Answer the request of a coordinator; None for the reasons of `Replica.write`."""
-        self._context.asked_at = self._context.now
+        self._time.asked_at = self._time.now
         answer: NodeReply | None
         if isinstance(message, ReplicaWrite):
             answer = self.replica.write(message, same_ring=same_ring, sender=sender)

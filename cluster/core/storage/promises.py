@@ -11,7 +11,7 @@ holds.
 at one moment must not lead to that: owners full of promises for different keys would have to wait
 for each other. So coordinators have no more proposals under way than all owners have room for
 (`key_queues.PROPOSALS_MAX`). Promises of proposers that have failed are cleared by
-`replicator.paxos.abandoned_promises`.
+`replicator.upkeep.abandoned_promises`.
 
 A retired register (`retired_registers`) blocks ordinary writes in the same way.
 """

@@ -1,8 +1,9 @@
 """Makes the parts of a replicator, and connects them. No part refers back to the actor."""
 
 from cluster.core.journal.ledger import JournalLedger
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.replicator.dispatch import Dispatcher
-from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
@@ -34,17 +35,18 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     """Return a replicator, with the records that the journal has found, if there is one."""
     ledger = options.journal
     coordinator = _build_coordinator(node, options)
-    context = coordinator.context
+    time = coordinator.time
+    copies = coordinator.copies
     dispatcher = Dispatcher(coordinator, ledger, tombstone_ttl_ms=options.tombstone_ttl_ms)
     voting = dispatcher.voting
-    mail = PeerMail(context)
+    mail = PeerMail(coordinator)
 
     # These parts look after the local copies.
-    memory = MemoryManager(node, coordinator, context.table, context.memory_limit)
+    memory = MemoryManager(node, coordinator, copies.table, copies.memory_limit)
     readiness = Readiness(coordinator, voting, options.on_serving)
     recovering = CopyRecovery(node, dispatcher, mail, on_change=readiness.check, journal=ledger)
-    digests = DigestAnswers(node, context, mail, voting, options)
-    popular = PopularityReports(node, context, mail)
+    digests = DigestAnswers(node, coordinator, mail, voting, options)
+    popular = PopularityReports(node, copies.table, coordinator.routes, mail)
     timers = ReplicatorTimers(node, coordinator, memory, popular, recovering)
 
     # These parts send the output, and measure it.
@@ -55,13 +57,14 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
         hint_queue=node.refs.hint_queue,
         anti_entropy=node.refs.anti_entropy,
     )
-    metrics = ReplicatorMetrics(node, coordinator.counters, context.early_sessions)
+    metrics = ReplicatorMetrics(node, coordinator.counters, coordinator.output.early_sessions)
     spans = None if node.spans is None else RequestSpans(node.spans)
     reply_routes = ReplyRoutes()
-    held, reserved = _build_held_replies(node, context, ledger)
+    held, reserved = _build_held_replies(node, time, copies, ledger)
     outbox = ReplicatorOutbox(
         node,
-        context,
+        time,
+        coordinator.output,
         mail=mail,
         reply_routes=reply_routes,
         pushes=pushes,
@@ -96,11 +99,11 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
         spans=spans,
     )
     ring = RingFollower(coordinator, mail, digests, recovering, readiness, journal)
-    followers = Followers(context.table, node.registry)
+    followers = Followers(copies.table, node.registry)
     queries = RecordQueries(
         coordinator, dispatcher.replica, digests, dispatcher.recovery.counters, voting
     )
-    options.copy_reader.attach(context, metrics, ledger)
+    options.copy_reader.attach(coordinator, metrics, ledger)
 
     parts = ReplicatorParts(
         clients=clients,
@@ -113,7 +116,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
         digests=digests,
         recovering=recovering,
         memory=memory,
-        memory_watch=MemoryWatch(node, context, options.machine),
+        memory_watch=MemoryWatch(node, time, copies, options.machine),
         popular=popular,
         followers=followers,
         queries=queries,
@@ -142,15 +145,19 @@ def _build_coordinator(node: NodeContext, options: ReplicatorOptions) -> Coordin
         evicts=settings.evicts,
         uncounted_bytes_max=options.tombstone_max_bytes,
     )
-    coordinator = Coordinator(settings, clock, table, node.new_id, memory_limit)
-    coordinator.boot_gossip.on_fenced = options.on_fenced
-    if ledger is not None:
-        coordinator.context.routes.known_boots = ledger.known_boots
-    return coordinator
+    return Coordinator(
+        settings,
+        clock,
+        table,
+        node.new_id,
+        memory_limit,
+        known_boots=None if ledger is None else ledger.known_boots,
+        on_fenced=options.on_fenced,
+    )
 
 
 def _build_held_replies(
-    node: NodeContext, context: CoordinatorContext, ledger: JournalLedger | None
+    node: NodeContext, time: BatchTime, copies: OwnCopies, ledger: JournalLedger | None
 ) -> tuple[HeldReplies | None, ReservedReplies | None]:
     """Return the place where replies wait for a disk, and the part that picks which of them do.
 
@@ -162,4 +169,4 @@ def _build_held_replies(
     held = HeldReplies(ledger, node.refs.journal)
     if ledger.is_strict:
         return held, None
-    return held, ReservedReplies(ledger, held, context)
+    return held, ReservedReplies(ledger, held, time, copies)

@@ -7,7 +7,7 @@ tasks never see half of a change. Nothing here changes a record.
 from collections.abc import Sequence
 
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.reserved_keys import any_reserved
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.services.replicator.metrics import ReplicatorMetrics
@@ -19,20 +19,21 @@ class CopyReader:
     _is_attached = False
 
     def attach(
-        self, context: CoordinatorContext, metrics: ReplicatorMetrics, journal: JournalLedger | None
+        self, coordinator: Coordinator, metrics: ReplicatorMetrics, journal: JournalLedger | None
     ) -> None:
         """Read the table of this replicator from now on."""
-        self._context, self._metrics = context, metrics
+        self._coordinator = coordinator
+        self._metrics = metrics
         self._is_attached = True
         self._strict = journal if journal is not None and journal.is_strict else None
 
     def held_bytes(self) -> int:
         """Return the memory of the records, as it counts for `--memory-max`."""
-        return self._context.table.held_bytes if self._is_attached else 0
+        return self._coordinator.copies.table.held_bytes if self._is_attached else 0
 
     def may_fill(self) -> bool:
         """Whether this node refuses writes when its memory is full."""
-        limit = self._context.memory_limit
+        limit = self._coordinator.copies.memory_limit
         return limit is not None and not limit.evicts
 
     def read(self, keys: Sequence[bytes]) -> Sequence[bytes | None] | None:
@@ -40,17 +41,19 @@ class CopyReader:
 
         Like a reply, this reveals nothing that a strict disk does not have yet.
         """
-        context, strict = self._context, self._strict
-        if not context.is_clock_sure or (strict and strict.next_saved > strict.saved.turn):
+        strict = self._strict
+        if not self._coordinator.is_clock_sure or (
+            strict and strict.next_saved > strict.saved.turn
+        ):
             return None
         if any_reserved(keys):
             return None
         for key in keys:
-            route = context.routes.of_key(key)
+            route = self._coordinator.routes.of_key(key)
             route = route.current_only or route
             if not (route.local and route.votes and 0 < len(key) <= KEY_BYTES_MAX):
                 return None
-        return context.table.get_many(keys)
+        return self._coordinator.copies.table.get_many(keys)
 
     def count(self, records: Sequence[bytes | None], wall_ms: int) -> None:
         """Count records that a client has got as hits and misses."""
@@ -58,14 +61,14 @@ class CopyReader:
 
     def peek(self, key: bytes) -> bytes | None:
         """Return the record of a key; that counts as no use of it."""
-        return self._context.table.get(key)
+        return self._coordinator.copies.table.get(key)
 
     def may_own(self, key: bytes) -> bool:
         """Whether this node is a current or target owner of a key, or has no ring to tell."""
-        routes = self._context.routes
+        routes = self._coordinator.routes
         return routes.view is None or routes.of_key(key).local
 
     def is_first_owner(self, key: bytes) -> bool:
         """Whether clients choose this node to coordinate a key that they share."""
-        view, own = self._context.routes.view, self._context.settings.node_id
+        view, own = self._coordinator.routes.view, self._coordinator.settings.node_id
         return view is not None and not view.is_changing and view.owners_of(key)[0] == own

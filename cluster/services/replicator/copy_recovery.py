@@ -152,12 +152,12 @@ class CopyRecovery:
         """The state for which the journal was last asked to save now."""
         if journal is not None and not journal.is_strict:
             journal.next_ceiling = self._next_ceiling
-            coordinator.context.ceiling = journal.saved.ceiling
+            coordinator.copies.ceiling = journal.saved.ceiling
         self._view: RingView | None = None
         self._keeper: Final = node.refs.ring_keeper
         self._progress: Final[dict[str, TargetProgress]] = {}
         """The last report of each node about how many partitions it lacks for a target ring."""
-        self._table: Final = coordinator.context.table
+        self._table: Final = coordinator.copies.table
         self._free_timer: Final = Timer(_FreeDropped())
         self._news_timer: Final = Timer(_News())
         self._puller: Ref[PullPartitions] | None = None
@@ -183,15 +183,15 @@ class CopyRecovery:
     def _next_ceiling(self) -> int:
         if not self.is_clock_trusted:
             return 0
-        clock = self._coordinator.context.clock
+        clock = self._coordinator.clock
         return clock.read(self._environment.wall_ms()) + (CEILING_MS << COUNTER_BITS)
 
     def on_saved(self) -> None:
         """Pass on what the journal has saved, if that is more than records."""
-        journal, context = self._journal, self._coordinator.context
+        journal = self._journal
         assert journal is not None, "else nothing is saved"
-        if context.ceiling is not None:
-            context.ceiling = journal.saved.ceiling
+        if self._coordinator.copies.ceiling is not None:
+            self._coordinator.copies.ceiling = journal.saved.ceiling
         if journal.saved.state != self._saved:
             self._saved = journal.saved.state
             self.recovery.on_saved()
@@ -258,7 +258,7 @@ class CopyRecovery:
 
     def _plan_freeing(self, ctx: Context[RecoveryTimer]) -> None:
         if self._table.dropped.count:
-            pause_s = LET_GO_PAUSE_S if self._coordinator.context.is_idle else LET_GO_REST_S
+            pause_s = LET_GO_PAUSE_S if self._coordinator.time.is_idle else LET_GO_REST_S
             self._free_timer.set_after(ctx, pause_s)
 
     def free_dropped(self, ctx: Context[RecoveryTimer]) -> None:
@@ -269,7 +269,7 @@ class CopyRecovery:
 
     def _tell_progress(self) -> None:
         """Tell the ring keeper how many target partitions this node lacks, if any are planned."""
-        view, settings = self._view, self._coordinator.context.settings
+        view, settings = self._view, self._coordinator.settings
         if view is not None and view.is_changing and self.voting.confirmed:
             to_go = self.recovery.announcer.unsynced.bit_count()
             is_saving = bool(to_go) and not self.voting.unsynced
@@ -301,7 +301,7 @@ class CopyRecovery:
         roots = () if reason else tuple(self.recovery.receiver.roots(message.partitions))
         sums = tuple(self.recovery.receiver.sums(roots))
         message.reply_to.tell_control(
-            PageMerged(message.token, reason, roots, sums, self._coordinator.context.is_idle),
+            PageMerged(message.token, reason, roots, sums, self._coordinator.time.is_idle),
             cause=ctx.message_id,
         )
 

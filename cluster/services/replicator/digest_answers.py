@@ -19,7 +19,7 @@ from cluster.core.messages.operations import FailureCode
 from cluster.core.owners.voting_copies import VotingCopies, bits_of
 from cluster.core.replicator.digest_responder import DigestResponder
 from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import BURST_CHECK_S, FAN_OUT, root_sum
 from cluster.services.messages.anti_entropy import Burst
@@ -111,7 +111,7 @@ class DigestAnswers:
     def __init__(
         self,
         node: NodeContext,
-        context: CoordinatorContext,
+        coordinator: Coordinator,
         mail: PeerMail,
         voting: VotingCopies,
         options: ReplicatorOptions,
@@ -120,14 +120,15 @@ class DigestAnswers:
 
         Args:
             node: the node of these digests.
-            context: settings, table and time of the node's coordinator.
+            coordinator: has the settings, the table and the time.
             mail: takes answers for peers.
             voting: the partitions whose local copy is not complete yet.
             options: options of the replicator.
         """
-        table, settings, registry = context.table, context.settings, node.registry
+        table, settings, registry = coordinator.copies.table, coordinator.settings, node.registry
         self._node: Final = node
-        self._context: Final = context
+        self._time: Final = coordinator.time
+        self._routes: Final = coordinator.routes
         self._table: Final = table
         self._answer: Final = mail.answer
         self._journal: Final = options.journal
@@ -145,12 +146,12 @@ class DigestAnswers:
         self.purge: Final = TombstoneGc(
             settings.node_id,
             table,
-            context.promises,
+            coordinator.copies.promises,
             tombstone_ttl_ms=options.tombstone_ttl_ms,
-            offset_ms=context.clock.offset_max_ms,
+            offset_ms=coordinator.clock.offset_max_ms,
             purges_early=bool(settings.memory_max),
             is_hinted=lambda partition: bool(self._hinted() >> partition & 1),
-            is_current=context.routes.is_current,
+            is_current=coordinator.routes.is_current,
         )
         tombstones = registry.gauge(
             "hypercache_dist_tombstones", "Tombstones: records of deleted keys."
@@ -174,7 +175,7 @@ class DigestAnswers:
     def set_view(self, view: RingView) -> None:
         """Use another ring from now on."""
         self._responder.view = view
-        self.purge.set_view(view, self._context.wall_ms)
+        self.purge.set_view(view, self._time.wall_ms)
 
     def ask(
         self,
@@ -223,8 +224,8 @@ class DigestAnswers:
 
     def _look(self) -> int:
         """Register new tombstones and expiring records for purging. Returns the wall clock."""
-        self.purge.note_new_markers(self._context.wall_ms)
-        return self._context.wall_ms
+        self.purge.note_new_markers(self._time.wall_ms)
+        return self._time.wall_ms
 
     def check_calm(self, ctx: Context[DigestTimer]) -> None:
         """Notice that a burst of writes has begun or ended, and plan rebuilding and purging."""
@@ -279,7 +280,7 @@ class DigestAnswers:
         """Note that a comparison has found copies equal, which allows purging in them."""
         wall_ms = self._look()
         if told.partitions:
-            self._context.routes.known_boots.note_comparison(told.node_id, told.boot, told.told_ms)
+            self._routes.known_boots.note_comparison(told.node_id, told.boot, told.told_ms)
         self.purge.compared(
             told.node_id,
             told.at_ms,

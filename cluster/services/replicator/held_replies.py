@@ -21,12 +21,9 @@ import attrs
 from actors import Ref, TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import ClientRequest, ReplicaWrite, Settled, chain_of
-from cluster.core.replicator.replication.context import (
-    CoordinatorContext,
-    Effects,
-    NodeReply,
-    NodeRequest,
-)
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest
+from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
 from cluster.services.messages.journal import SaveNow
@@ -156,11 +153,12 @@ class ReservedReplies:
     """
 
     def __init__(
-        self, ledger: JournalLedger, held: HeldReplies, context: CoordinatorContext
+        self, ledger: JournalLedger, held: HeldReplies, time: BatchTime, copies: OwnCopies
     ) -> None:
         self._ledger: Final = ledger
         self._held: Final = held
-        self._context: Final = context
+        self._time: Final = time
+        self._copies: Final = copies
         self._abstained: Final[set[tuple[int, int]]] = set()
         """Session and id of the open requests during all of which the disk has been stuck."""
         self.sessions: Final[set[int]] = set()
@@ -170,9 +168,8 @@ class ReservedReplies:
     def asked(self, session_id: int, requests: Iterable[ClientRequest | Settled]) -> None:
         """Note the requests of such a session, before they begin."""
         self.sessions.add(session_id)
-        context = self._context
-        context.is_disk_stuck = self._held.is_stuck(context.now)
-        if not context.is_disk_stuck:
+        self._copies.is_disk_stuck = self._held.is_stuck(self._time.now)
+        if not self._copies.is_disk_stuck:
             self._abstained.clear()
             return
         ids = (each.request_id for each in requests if not isinstance(each, Settled))

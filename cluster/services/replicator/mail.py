@@ -3,7 +3,7 @@
 from typing import Any, Final
 
 from actors import Ref
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.messages.front_door import ToSession
 from cluster.services.messages.link import Outgoing
@@ -20,8 +20,8 @@ class PeerMail:
     as one `Outgoing`.
     """
 
-    def __init__(self, context: CoordinatorContext) -> None:
-        self._context: Final = context
+    def __init__(self, coordinator: Coordinator) -> None:
+        self._coordinator: Final = coordinator
         self.peers: Final = FollowedPeers()
         self.ring: Final = FollowedRing()
         self.answers: dict[str, list[Any]] = {}
@@ -29,10 +29,9 @@ class PeerMail:
 
     def header(self) -> FrameHeader:
         """Return the header for messages that leave now."""
-        context = self._context
-        reading = (
-            context.clock.read(context.wall_ms) if context.is_clock_sure else context.clock.last
-        )
+        coordinator = self._coordinator
+        clock = coordinator.clock
+        reading = clock.read(coordinator.time.wall_ms) if coordinator.is_clock_sure else clock.last
         ring = self.ring.header
         return FrameHeader(reading, ring.epoch, ring.digest)
 

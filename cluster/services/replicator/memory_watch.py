@@ -6,7 +6,8 @@ It needs no timer: records grow only by mail, so the replicator asks before it h
 from math import inf
 from typing import Final
 
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.storage.memory.container import ContainerLimit, is_filling_up, is_near
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare, wasted_bytes
@@ -45,41 +46,43 @@ class MemoryWatch:
     """
 
     def __init__(
-        self, node: NodeContext, context: CoordinatorContext, machine: MachineMemory | None
+        self, node: NodeContext, time: BatchTime, copies: OwnCopies, machine: MachineMemory | None
     ) -> None:
         """Watch a table, given the memory of its process; None: only buggify limits that."""
         self._node: Final = node
-        self._context: Final = context
+        self._time: Final = time
+        self._copies: Final = copies
         self._machine: Final = machine
-        is_played = node.environment.is_buggified and context.memory_limit is None
+        is_played = node.environment.is_buggified and self._copies.memory_limit is None
         self.look_at = -inf if machine is not None or is_played else inf
         self._most_records = 0
         self._has_warned = False
 
     def look(self) -> None:
         """Measure, and adapt the limit."""
-        context, machine, limit = self._context, self._machine, self._context.memory_limit
+        machine = self._machine
+        limit = self._copies.memory_limit
         if machine is None:
             is_full = self._node.environment.buggify("container_is_full", BUGGIFIED_RATE)
             self._follow(_FULL if is_full else _EMPTY)
-            self.look_at = context.now + BUGGIFIED_LOOK_S
+            self.look_at = self._time.now + BUGGIFIED_LOOK_S
         elif limit is None or isinstance(limit, ContainerLimit):
             spare = machine.spare()
             self._follow(spare)
             self._warn_early(spare)
-            self.look_at = context.now + pause_s(spare)
+            self.look_at = self._time.now + pause_s(spare)
         else:
             limit.resize(machine.memory_max())
             self._count_waste(limit, machine.resident_bytes())
-            self.look_at = context.now + LOOK_S
+            self.look_at = self._time.now + LOOK_S
 
     def _follow(self, spare: Spare) -> None:
-        context, limit = self._context, self._context.memory_limit
+        limit = self._copies.memory_limit
         if isinstance(limit, ContainerLimit):
             limit.follow(spare)
         elif is_near(spare):
-            context.memory_limit = ContainerLimit(context.table, spare)
-            context.memory_limit.refusals = self._refusals()
+            self._copies.memory_limit = ContainerLimit(self._copies.table, spare)
+            self._copies.memory_limit.refusals = self._refusals()
 
     def _refusals(self) -> Counter:
         family = self._node.registry.find("hypercache_dist_full_refusals_total")
@@ -88,7 +91,7 @@ class MemoryWatch:
         return counter
 
     def _warn_early(self, spare: Spare) -> None:
-        held = self._context.table.held_bytes
+        held = self._copies.table.held_bytes
         if self._has_warned:
             self._has_warned = is_filling_up(spare, 2 * held)
         elif is_filling_up(spare, held):
@@ -103,7 +106,7 @@ class MemoryWatch:
             self._node.happened("memory", self._node.node_id, text)
 
     def _count_waste(self, limit: MemoryLimit, resident_bytes: int) -> None:
-        self._most_records = max(self._most_records, len(self._context.table))
+        self._most_records = max(self._most_records, len(self._copies.table))
         limit.wasted = wasted_bytes(limit.bytes_max, resident_bytes, self._most_records)
         if limit.wasted and not self._has_warned:
             self._has_warned = True

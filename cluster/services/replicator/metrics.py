@@ -3,8 +3,8 @@
 from collections.abc import Container, Sequence
 from typing import Final
 
-from cluster.core.replicator.replication.context import Counters
-from cluster.core.replicator.replication.request import GET, PendingRequest
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.request import GET, PendingRequest
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.record import is_visible
 from cluster.core.telemetry.calls import LARGE_BYTES, SLOW_S

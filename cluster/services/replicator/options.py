@@ -6,7 +6,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.replicator.replication.context import Settings
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.environment import Environment
 from cluster.services.replicator.copy_reader import CopyReader

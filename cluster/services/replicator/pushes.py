@@ -10,9 +10,9 @@ from typing import Any, Final
 
 from actors import Context, Ref
 from actors.tracing import Kind
-from cluster.core.replicator.replication.context import Effects
-from cluster.core.replicator.replication.push import Pusher
-from cluster.core.replicator.replication.request import PendingRequest
+from cluster.core.replicator.common.output import Effects
+from cluster.core.replicator.common.request import PendingRequest
+from cluster.core.replicator.requests.push import Pusher
 from cluster.core.values import NodeId, partition_of, partition_shift
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.node_context import NodeContext

@@ -38,28 +38,30 @@ class RecordQueries:
         voting: VotingCopies,
     ) -> None:
         self._coordinator: Final = coordinator
-        self._context: Final = coordinator.context
+        self._time: Final = coordinator.time
+        self._clock: Final = coordinator.clock
+        self._routes: Final = coordinator.routes
+        self._copies: Final = coordinator.copies
         self._replica: Final = replica
         self._digests: Final = digests
         self._recovery_counters: Final = recovery_counters
         self._voting: Final = voting
-        self._counter: Final = KeyCounter(self._context.table)
+        self._counter: Final = KeyCounter(self._copies.table)
 
     def get_record(self, ctx: Context[Any], message: GetRecord) -> None:
         """Answer with the record of a key, if the table has one."""
-        ctx.reply(self._context.table.get(message.key))
+        ctx.reply(self._copies.table.get(message.key))
 
     def scan_keys(self, ctx: Context[Any], message: ScanKeys) -> None:
         """Answer with a page of keys."""
-        context = self._context
         try:
             page = scan(
-                context.table,
+                self._copies.table,
                 message.cursor,
                 message.limit,
                 message.prefix,
                 message.part,
-                context.wall_ms,
+                self._time.wall_ms,
                 with_claims=message.with_claims,
             )
         except CoreError as error:
@@ -69,12 +71,12 @@ class RecordQueries:
 
     def count_keys(self, ctx: Context[Any], message: CountKeys) -> None:
         """Answer with the number of keys in some partitions."""
-        counts = self._counter.count(message.selection, message.partition, self._context.wall_ms)
+        counts = self._counter.count(message.selection, message.partition, self._time.wall_ms)
         ctx.reply(CountedKeys(counts, *self._state_of_copies()))
 
     def _state_of_copies(self) -> tuple[int, bool, int]:
         """The epoch of the ring, whether any copy is recovering, and the copies that vote."""
-        view = self._context.routes.view
+        view = self._routes.view
         epoch = 0 if view is None else view.epoch
         recovering = self._voting.recovering_bits
         voting = self._voting.copies.current & ~recovering
@@ -82,13 +84,13 @@ class RecordQueries:
 
     def find_large_keys(self, ctx: Context[Any], message: FindLargeKeys) -> None:
         """Answer with the largest records of some partitions."""
-        limits = message.limit, self._context.wall_ms, message.over
-        found = largest(self._context.table, message.partition, *limits)
+        limits = message.limit, self._time.wall_ms, message.over
+        found = largest(self._copies.table, message.partition, *limits)
         ctx.reply(LargeKeys(*found))
 
     def merge_records(self, ctx: Context[Any], message: MergeRecords) -> None:
         """Merge records that anti-entropy has fetched from another owner."""
-        view = self._context.routes.view
+        view = self._routes.view
         if view is None or message.ring not in {None, view.digest}:
             ctx.fail(OtherRingError("the ring has changed: who owns what is compared anew"))
             return
@@ -106,7 +108,7 @@ class RecordQueries:
             clock_refused: clock readings in frames and writes that were too far ahead.
         """
         table = {
-            f"records_{k}": n for k, n in attrs.asdict(self._context.table.statistics()).items()
+            f"records_{k}": n for k, n in attrs.asdict(self._copies.table.statistics()).items()
         }
         ctx.reply(
             {
@@ -117,6 +119,6 @@ class RecordQueries:
                 **attrs.asdict(self._recovery_counters),
                 "records": table.pop("records_records"),
                 **table,
-                "clock_refused": self._context.clock.refused,
+                "clock_refused": self._clock.refused,
             }
         )

@@ -136,11 +136,12 @@ class Replicator(Behaviour[ReplicatorMessage]):
     def __init__(self, node: NodeContext, coordinator: Coordinator, parts: ReplicatorParts) -> None:
         self._node: Final = node
         self._coordinator: Final = coordinator
-        self._context: Final = coordinator.context
-        self._table: Final = coordinator.context.table
+        self._time: Final = coordinator.time
+        self._routes: Final = coordinator.routes
+        self._table: Final = coordinator.copies.table
         self._parts: Final = parts
         self._phase = _Phase.IDLE
-        self._boots_told = self._context.routes.known_boots.as_rows()
+        self._boots_told = self._routes.known_boots.as_rows()
         """The boots of peers that the front door knows of."""
         self._idle_waiters: list[Reply[None]] = []
         """The callers that wait until every request is answered, for a clean shutdown."""
@@ -158,8 +159,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
             # The clocks are read once for the whole batch.
             self._phase = _Phase.READING
             now = ctx.now()
-            self._context.now = now
-            self._context.wall_ms = self._node.environment.wall_ms(now)
+            self._time.now = now
+            self._time.wall_ms = self._node.environment.wall_ms(now)
         if type(message) is not ClientBatch:  # which may have only reads
             self._before_change()
         parts = self._parts
@@ -174,7 +175,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case ClientGone():
                 parts.clients.on_gone(message)
             case BootProven():
-                self._context.routes.known_boots.note_proven(message.node_id, message.boot)
+                self._routes.known_boots.note_proven(message.node_id, message.boot)
 
             # The journal.
             case BeginTurn() | ContinueTurn() | GetCeiling():
@@ -277,7 +278,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case SlowRequest():
                 parts.metrics.slow.add(message)
             case GetSlowRequests():
-                ctx.reply(parts.metrics.slow.slowest(self._context.wall_ms))
+                ctx.reply(parts.metrics.slow.slowest(self._time.wall_ms))
             case WaitIdle():
                 self._idle_waiters.append(ctx.take_reply())
             case _:
@@ -285,7 +286,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
 
     def settled(self, ctx: _Context) -> None:
         """Send all output of the last batch of mail, one item per receiver."""
-        self._context.now = ctx.now()  # includes the time that the mail took
+        self._time.now = ctx.now()  # includes the time that the mail took
         reached = self._phase
         self._phase = _Phase.IDLE
         if reached is not _Phase.CHANGING:
@@ -296,6 +297,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
         if self._idle_waiters:
             self._coordinator.send_background_work()
         self._parts.outbox.flush(ctx)
+        if self._node.environment.is_buggified:  # only in simulations
+            self._coordinator.check_invariants()
         self._follow_changes(ctx)
 
     def _restore(self, ctx: _Context, journal: JournalExchange) -> None:
@@ -315,7 +318,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         if self._phase is _Phase.CHANGING:
             return
         self._phase = _Phase.CHANGING
-        if self._context.now >= self._parts.memory_watch.look_at:
+        if self._time.now >= self._parts.memory_watch.look_at:
             self._parts.memory_watch.look()
 
     @property
@@ -330,7 +333,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         if self._parts.journal is not None:
             self._parts.journal.answer_question()
         # The rows stay the same object until a boot changes.
-        if self._context.routes.known_boots.as_rows() is not self._boots_told:
+        if self._routes.known_boots.as_rows() is not self._boots_told:
             self._tell_new_boots()
         self._parts.timers.arm(ctx)
         if self._table.digests.has_news:
@@ -341,7 +344,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
     def _tell_new_boots(self) -> None:
         """Send the front door the boots of peers that it has not been told of."""
         told = set(self._boots_told)
-        rows = self._context.routes.known_boots.as_rows()
+        rows = self._routes.known_boots.as_rows()
         news = tuple(row for row in rows if row not in told)
         self._boots_told = rows
         self._node.refs.front_door.tell_control(BootsKnown(news))

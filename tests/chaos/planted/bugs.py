@@ -17,14 +17,13 @@ from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import Origin
 from cluster.core.owners import routes
 from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.replicator.common.request import TOUCH
 from cluster.core.replicator.paxos import acceptor, intake
 from cluster.core.replicator.paxos.acceptor import Acceptor
-from cluster.core.replicator.paxos.intake import StepIntake
 from cluster.core.replicator.paxos.proposal import Next, Proposal
-from cluster.core.replicator.replication import quorum
-from cluster.core.replicator.replication.request import TOUCH
-from cluster.core.replicator.replication.write_back import WriteBack
-from cluster.core.replicator.requests import coordinator
+from cluster.core.replicator.replication import quorum, reads
+from cluster.core.replicator.requests.expiries import Expiries
+from cluster.core.replicator.upkeep.registers import RegisterUpkeep
 from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.promises import Promises
@@ -146,13 +145,7 @@ def reads_without_write_back() -> Iterator[None]:
     """A read answers the newest record it has seen, without writing it back if only a minority
     has it.
     """
-    original = WriteBack.write_to_quorum
-
-    def bring(self: WriteBack, read: Any, outcome: Any) -> None:
-        outcome.write_back.clear()
-        original(self, read, outcome)
-
-    with patch.object(WriteBack, "write_to_quorum", bring):
+    with patch.object(reads, "write_backs", lambda *_: []):
         yield
 
 
@@ -166,12 +159,13 @@ def sessions_that_forget() -> Iterator[None]:
 @contextmanager
 def touches_that_do_nothing() -> Iterator[None]:
     """A touch is acknowledged, but the key keeps its old expiry."""
-    original = coordinator.write_expiries
+    original = Expiries.write
 
-    def write_ends(x: Any, writes: Any, request: Any) -> bool:
-        return request.op != TOUCH and original(x, writes, request)
+    def write(self: Expiries, request: Any) -> None:
+        if request.op != TOUCH:
+            original(self, request)
 
-    with patch.object(coordinator, "write_expiries", write_ends):
+    with patch.object(Expiries, "write", write):
         yield
 
 
@@ -268,5 +262,5 @@ def what_was_tried_is_forgotten() -> Iterator[None]:
 @contextmanager
 def late_writes_are_left_behind() -> Iterator[None]:
     """A write at ONE that meets a register after it was answered is dropped."""
-    with patch.object(StepIntake, "propose_late_write", lambda *_: None):
+    with patch.object(RegisterUpkeep, "propose_late_write", lambda *_: None):
         yield

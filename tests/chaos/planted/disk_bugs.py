@@ -64,7 +64,7 @@ def one_clock_expires_values() -> Iterator[None]:
 
     def expiring(recovery):
         load(recovery)
-        recovery._context.table.expire(recovery._context.settings.boot >> COUNTER_BITS, 1 << 30)
+        recovery._copies.table.expire(recovery._settings.boot >> COUNTER_BITS, 1 << 30)
 
     with patch.object(DiskRecovery, "load", expiring):
         yield

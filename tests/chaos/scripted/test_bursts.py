@@ -6,7 +6,7 @@ import pytest
 
 from chaos.history.violation import LIVENESS
 from cluster.core.messages.operations import FailureCode
-from cluster.core.replicator.replication.writes import WriteCoordinator
+from cluster.core.replicator.paxos.outcomes import StepOutcomes
 from tests.chaos.scripted.kit import REDIS, shows
 
 pytestmark = pytest.mark.swarm
@@ -15,10 +15,10 @@ pytestmark = pytest.mark.swarm
 def replaced_guesses_are_given_up():
     """A write below the record that a register was made from ends with an unknown outcome."""
 
-    def recount(_writes, request, index, _guess):
-        request.fail((index,), FailureCode.TIMEOUT, "it may or may not have taken effect")
+    def recount(outcomes, step):
+        outcomes._fail(step, FailureCode.TIMEOUT, "it may or may not have taken effect")
 
-    return patch.object(WriteCoordinator, "recount", recount)
+    return patch.object(StepOutcomes, "_recount", recount)
 
 
 @shows({replaced_guesses_are_given_up: LIVENESS}, **REDIS)

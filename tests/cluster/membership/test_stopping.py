@@ -173,15 +173,16 @@ async def test_redis_clients_are_served_until_the_port_closes_after_the_front_do
 async def test_a_node_that_stops_holds_back_no_write_for_an_owner():
     async with ports() as (cluster, connect):
         node, link = cluster["n1"].node, await connect("n1")
-        context, replicator = node._wiring.copy_reader._context, node.system.ref("replicator")
+        coordinator = node._wiring.copy_reader._coordinator
+        replicator = node.system.ref("replicator")
         for _ in range(3):
             await say(link, "SET k v")
         await replicator.ask(WaitIdle())
-        held = context.counters.writes_held
-        write = Write(1 << 40, Level.QUORUM, context.now + 1, [b"k"], [b"\1w"], 0)
+        held = coordinator.counters.writes_held
+        write = Write(1 << 40, Level.QUORUM, coordinator.time.now + 1, [b"k"], [b"\1w"], 0)
         replicator.tell(ClientBatch(7, node.system.ref("resp"), FrameHeader(0, 0, 0), [write], 2))
         await replicator.ask(WaitIdle())
-        assert (context.counters.writes_held, context._held) == (held + 1, {})
+        assert (coordinator.counters.writes_held, coordinator.output._held) == (held + 1, {})
 
 
 @virtual()

@@ -89,7 +89,7 @@ def test_steady_reads_do_not_keep_an_owner_left_out():
         cluster.run(0.001)
     assert any(node.coordinator.counters.write_backs for node in nodes.values())
     assert not any(
-        node.coordinator.context.old_peers.left_out(keys, cluster.now) for node in nodes.values()
+        node.coordinator.old_peers.left_out(keys, cluster.now) for node in nodes.values()
     )
 
 

@@ -3,9 +3,8 @@
 import attrs
 
 from cluster.core.messages.operations import FailureCode, Origin
-from cluster.core.replicator.replication.context import Effects
-from cluster.core.replicator.replication.context import UnackedWrites as CoreMissed
-from cluster.core.replicator.replication.request import DELIVER, PendingRequest
+from cluster.core.replicator.common.output import Effects, UnackedWrites
+from cluster.core.replicator.common.request import DELIVER, PendingRequest, Stage
 from cluster.core.values import partition_of, partition_shift
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.replicator.pushes import Pushes
@@ -60,7 +59,9 @@ def output(**fields):
 
 
 def done(delivery_id, keys=(b"k",), failed=""):
-    pending = PendingRequest(DELIVER, 0, delivery_id, 1, 12.0, 10.0, list(keys), 64)
+    pending = PendingRequest(
+        DELIVER, 0, delivery_id, 1, 12.0, 10.0, list(keys), Stage.DELIVERING, 64
+    )
     pending.took_s = 0.5
     if failed:
         pending.fail(range(len(keys)), FailureCode.TIMEOUT, failed)
@@ -83,7 +84,7 @@ def test_the_end_of_a_delivery_is_told_to_who_asked_for_it():
 
 def test_menders_are_told_what_was_missed_and_what_is_in_doubt():
     world = World()
-    missed = {"n3": CoreMissed([b"k"], [b"record"])}
+    missed = {"n3": UnackedWrites([b"k"], [b"record"])}
     world.pushes.tell(output(missed=missed, doubtful=[b"k", b"k", b"l"]))
     partitions = [partition_of(key, partition_shift(PARTITIONS)) for key in (b"k", b"l")]
     hint_queue, anti_entropy = world.repair_actors
@@ -96,10 +97,10 @@ def test_missed_writes_that_a_full_actor_refused_are_reported_later_by_partition
     world = World()
     full, other = world.repair_actors
     full.takes = False
-    world.pushes.tell(output(missed={"n3": CoreMissed([b"k"], [b"r"])}))
-    world.pushes.tell(output(missed={"n3": CoreMissed([b"l", b"k"], [b"r", b"s"])}))
+    world.pushes.tell(output(missed={"n3": UnackedWrites([b"k"], [b"r"])}))
+    world.pushes.tell(output(missed={"n3": UnackedWrites([b"l", b"k"], [b"r", b"s"])}))
     full.takes = True
-    world.pushes.tell(output(missed={"n3": CoreMissed([b"m"], [b"t"])}))
+    world.pushes.tell(output(missed={"n3": UnackedWrites([b"m"], [b"t"])}))
     shift = partition_shift(PARTITIONS)
     behind = (partition_of(b"k", shift), partition_of(b"l", shift))
     assert full.told == [Missed("n3", [b"m"], [b"t"], behind)]
@@ -110,7 +111,7 @@ def test_missed_writes_that_a_full_actor_refused_are_reported_with_any_output():
     world = World()
     full, other = world.repair_actors
     full.takes = False
-    world.pushes.tell(output(missed={"n3": CoreMissed([b"k"], [b"r"])}))
+    world.pushes.tell(output(missed={"n3": UnackedWrites([b"k"], [b"r"])}))
     world.pushes.tell(output())
     full.takes = True
     world.pushes.tell(output())

@@ -33,13 +33,16 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.replicator.eviction.registers import (
     MARKER_BYTES,
     EvictRegister,
     RegisterEvictions,
 )
 from cluster.core.replicator.eviction.victims import VictimSampler, eviction_marker
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.replication.follow_ups import Push
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.ring.ring import RingView
@@ -111,7 +114,9 @@ class Evictor:
 
     def __init__(
         self,
-        context: CoordinatorContext,
+        time: BatchTime,
+        routes: Routes,
+        copies: OwnCopies,
         writes: WriteCoordinator,
         end_register: EvictRegister,
         memory_limit: MemoryLimit,
@@ -121,21 +126,27 @@ class Evictor:
         """Start without evictions.
 
         Args:
-            context: table and routes.
+            time: of the current batch of mail.
+            routes: say who owns and who decides.
+            copies: have the table.
             writes: sends the eviction markers to the owners.
             end_register: evicts a key that was written at level LINEARIZABLE.
             memory_limit: the memory limit.
             popularity: of the keys.
             rng: draws the records to choose from.
         """
-        self._context: Final = context
+        self._time: Final = time
+        self._routes: Final = routes
+        self._copies: Final = copies
         self._writes: Final = writes
         self._memory_limit: Final = memory_limit
-        table = context.table
+        table = self._copies.table
         assert isinstance(table, EvictingTable), "who evicts knows what is used"
         self._table: Final = table
         self._shift: Final = partition_shift(table.partitions)
-        registers = RegisterEvictions(context, table, memory_limit.bytes_max, end_register)
+        registers = RegisterEvictions(
+            self._time, self._routes, table, memory_limit.bytes_max, end_register
+        )
         self._registers: Final = registers
         self._draw: Final = VictimSampler(
             table, popularity, rng, registers.may_evict, registers.under_way
@@ -192,7 +203,7 @@ class Evictor:
 
     def is_due(self) -> bool:
         """Whether `step` may have something to do now."""
-        return self._has_work() and not self._is_resting and self._context.routes.view is not None
+        return self._has_work() and not self._is_resting and self._routes.view is not None
 
     def _has_work(self) -> bool:
         """Whether room is needed, or eviction markers wait to be sent."""
@@ -204,7 +215,7 @@ class Evictor:
     @property
     def _is_resting(self) -> bool:
         """Whether the pause after a slice that found nothing still lasts."""
-        return 0 < self._rest_until_ms - self._context.wall_ms <= self._pause_ms
+        return 0 < self._rest_until_ms - self._time.wall_ms <= self._pause_ms
 
     @property
     def _pause_ms(self) -> int:
@@ -212,7 +223,7 @@ class Evictor:
 
     def step(self) -> int:
         """Evict some records, in one slice of the work; returns how many."""
-        wall_ms = self._context.wall_ms
+        wall_ms = self._time.wall_ms
         self._look_at_ring()
         memory_limit, found = self._memory_limit, self._overrule()
         wanted = min(
@@ -269,7 +280,7 @@ class Evictor:
         """
         table = self._table
         is_urgent = self._memory_limit.held_bytes > self._memory_limit.begins_max
-        young_from_ms = self._context.wall_ms - MARKER_KEPT_MS
+        young_from_ms = self._time.wall_ms - MARKER_KEPT_MS
         looked = dropped = young = 0
         while looked < LOOKED_MAX and dropped < MARKERS_FREED_MAX and self._markers_take_room():
             partition = self._next_partition
@@ -322,7 +333,7 @@ class Evictor:
 
     def _is_its_turn(self) -> bool:
         """Whether this node has its share of the values, or others have had time to begin."""
-        wall_ms = self._context.wall_ms
+        wall_ms = self._time.wall_ms
         if not self._own:
             return False
         if self._share_left() >= TURN_SHARE:
@@ -337,7 +348,7 @@ class Evictor:
 
         Then the other owners make no room, and this node evicts records in their partitions.
         """
-        wall_ms = self._context.wall_ms
+        wall_ms = self._time.wall_ms
         if held <= self._high:
             self._above_since_ms = None
             return False
@@ -349,7 +360,7 @@ class Evictor:
 
     def _look_at_ring(self) -> None:
         """Find the partitions that this node decides for, and those that it only holds."""
-        routes = self._context.routes
+        routes = self._routes
         view, reachable = routes.view, routes.reachable()
         assert view is not None, "nothing is evicted until a ring is in force"
         seen = (reachable, routes.warming_changes)
@@ -380,12 +391,11 @@ class Evictor:
         Returns:
             How many records and how many bytes were evicted.
         """
-        context = self._context
         most = VICTIMS_WANTED_MAX if self._memory_limit.wanted else VICTIMS_MAX
-        groups, shift = context.routes.groups, self._shift
+        groups, shift = self._routes.groups, self._shift
         victims: dict[int, list[tuple[bytes, bytes]]] = {}
         count = freed = 0
-        for key, record in self._draw.victims(partitions, most, context.wall_ms):
+        for key, record in self._draw.victims(partitions, most, self._time.wall_ms):
             if freed >= need:
                 break
             freed += RECORD_OVERHEAD_BYTES + len(key) + len(record)
@@ -393,11 +403,11 @@ class Evictor:
             if is_ballot(record):
                 self._registers.evict(key, record)
                 continue
-            over = eviction_marker(record, context.wall_ms)
-            self._table.evictions.note(key, over, context.now)
+            over = eviction_marker(record, self._time.wall_ms)
+            self._table.evictions.note(key, over, self._time.now)
             victims.setdefault(groups[partition_of(key, shift)], []).append((key, over))
         for group, some in victims.items():
-            self._write(context.routes.route(group).owners, some)
+            self._write(self._routes.route(group).owners, some)
         return count, freed
 
     def _overrule(self) -> int:
@@ -412,9 +422,9 @@ class Evictor:
         some = list(itertools.islice(overruled.items(), VICTIMS_MAX))
         for key, (over, is_evicted) in some:
             del overruled[key]
-            self._write(self._context.routes.of_key(key).owners, [(key, over)])
+            self._write(self._routes.of_key(key).owners, [(key, over)])
             if is_evicted:
-                self._table.evictions.note(key, over, self._context.now)
+                self._table.evictions.note(key, over, self._time.now)
         return len(some)
 
     def _write(self, owners: tuple[NodeId, ...], victims: list[tuple[bytes, bytes]]) -> None:
@@ -424,4 +434,4 @@ class Evictor:
         node, or from a watermark.
         """
         keys, records = map(list, zip(*victims, strict=True))
-        self._writes.push(owners, keys, records, self._context.now + DEADLINE_S)
+        self._writes.push(Push(owners, keys, records, self._time.now + DEADLINE_S))

@@ -22,7 +22,8 @@ from functools import partial
 from itertools import islice
 from typing import Final, TypeAlias
 
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import above, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
@@ -59,17 +60,24 @@ class RegisterEvictions:
     """
 
     def __init__(
-        self, context: CoordinatorContext, table: EvictingTable, bytes_max: int, end: EvictRegister
+        self,
+        time: BatchTime,
+        routes: Routes,
+        table: EvictingTable,
+        bytes_max: int,
+        end: EvictRegister,
     ) -> None:
         """Start without evictions.
 
         Args:
-            context: clock and routes.
+            time: of the current batch of mail.
+            routes: say whether a quorum can be reached.
             table: holds the registers.
             bytes_max: limit of the memory for records.
             end: evicts one register.
         """
-        self._context: Final = context
+        self._time: Final = time
+        self._routes: Final = routes
         self._table: Final = table
         self.bytes_max = bytes_max
         self._end: Final = end
@@ -107,7 +115,7 @@ class RegisterEvictions:
 
     def sample_registers(self) -> None:
         """Estimate the share of registers, once in `SAMPLE_MS`."""
-        wall_ms = self._context.wall_ms
+        wall_ms = self._time.wall_ms
         if wall_ms < self._sample_at_ms <= wall_ms + SAMPLE_MS:
             return
         self._sample_at_ms = wall_ms + SAMPLE_MS
@@ -129,13 +137,13 @@ class RegisterEvictions:
         has_room = self._uncounted_room_bytes or self._marker_bytes < self._reserve_bytes
         if len(record) < 2 * MARKER_BYTES and not has_room:
             return False
-        routes = self._context.routes
+        routes = self._routes
         return routes.route(routes.groups[partition]).serves[Level.LINEARIZABLE]
 
     def evict(self, key: bytes, record: bytes) -> None:
         """Begin to evict a register, provided that it still has this record."""
         looked_at = rec.stamp_of(record)
-        self.under_way[key] = self._context.now
+        self.under_way[key] = self._time.now
         if not self._end(key, looked_at, partial(self._on_evicted, key, looked_at)):
             del self.under_way[key]
 

@@ -31,10 +31,11 @@ The proposer's half is in `proposal` and `proposer`. How a new record is made fr
 `atomic`.
 """
 
-from collections.abc import Callable, Collection, Container, Iterable, Sequence
+from collections.abc import Collection, Container, Iterable, Sequence
 from itertools import islice
 from typing import Any, Final
 
+from cluster.core.replicator.common.own_copies import KeepReplaced
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.promises import Promises
@@ -86,7 +87,10 @@ def check_promise(partition: int, ballot: Stamp, partitions: int) -> None:
 class Acceptor:
     """The promises and accepted records of one owner, key by key."""
 
-    def __init__(self, table: RecordTable, promises: Promises) -> None:
+    def __init__(
+        self, table: RecordTable, promises: Promises, keep_replaced: KeepReplaced = lambda *_: None
+    ) -> None:
+        """Use this table and its promises; `keep_replaced` hears of replaced ordinary records."""
         self._table: Final = table
         self._shift: Final = partition_shift(table.partitions)
         self._all: Final = promises
@@ -95,9 +99,7 @@ class Acceptor:
         self._watermarks: Final = table.watermarks if isinstance(table, EvictingTable) else None
         self._floors: dict[int, Stamp] = {}
         self._ancestries: dict[bytes, tuple[Stamp, bytes]] = {}
-        self.on_replaced: Callable[[bytes, bytes, bytes], None] = lambda *_: None
-        """Called with each key whose ordinary record a register replaces, the old record and the
-        new one."""
+        self._keep_replaced: Final = keep_replaced
 
     @property
     def promises(self) -> int:
@@ -181,7 +183,7 @@ class Acceptor:
                     continue
                 self._all.drop(key)
             if held is not None and held < LOWEST_BALLOT:
-                self.on_replaced(key, held, record)
+                self._keep_replaced(key, held, record)
         if left_out:
             taken = [at for at in range(len(keys)) if at not in left_out]
             keys, records = [keys[at] for at in taken], [records[at] for at in taken]

@@ -7,11 +7,14 @@ ballot is used while it is at most `SUCCESSOR_MAX_MS` behind the clock.
 
 from typing import Final
 
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.acceptor import STRIDE, drop_oldest
 from cluster.core.replicator.paxos.ancestry import ancestry_after
 from cluster.core.replicator.paxos.proposal import Proposal
-from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.storage.clock import (
+    HybridClock,
     ballot,
     hlc_of,
 )
@@ -24,19 +27,23 @@ SUCCESSORS_MAX: Final = 10_000
 class Ballots:
     """The ballots of one node. None is used for two records of a key."""
 
-    def __init__(self, context: CoordinatorContext) -> None:
-        self._context: Final = context
+    def __init__(
+        self, settings: Settings, time: BatchTime, clock: HybridClock, counters: Counters
+    ) -> None:
+        self._settings: Final = settings
+        self._time: Final = time
+        self._clock: Final = clock
+        self._counters: Final = counters
         self._written: Final[dict[bytes, tuple[Stamp, bytes]]] = {}
         """By key, ballot and ancestry of this node's last write, while its successor is unused."""
 
     def prepare(self, proposal: Proposal) -> None:
         """Turn a proposal into the prepare of a new ballot from the clock."""
-        context = self._context
-        context.counters.register_prepares += 1
+        self._counters.register_prepares += 1
         # The new ballot may be equal to the successor, which must not be used a second time.
         self._written.pop(proposal.key, None)
-        reading = context.clock.reserve(context.wall_ms, STRIDE)
-        proposal.prepare(ballot(reading, context.settings.boot))
+        reading = self._clock.reserve(self._time.wall_ms, STRIDE)
+        proposal.prepare(ballot(reading, self._settings.boot))
 
     def try_successor(self, proposal: Proposal, held: bytes) -> bool:
         """Let a proposal skip the prepare, if this node has recently written the record `held`.
@@ -44,7 +51,6 @@ class Ballots:
         Returns:
             Whether the proposal now has a record for the owners to accept.
         """
-        context = self._context
         written = self._written.get(proposal.key)
         if written is None:
             return False
@@ -52,16 +58,16 @@ class Ballots:
         if not held.startswith(last_ballot):
             return False  # the local copy has another record by now
         reading = hlc_of(held) + STRIDE
-        behind_ms = context.wall_ms - (reading >> COUNTER_BITS)
+        behind_ms = self._time.wall_ms - (reading >> COUNTER_BITS)
         if behind_ms > SUCCESSOR_MAX_MS:
             return False
-        successor = ballot(reading, context.settings.boot)
+        successor = ballot(reading, self._settings.boot)
         ancestry = ancestry_after(last_ballot, last_ancestry)
-        if not proposal.propose(successor, held, ancestry, context.wall_ms):
+        if not proposal.propose(successor, held, ancestry, self._time.wall_ms):
             return False
         del self._written[proposal.key]
-        context.clock.advance_to(reading)
-        context.counters.register_successors += 1
+        self._clock.advance_to(reading)
+        self._counters.register_successors += 1
         return True
 
     def note_chosen(self, proposal: Proposal) -> None:

@@ -103,6 +103,15 @@ class KeyQueues:
         """Return the steps in the queue of a key that are in no proposal yet."""
         return self.by_key[key].waiting
 
+    def open_steps(self) -> list[AtomicStep]:
+        """Return all open steps, whether they wait or are in a proposal."""
+        steps: list[AtomicStep] = []
+        for queue in self.by_key.values():
+            steps += queue.waiting
+            if queue.proposal is not None:
+                steps += queue.proposal.steps
+        return [step for step in steps if step.open]
+
     @property
     def has_room(self) -> bool:
         """Whether another key may have a proposal under way."""

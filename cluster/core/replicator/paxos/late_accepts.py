@@ -12,8 +12,13 @@ from typing import Final
 
 import attrs
 
-from cluster.core.replicator.replication.context import CoordinatorContext, pieces, size_of
-from cluster.core.replicator.replication.writes import WriteCoordinator
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.output import Output
+from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.common.sizes import pieces, size_of
+from cluster.core.replicator.replication.follow_ups import Push
 from cluster.core.values import NodeId
 
 GATHER_S: Final = 0.05
@@ -41,23 +46,29 @@ class LateAccepts:
 
     def __init__(
         self,
-        context: CoordinatorContext,
-        writes: WriteCoordinator,
+        settings: Settings,
+        time: BatchTime,
+        routes: Routes,
+        output: Output,
+        counters: Counters,
+        push: Callable[[Push], int],
         is_under_way: Callable[[int], bool],
+        behind: set[NodeId],
     ) -> None:
         """Start with nothing to bring.
 
-        Args:
-            context: clock, routes, counters.
-            writes: pushes the batches.
-            is_under_way: whether a round is still open.
+        `push` starts the round of a batch and returns its id, and `is_under_way` tells whether it
+        is still open. The peers that lack records are kept in `behind`.
         """
-        self._context: Final = context
-        self._writes: Final = writes
+        self._settings: Final = settings
+        self._time: Final = time
+        self._routes: Final = routes
+        self._output: Final = output
+        self._counters: Final = counters
+        self._push: Final = push
         self._is_under_way: Final = is_under_way
         self._waiting: Final[dict[NodeId, _Waiting]] = {}
-        self.behind: Final[set[NodeId]] = set()
-        """Peers that lack records."""
+        self.behind: Final = behind
         self.wake_at: float | None = None
         """When `tick` is due next, in seconds on the node's clock; None if no records wait."""
 
@@ -78,19 +89,19 @@ class LateAccepts:
             len(waiting.keys) + len(keys) > WAITING_KEYS_MAX
             or waiting.size_bytes + size > BYTES_MAX
         ):
-            self._context.missed(node, keys, records)
+            self._output.missed(node, keys, records)
             return
-        self._context.counters.register_accepts_late += len(keys)
+        self._counters.register_accepts_late += len(keys)
         waiting.keys += keys
         waiting.records += records
         waiting.size_bytes += size
         self.behind.add(node)
         if self.wake_at is None:
-            self.wake_at = self._context.now + GATHER_S
+            self.wake_at = self._time.now + GATHER_S
 
     def tick(self) -> None:
         """Send the records that have waited long enough."""
-        if self.wake_at is None or self._context.now < self.wake_at:
+        if self.wake_at is None or self._time.now < self.wake_at:
             return
         for node, waiting in self._waiting.items():
             if self._is_under_way(waiting.round_id):
@@ -99,13 +110,13 @@ class LateAccepts:
                 self._waiting[node] = _Waiting(round_id=self._bring(node, waiting))
             else:
                 self.behind.discard(node)
-        self.wake_at = self._context.now + GATHER_S if self.behind else None
+        self.wake_at = self._time.now + GATHER_S if self.behind else None
 
     def ring_changed(self) -> None:
         """Report all waiting records as missed, since the owners of their keys may have changed."""
         for node, waiting in self._waiting.items():
             if waiting.keys:
-                self._context.missed(node, waiting.keys, waiting.records)
+                self._output.missed(node, waiting.keys, waiting.records)
         self._waiting.clear()
         self.behind.clear()
         self.wake_at = None
@@ -122,20 +133,22 @@ class LateAccepts:
         Returns:
             The id of the last round that does so; 0 if the peer is unreachable.
         """
-        context, newest, round_id = self._context, dict[bytes, bytes](), 0
+        newest: dict[bytes, bytes] = {}
         for key, record in zip(waiting.keys, waiting.records, strict=True):
             if record > newest.get(key, b""):
                 newest[key] = record
         keys, records = list(newest), list(newest.values())
-        if not context.routes.is_reachable(node) and node != context.settings.node_id:
-            context.missed(node, keys, records)
+        if not self._routes.is_reachable(node) and node != self._settings.node_id:
+            self._output.missed(node, keys, records)
             return 0
-        for some, _ in pieces(range(len(keys)), keys, records, context.settings.round_bytes_max):
-            round_id = self._writes.push(
+        round_id = 0
+        for some, _ in pieces(range(len(keys)), keys, records, self._settings.round_bytes_max):
+            push = Push(
                 (node,),
                 [keys[at] for at in some],
                 [records[at] for at in some],
-                context.now + DELIVERY_S,
+                self._time.now + DELIVERY_S,
                 tells_missed=True,
             )
+            round_id = self._push(push)
         return round_id

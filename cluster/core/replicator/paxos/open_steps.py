@@ -9,8 +9,10 @@ from itertools import count
 from typing import Final, TypeAlias
 
 from cluster.core.messages.operations import FailureCode
+from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.paxos.atomic import AtomicStep
-from cluster.core.replicator.replication.request import PendingRequest
+from cluster.core.replicator.paxos.follow_ups import StepDone
+from cluster.core.replicator.replication.follow_ups import Agenda
 from cluster.core.values import Stamp
 
 UPKEEP_MAX: Final = 1_000
@@ -28,9 +30,9 @@ OnWritten: TypeAlias = Callable[[Stamp | None], None]
 class OpenSteps:
     """The open steps of one node. Times are seconds on the node's clock."""
 
-    def __init__(self, settled: Callable[[PendingRequest], None]) -> None:
-        """Start without steps. `settled` is called with each request whose last part is closed."""
-        self._settled: Final = settled
+    def __init__(self, agenda: Agenda) -> None:
+        """Start without steps. The end of each is put on the agenda."""
+        self._agenda: Final = agenda
         self._count = 0
         self._deadlines: list[tuple[float, int, Sequence[AtomicStep]]] = []
         """A heap of deadline, number and steps. Steps that were opened together share an entry."""
@@ -72,7 +74,7 @@ class OpenSteps:
         self.open((step,))
 
     def close(self, step: AtomicStep) -> None:
-        """End a step whose outcome is noted in its request; the last part completes the request."""
+        """End a step whose outcome is noted in its request."""
         request = step.request
         self.release(step)
         if request.records:  # writes of other levels have none
@@ -80,9 +82,7 @@ class OpenSteps:
         on_written = self._upkeep.pop(request, None)
         if on_written is not None:
             on_written(_written_by(request))
-        request.open_parts -= 1
-        if request.open_parts == 0:
-            self._settled(request)
+        self._agenda.append(StepDone(request))
 
     def release(self, step: AtomicStep) -> None:
         """End a step, but leave its part of the request open: the caller has that closed."""

@@ -9,17 +9,19 @@ If another coordinator could still have used its successor ballot for a key, the
 
 from typing import Final
 
-from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.operations import FailureCode, Origin
+from cluster.core.rare_branches import Rare, reach
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.request import PendingRequest, RequestPart, Stage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, StepResult
 from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.paxos.proposal import Proposal
-from cluster.core.replicator.replication.context import CoordinatorContext
-from cluster.core.replicator.replication.reads import ReadCoordinator
-from cluster.core.replicator.replication.request import PendingRequest, RequestPart
+from cluster.core.replicator.replication.follow_ups import Agenda, Push, ReadAgain, WriteAgain
 from cluster.core.replicator.replication.rounds import unanswered
-from cluster.core.replicator.replication.writes import WriteCoordinator
+from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
+from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.values import Level
 
@@ -35,22 +37,22 @@ class StepOutcomes:
 
     def __init__(
         self,
-        context: CoordinatorContext,
+        clock: HybridClock,
+        counters: Counters,
         open_steps: OpenSteps,
-        reads: ReadCoordinator,
-        writes: WriteCoordinator,
+        agenda: Agenda,
     ) -> None:
-        self._context: Final = context
+        self._clock: Final = clock
+        self._counters: Final = counters
         self._open_steps: Final = open_steps
-        self._reads: Final = reads
-        self._writes: Final = writes
+        self._agenda: Final = agenda
 
     # ------------------------------------------------------------------ results
 
     def report_results(self, proposal: Proposal) -> None:
         """Give each step of a completed proposal its result, unless the step has timed out."""
         if proposal.is_contended:
-            self._context.counters.register_contended += 1
+            self._counters.register_contended += 1
             for step in proposal.steps:
                 step.request.contended.append(step.index)
         for step, result in proposal.results:
@@ -58,14 +60,14 @@ class StepOutcomes:
                 self._report_result(proposal, step, result)
             if step.act is Act.CLAIM and proposal.ballot and not result.stamp:
                 # A later claim can only succeed under a ballot from this reading on.
-                self._context.clock.advance_to(claims.next_reading(proposal.ballot))
+                self._clock.advance_to(claims.next_reading(proposal.ballot))
 
     def _report_result(self, proposal: Proposal, step: AtomicStep, result: StepResult) -> None:
         """End an open step in the way that its result asks for."""
         if result.needs_recount:
             self._recount(step)
         elif result.is_unknown:
-            self._context.counters.register_unknown += 1
+            self._counters.register_unknown += 1
             self.fail_as_unknown(proposal, step)
         elif result.problem:
             _note_owners(proposal, step.request)
@@ -96,7 +98,7 @@ class StepOutcomes:
         """Continue the reads of a proposal as at level QUORUM, since its key is no register."""
         for step in proposal.steps:
             if step.open:
-                self._reads.add(step.request, step.index)
+                self._agenda.append(ReadAgain(step.request, step.index, step.request.refusers))
                 self._open_steps.close(step)
 
     def _recount(self, step: AtomicStep) -> None:
@@ -104,14 +106,18 @@ class StepOutcomes:
         assert step.act in (Act.SET, Act.DELETE), "other steps yield to a newer record"
         stamp = step.tried[-1]
         guess = rec.make(stamp, step.body, step.expiry_ms) if step.body else rec.tombstone(stamp)
-        self._writes.recount(step.request, step.index, guess)
+        reach(Rare.GUESS_RECOUNTED)
+        records = {step.index: guess}
+        self._agenda.append(
+            WriteAgain(step.request, records, WriteKind.RECOUNT, Origin.CLIENT, mixes=False)
+        )
         self._open_steps.close(step)
 
     def _bring_to_all(self, proposal: Proposal, step: AtomicStep) -> None:
         """Push a chosen record of level ALL to all owners; the request waits until each has it."""
         self._open_steps.release(step)
         joint = proposal.joint and proposal.joint.at_level(Level.ALL)
-        self._writes.push(
+        push = Push(
             proposal.owners,
             [proposal.key],
             [proposal.record],
@@ -121,6 +127,7 @@ class StepOutcomes:
             parts=[RequestPart(step.request, 0, (step.index,))],
             joint=joint,
         )
+        self._agenda.append(push)
 
     # ------------------------------------------------------------------ failures
 
@@ -167,7 +174,7 @@ def _note_record(step: AtomicStep, result: StepResult) -> None:
     """Give the request of a step the record that its reply depends on."""
     request = step.request
     # A touch or expire of another level has read a record in its first stage.
-    was_read = request.writing and request.records[step.index] is not None
+    was_read = request.stage is Stage.WRITING_EXPIRIES and request.records[step.index] is not None
     if was_read and _has_come_too_late(result):
         was_read = False
         (request.restamped or {}).pop(step.index, None)

@@ -9,19 +9,27 @@ ballot, longer with every attempt. Readers of an expired register do not duel: t
 seal of the higher ballot.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.output import Output
+from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
 from cluster.core.replicator.paxos.ballots import Ballots
+from cluster.core.replicator.paxos.follow_ups import EndProposal
 from cluster.core.replicator.paxos.key_queues import KeyQueues
 from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.paxos.outcomes import StepOutcomes
 from cluster.core.replicator.paxos.proposal import Next, Proposal
 from cluster.core.replicator.paxos.rounds import PaxosRounds
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.replication.follow_ups import Agenda
 from cluster.core.storage.clock import (
+    HybridClock,
     boot_of,
     hlc_of,
 )
@@ -40,28 +48,33 @@ class Proposer:
 
     def __init__(
         self,
-        context: CoordinatorContext,
+        settings: Settings,
+        time: BatchTime,
+        clock: HybridClock,
+        routes: Routes,
+        copies: OwnCopies,
+        output: Output,
+        counters: Counters,
         queues: KeyQueues,
         open_steps: OpenSteps,
         outcomes: StepOutcomes,
-        make_rounds: Callable[[Callable[[Proposal, Next], None]], PaxosRounds],
+        ballots: Ballots,
+        rounds: PaxosRounds,
+        agenda: Agenda,
     ) -> None:
-        """Start without proposals.
-
-        Args:
-            context: shared with the other parts of the coordinator.
-            queues: have the steps to propose.
-            open_steps: has the deadlines of these steps.
-            outcomes: ends them.
-            make_rounds: makes rounds that tell a given function what a proposal needs next.
-        """
-        self._context: Final = context
+        self._settings: Final = settings
+        self._time: Final = time
+        self._clock: Final = clock
+        self._routes: Final = routes
+        self._copies: Final = copies
+        self._output: Final = output
+        self._counters: Final = counters
         self._queues: Final = queues
         self._open_steps: Final = open_steps
         self._outcomes: Final = outcomes
-        self._ballots: Final = Ballots(context)
-        self._rounds: Final = make_rounds(self._advance)
-        self.late_accepts: Final = self._rounds.late_accepts
+        self._ballots: Final = ballots
+        self._rounds: Final = rounds
+        self._agenda: Final = agenda
 
     # ------------------------------------------------------------------ the first attempt
 
@@ -79,25 +92,24 @@ class Proposer:
         if first.act is not Act.GET or not _are_reads(steps):  # the first check is the cheap one
             return False
         # A node without a copy knows the record if a read of another level has found it.
-        known = self._context.table.get(key) or first.request.records[first.index]
-        return is_unsealed_register(known, self._context.wall_ms)
+        known = self._copies.table.get(key) or first.request.records[first.index]
+        return is_unsealed_register(known, self._time.wall_ms)
 
     def _begin(self, key: bytes, steps: list[AtomicStep]) -> None:
         """Make a proposal of steps, and start it in the cheapest way that the local copy allows."""
-        context = self._context
-        route = context.route_for(key, context.routes.of_key(key))
+        route = self._copies.route_for(key, self._routes.of_key(key))
         joint = route.joints[Level.LINEARIZABLE]
         proposal = Proposal(key, route.owners, route.quorum, steps, joint)
         self._queues.begin(proposal)
         has_vote = route.local and route.votes
-        held = context.table.get(key) or b""
+        held = self._copies.table.get(key) or b""
         if steps[0].act is Act.GET:
-            proposal.note_newest(held, context.wall_ms)
+            proposal.note_newest(held, self._time.wall_ms)
         if self._finds_rival(proposal):
             self._give_way(proposal)
         elif has_vote and self._ballots.try_successor(proposal, held):
             self._rounds.ask(proposal)  # the owners can accept at once
-        elif _always_write(steps) or (has_vote and proposal.would_write(held, context.wall_ms)):
+        elif _always_write(steps) or (has_vote and proposal.would_write(held, self._time.wall_ms)):
             self._prepare(proposal)
         else:
             self._rounds.ask(proposal)  # a look without a ballot may be enough
@@ -109,7 +121,7 @@ class Proposer:
 
     # ------------------------------------------------------------------ further attempts
 
-    def _advance(self, proposal: Proposal, wanted: Next) -> None:
+    def advance(self, proposal: Proposal, wanted: Next) -> None:
         """Do what a proposal needs after the answers of the owners."""
         assert wanted is not Next.WAIT, "a proposal that waits stays in its round"
         match wanted:
@@ -122,12 +134,12 @@ class Proposer:
             case Next.AGAIN:
                 self._back_off(proposal)
             case Next.LOOK:
-                self._queues.pause(proposal, self._context.now, DUEL.first_s)
+                self._queues.pause(proposal, self._time.now, DUEL.first_s)
             case Next.GIVE_WAY:
                 self._give_way(proposal)
             case Next.READ:
                 self._outcomes.read_normally(proposal)
-                self._end(proposal)
+                self._agenda.append(EndProposal(proposal))
             case Next.UNKNOWN:
                 self._give_up(proposal)
 
@@ -138,9 +150,8 @@ class Proposer:
         The promises then show the outcome of the previous attempt, as after any failure.
         """
         self._ballots.ring_changed()
-        self.late_accepts.ring_changed()
         for proposal in self._queues.proposals():
-            route = self._context.routes.of_key(proposal.key)
+            route = self._routes.of_key(proposal.key)
             proposal.set_owners(route.owners, route.quorum, route.joints[Level.LINEARIZABLE])
             if not self._queues.is_paused(proposal):  # a paused one makes a new attempt by itself
                 self._attempt_again(proposal)
@@ -167,34 +178,32 @@ class Proposer:
         """Whether the local copy is promised to another node that a proposal gives way to."""
         if not proposal.reads_expired:
             return False
-        context = self._context
-        promised = context.promises.open_promise(proposal.key)
-        if not promised or boot_of(promised) == context.settings.boot:
+        promised = self._copies.promises.open_promise(proposal.key)
+        if not promised or boot_of(promised) == self._settings.boot:
             return False
-        return proposal.gives_way_to(promised, context.wall_ms)
+        return proposal.gives_way_to(promised, self._time.wall_ms)
 
     def _back_off(self, proposal: Proposal) -> None:
         """Pause a proposal that a higher ballot has blocked, so that its rival can finish."""
-        context = self._context
-        context.counters.register_duels += 1
+        self._counters.register_duels += 1
         # The next ballot comes from the clock, and has to be above the one that blocked.
-        skew = context.clock.observe(hlc_of(proposal.blocked_by), context.wall_ms)
+        skew = self._clock.observe(hlc_of(proposal.blocked_by), self._time.wall_ms)
         if skew is not None:
-            context.counters.stamps_skewed += 1
-        if proposal.gives_way_to(proposal.blocked_by, context.wall_ms):
+            self._counters.stamps_skewed += 1
+        if proposal.gives_way_to(proposal.blocked_by, self._time.wall_ms):
             self._give_way(proposal)
             return
         # Rivals have different ballots, so they draw different factors from 0.5 to 1.5.
         jitter = 0.5 + hash_of(proposal.ballot) / (1 << 64)
         earlier_duels = self._queues.count_duel(proposal)
-        self._queues.pause(proposal, context.now, jitter * DUEL.pause_s(earlier_duels))
+        self._queues.pause(proposal, self._time.now, jitter * DUEL.pause_s(earlier_duels))
 
     def _give_way(self, proposal: Proposal) -> None:
         """Pause the read of an expired register while another proposer replaces the value.
 
         The pause is about as long as the read has taken, so that its keys go on sharing rounds.
         """
-        now = self._context.now
+        now = self._time.now
         taken_s = now - proposal.steps[0].request.started
         pause_s = min(max(taken_s, DUEL.first_s), proposal.patience_s / 8)
         self._queues.pause(proposal, now, pause_s)
@@ -206,19 +215,19 @@ class Proposer:
         self._outcomes.report_results(proposal)
         if proposal.record and proposal.steps[0].act is not Act.EVICT:
             self._ballots.note_chosen(proposal)
-        self._end(proposal)
+        self._agenda.append(EndProposal(proposal))
 
     def _give_up(self, proposal: Proposal) -> None:
         """End a proposal whose outcome is unknown: its writes fail, and its reads queue again."""
-        self._context.counters.register_unknown += 1
+        self._counters.register_unknown += 1
         for step in proposal.steps:
             if step.act is Act.GET:
                 self._queues.add(step)
             elif step.open:
                 self._outcomes.fail_as_unknown(proposal, step)
-        self._end(proposal)
+        self._agenda.append(EndProposal(proposal))
 
-    def _end(self, proposal: Proposal) -> None:
+    def end(self, proposal: Proposal) -> None:
         """Remove a proposal, which ends the wait of the next steps on its key."""
         following = self._queues.end(proposal)
         if following:
@@ -226,24 +235,21 @@ class Proposer:
 
     def _note_wait(self, steps: Sequence[AtomicStep], since: float | None = None) -> None:
         """Note for the trace that steps have waited, by default since their requests came."""
-        now = self._context.now
-        waits = self._context.effects.contention
+        now = self._time.now
+        waits = self._output.effects.contention
         for step in steps:
             if step.open:
                 waits[step.request.chain] = now - (since or step.request.started)
 
     # ------------------------------------------------------------------ time
 
-    def tick(self) -> None:
-        """Fail steps whose deadline has passed, and make the attempts whose pause has ended."""
-        now = self._context.now
-        for step in self._open_steps.take_overdue(now):
-            self._time_out(step)
-        for proposal, paused_at in self._queues.resume_due(now):
+    def resume_due(self) -> None:
+        """Make the attempts whose pause has ended."""
+        for proposal, paused_at in self._queues.resume_due(self._time.now):
             self._note_wait(proposal.steps, since=paused_at)
             self._attempt_again(proposal)
 
-    def _time_out(self, step: AtomicStep) -> None:
+    def time_out(self, step: AtomicStep) -> None:
         """Fail an overdue step, and end its proposal if no other step waits for that."""
         proposal = self._queues.proposal_with(step)
         if proposal is None:
@@ -255,12 +261,12 @@ class Proposer:
             return
         if proposal.may_have_happened(step):
             # Only some owners may have the record, so their copies should be compared soon.
-            self._context.effects.doubtful.append(proposal.key)
-        self._end(proposal)
+            self._output.effects.doubtful.append(proposal.key)
+        self._agenda.append(EndProposal(proposal))
 
     @property
     def wake_at(self) -> float | None:
-        """When `tick` is due next; None if nothing waits."""
+        """When the next step is overdue or the next pause ends; None if nothing waits."""
         deadline = self._open_steps.next_deadline()
         resume_at = self._queues.resume_at
         if resume_at is None:

@@ -18,7 +18,7 @@ resent.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from math import inf
 from typing import Final
 
@@ -33,15 +33,15 @@ from cluster.core.messages.paxos import (
     RegisterRequest,
 )
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally, counts
+from cluster.core.replicator.common.output import NodeReply
 from cluster.core.replicator.paxos.acceptor import Acceptor
 from cluster.core.replicator.paxos.atomic import Act
+from cluster.core.replicator.paxos.follow_ups import Advance, AskApart
 from cluster.core.replicator.paxos.late_accepts import LateAccepts
 from cluster.core.replicator.paxos.proposal import Next, OwnerAnswer, Proposal
-from cluster.core.replicator.replication.context import CoordinatorContext, NodeReply
+from cluster.core.replicator.replication.hedging import Hedging
 from cluster.core.replicator.replication.quorum import Round
-from cluster.core.replicator.replication.reads import ReadCoordinator
-from cluster.core.replicator.replication.rounds import RoundHandler, Rounds
-from cluster.core.replicator.replication.writes import WriteCoordinator
+from cluster.core.replicator.replication.rounds import ANY_OWNERS, RoundHandler
 from cluster.core.reserved_keys import reserved_prefix
 from cluster.core.storage import record as rec
 from cluster.core.storage.memory.evicting_table import EvictingTable
@@ -155,36 +155,14 @@ class PaxosRound(Round):
         return bool(voided)
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class PaxosRounds(RoundHandler[PaxosRound]):
     """The rounds of level LINEARIZABLE of one node. Times are seconds on the node's clock."""
 
-    def __init__(
-        self,
-        context: CoordinatorContext,
-        rounds: Rounds,
-        acceptor: Acceptor,
-        reads: ReadCoordinator,
-        writes: WriteCoordinator,
-        wants: Callable[[Proposal, Next], None],
-    ) -> None:
-        """Start without rounds.
-
-        Args:
-            context: shared with the other parts of the coordinator.
-            rounds: of the node.
-            acceptor: of this node.
-            reads: knows when to ask further owners.
-            writes: brings chosen records to owners that lack them.
-            wants: called with what a proposal needs next, unless it has to wait.
-        """
-        super().__init__(context, rounds)
-        rounds.handle(PaxosRound, self)
-        self._acceptor: Final = acceptor
-        self._reads: Final = reads
-        self._latency: Final = rounds.peer_latency
-        self._wants: Final = wants
-        self.late_accepts: Final = LateAccepts(context, writes, rounds.__contains__)
-        rounds.peer_latency.behind = self.late_accepts.behind
+    _acceptor: Acceptor
+    _hedging: Hedging
+    """Knows when to ask further owners."""
+    _late_accepts: LateAccepts
 
     # ------------------------------------------------------------------ asking
 
@@ -194,53 +172,51 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         Records without a value are kept in rounds of their own: a full owner accepts them, and
         refuses all others. Without `mixes`, all keys of the round have the same owners.
         """
-        owners, record = proposal.owners, proposal.record
-        ends = (
-            self._context.memory_limit is not None
-            and record
-            and not record[FLAGS_AT] & ENCODING_MASK
-        )
+        owners = proposal.owners
+        record = proposal.record
+        joint = proposal.joint
+        accepts = bool(record)
+        has_limit = self._copies.memory_limit is not None
+        frees_memory = has_limit and accepts and not record[FLAGS_AT] & ENCODING_MASK
         reserved = reserved_prefix(proposal.key)
         bytes_max = SPARED_HEAD_BYTES_MAX if reserved else SPARED_BYTES_MAX
-        if record:
-            is_thrifty = not (proposal.told or ends or len(record) > bytes_max)
+        if accepts:
+            is_thrifty = not (proposal.told or frees_memory or len(record) > bytes_max)
         else:
             is_thrifty = not proposal.ballot
-        joint = proposal.joint
-        route = self._context.routes.of_key(proposal.key)
+        route = self._routes.of_key(proposal.key)
         mixes = mixes and route.mixes and joint is None and route.owners == owners
-        slot = mixes or owners, joint, bool(record), bool(ends), is_thrifty, reserved
+        # Proposals share a round if their slots are equal.
+        slot = ANY_OWNERS if mixes else owners, joint, accepts, frees_memory, is_thrifty, reserved
         size = len(proposal.key) + len(record)
         round_ = self._rounds.gathering(PaxosRound, slot, size)
         if round_ is None:
             round_ = PaxosRound(
-                self._context.new_id(), owners, bool(record), is_thrifty, deadline=0.0
+                self._rounds.new_id(), owners, accepts, is_thrifty, deadline=0.0, joint=joint
             )
-            round_.joint = joint
             self._rounds.gather(slot, round_)
         round_.is_mixed |= owners != round_.owners
         round_.join(proposal, size)
 
     def start(self, round_: PaxosRound) -> None:
         """Ask the owners, this node among them."""
-        context = self._context
-        context.counters.rounds += 1
+        self._counters.rounds += 1
         if round_.is_mixed:
             round_.spread([proposal.owners for proposal in round_.proposals])
         need = quorum(len(round_.owners_at(0)))
         if not round_.accepts:
-            round_.held = [held or b"" for held in context.table.read_many(round_.keys)]
-        round_.early_at = context.now + SILENCE_MAX_S
-        asked: Sequence[NodeId] = context.routes.reached(round_.owners)
+            round_.held = [held or b"" for held in self._copies.table.read_many(round_.keys)]
+        round_.early_at = self._time.now + SILENCE_MAX_S
+        asked: Sequence[NodeId] = self._routes.reached(round_.owners)
         if round_.is_thrifty and not (round_.accepts and len(round_.keys) > SPARED_KEYS_MAX):
             asked, round_.not_asked = self._chosen_of(round_, asked, need)
             if round_.not_asked:
-                round_.early_at = min(round_.early_at, self._reads.hedge_at())
+                round_.early_at = min(round_.early_at, self._hedging.due_at(self._time.now))
         self._rounds.open(round_)
         if asked:
-            round_.asked = dict.fromkeys(asked, context.now)
+            round_.asked = dict.fromkeys(asked, self._time.now)
             self._rounds.send(round_, asked)
-        if context.settings.node_id in round_.owners:
+        if self._settings.node_id in round_.owners:
             self._ask_self(round_)
         # While only this node has accepted, no proposal can have a quorum yet.
         if not round_.accepts or need == 1 or len(round_.answered) != 1:
@@ -250,71 +226,82 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         self, round_: PaxosRound, others: Sequence[NodeId], need: int
     ) -> tuple[Sequence[NodeId], Sequence[NodeId]]:
         """The other owners to ask, and those to spare; see the module."""
-        context, latency, own = self._context, self._latency, self._context.settings.node_id
-        needed = need - (own in round_.owners)
-        if needed >= len(others) or not all(map(self.late_accepts.has_room, others)):
+        latency = self._rounds.peer_latency
+        own = self._settings.node_id
+        needed = need - 1 if own in round_.owners else need
+        if needed >= len(others) or not all(map(self._late_accepts.has_room, others)):
             return others, ()
-        is_changing = (
-            context.routes.view is not None and context.routes.view.target_table is not None
-        )
-        if is_changing or any(map(context.routes.warming_of, others)):
+        view = self._routes.view
+        is_changing = view is not None and view.target_table is not None
+        if is_changing or any(map(self._routes.warming_of, others)):
             return others, ()
         following = sorted(others, key=lambda node: (node < own, node))
         order = latency.order(following, 0)
         spared = order[needed:] if round_.shares is None else round_.shares.spare(order, own, need)
         asked = [node for node in order if node not in spared]
-        if latency.any_slow and (node := latency.to_try(spared, context.now)) is not None:
+        if latency.any_slow and (node := latency.to_try(spared, self._time.now)) is not None:
             return [*asked, node], [each for each in spared if each != node]
         return asked, spared
 
     def _ask_self(self, round_: PaxosRound) -> None:
         """Ask the local copies. Recovering ones store the records, and have no vote."""
-        context, acceptor = self._context, self._acceptor
-        node, boot = context.settings.node_id, context.settings.boot
+        node = self._settings.node_id
         keys = round_.share(node, round_.keys)
         records = round_.share(node, round_.records) if round_.accepts else []
-        is_closed = context.routes.closed and context.routes.is_closed(keys)
-        if is_closed or context.is_above_ceiling(records):
+        is_closed = self._routes.closed and self._routes.is_closed(keys)
+        if is_closed or self._copies.is_above_ceiling(records):
             return
-        own = QuorumAnswer(node, boot, context.own_uncounted(keys), None)
+        own = QuorumAnswer(node, self._settings.boot, self._copies.uncounted(keys), None)
         round_.answered.add(own)
         if round_.accepts and not own.uncounted:
             self._accept_own(round_, own, keys, records)
             return
         for proposal in [round_.proposals[at] for at in round_.current(node)]:
-            key, record = proposal.key, proposal.record
-            uncounted = own.uncounted and context.own_uncounted((key,))
-            if not counts(node, uncounted, round_.joint):
-                if record:
-                    context.table.apply(key, record)
-            elif not record:
-                at = proposal.ballot
-                told = acceptor.prepare(key, at) if at else acceptor.promise_and_record(key)
-                if told is None:
-                    context.counters.register_prepares_refused += 1
-                    round_.refused[node] = FailureCode.OVERLOADED
-                    continue
-                promised, held = told
-                ancestry, given_up = (
-                    acceptor.ancestry_of(key, held),
-                    context.table.retired_registers.of(key),
-                )
-                answer = OwnerAnswer(promised, held, ancestry, given_up)
-                proposal.on_answer(QuorumAnswer(node, boot, uncounted, answer))
-            elif context.memory_limit is not None and not context.memory_limit.has_room_for(
-                [key], [record], Origin.CLIENT
-            ):
-                round_.refused[node] = FailureCode.FULL
-            elif against := acceptor.accept(key, record, proposal.ancestry):
-                proposal.refuse(node, against)
+            answer = own
+            if own.uncounted:  # that may concern only some of the keys
+                answer = own._replace(uncounted=self._copies.uncounted((proposal.key,)))
+            if not counts(node, answer.uncounted, round_.joint):
+                if round_.accepts:
+                    self._copies.table.apply(proposal.key, proposal.record)
+            elif round_.accepts:
+                self._accept_one(round_, proposal, answer)
             else:
-                proposal.accepted.add(QuorumAnswer(node, boot, uncounted, None))
+                self._promise_one(round_, proposal, answer)
+
+    def _promise_one(self, round_: PaxosRound, proposal: Proposal, own: QuorumAnswer[None]) -> None:
+        """Let the local copy answer the prepare or the look of one proposal."""
+        key = proposal.key
+        if proposal.ballot:
+            told = self._acceptor.prepare(key, proposal.ballot)
+        else:
+            told = self._acceptor.promise_and_record(key)
+        if told is None:
+            self._counters.register_prepares_refused += 1
+            round_.refused[own.node] = FailureCode.OVERLOADED
+            return
+        promised, held = told
+        ancestry = self._acceptor.ancestry_of(key, held)
+        retired = self._copies.table.retired_registers.of(key)
+        answer = OwnerAnswer(promised, held, ancestry, retired)
+        proposal.on_answer(QuorumAnswer(own.node, own.boot, own.uncounted, answer))
+
+    def _accept_one(self, round_: PaxosRound, proposal: Proposal, own: QuorumAnswer[None]) -> None:
+        """Let the local copy accept the record of one proposal."""
+        key, record = proposal.key, proposal.record
+        limit = self._copies.memory_limit
+        if limit is not None and not limit.has_room_for([key], [record], Origin.CLIENT):
+            round_.refused[own.node] = FailureCode.FULL
+        elif against := self._acceptor.accept(key, record, proposal.ancestry):
+            proposal.refuse(own.node, against)
+        else:
+            proposal.accepted.add(own)
 
     def _accept_own(
         self, round_: PaxosRound, own: QuorumAnswer[None], keys: list[bytes], records: list[bytes]
     ) -> None:
-        context, node = self._context, self._context.settings.node_id
-        memory_limit = context.memory_limit
+        """Let the local copies accept their whole share of a round, in which they all vote."""
+        node = own.node
+        memory_limit = self._copies.memory_limit
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.CLIENT):
             round_.refused[node] = FailureCode.FULL
         else:
@@ -337,28 +324,45 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             else:
                 round_.proposals[at].accepted.add(answer)
 
-    def _go_on(self, round_: PaxosRound, *, is_all: bool = False) -> None:
-        """Advance each proposal of a round as far as the answers allow."""
-        others = self._context.routes.reached(round_.owners)
-        silent = [n for n in others if n not in round_.answered and n not in round_.refused]
-        waits, has_all = False, set(silent).isdisjoint
-        for at in () if round_.is_over else round_.current():
-            proposal = round_.proposals[at]
-            if proposal.listens:
-                is_heard = is_all or has_all(round_.owners_at(at))
-                wanted = proposal.next(self._context.wall_ms, is_all=is_heard)
-                if wanted is Next.WAIT:
-                    waits = True
-                    continue
-                if wanted is Next.ACCEPT and isinstance(self._context.table, EvictingTable):
-                    self._note_evicted(proposal, self._context.table)
-                self._wants(proposal, wanted)
-        if waits and silent and all(node in round_.not_asked for node in silent):
-            self._ask_remaining(round_)
-        if not waits:
+    def _go_on(self, round_: PaxosRound, *, is_all: bool = False) -> list[Proposal]:
+        """Advance each proposal of a round as far as the answers allow.
+
+        Args:
+            round_: has got an answer, or has waited long.
+            is_all: whether to go on without the owners that are still silent.
+
+        Returns:
+            The proposals that wait for further answers.
+        """
+        others = self._routes.reached(round_.owners)
+        silent = {n for n in others if n not in round_.answered and n not in round_.refused}
+        waiting = [] if round_.is_over else self._advance(round_, set() if is_all else silent)
+        have_asked_answered = silent.issubset(round_.not_asked)
+        if not waiting:
             round_.is_over = True
-            if not round_.accepts or all(node in round_.not_asked for node in silent):
+            if not round_.accepts or have_asked_answered:
                 self.expire(round_)
+        elif silent and have_asked_answered:
+            self._ask_remaining(round_)
+        return waiting
+
+    def _advance(self, round_: PaxosRound, awaited: set[NodeId]) -> list[Proposal]:
+        """Put on the agenda what each proposal needs next; returns those that have to wait."""
+        waiting = []
+        # A proposal that two other rounds have asked again is in this one twice.
+        positions = {round_.proposals[at]: at for at in round_.current()}
+        for proposal, at in positions.items():
+            if not proposal.listens:
+                continue
+            has_heard_all = awaited.isdisjoint(round_.owners_at(at))
+            wanted = proposal.next(self._time.wall_ms, is_all=has_heard_all)
+            if wanted is Next.WAIT:
+                waiting.append(proposal)
+                continue
+            if wanted is Next.ACCEPT and isinstance(self._copies.table, EvictingTable):
+                self._note_evicted(proposal, self._copies.table)
+            self._agenda.append(Advance(proposal, wanted))
+        return waiting
 
     def _note_evicted(self, proposal: Proposal, table: EvictingTable) -> None:
         """Log an eviction if a proposal ignores an owner's record only because of it."""
@@ -368,14 +372,14 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             and is_watermark(newest := max(held))
             and any(record[FLAGS_AT] & ENCODING_MASK for record in held)
         ):
-            table.evictions.note(proposal.key, newest, self._context.now)
+            table.evictions.note(proposal.key, newest, self._time.now)
 
     def _ask_remaining(self, round_: PaxosRound) -> None:
         """Ask the spared owners, too: the others disagree or take long."""
         self._rounds.send(round_, round_.not_asked)
-        round_.asked.update(dict.fromkeys(round_.not_asked, self._context.now))
+        round_.asked.update(dict.fromkeys(round_.not_asked, self._time.now))
         round_.not_asked = ()
-        round_.early_at = self._context.now + SILENCE_MAX_S
+        round_.early_at = self._time.now + SILENCE_MAX_S
         self._rounds.look_again(round_)
 
     # ------------------------------------------------------------------ answers
@@ -394,24 +398,30 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             return False
         if makes_sense:
             if sender in round_.asked:
-                self._latency.answered(sender, self._context.now - round_.asked[sender])
+                self._rounds.peer_latency.answered(sender, self._time.now - round_.asked[sender])
             if not round_.is_too_early:
                 self._go_on(round_)
         return makes_sense
 
     def _take_accepted(self, round_: PaxosRound, sender: NodeId, reply: RegisterAccepted) -> bool:
+        """Count the answer to an accept; False if it is invalid."""
         higher = reply.higher and round_.located(sender, reply.higher)
         if higher is None:
             return False
         answer = QuorumAnswer(sender, reply.boot, reply.warming, None)
         round_.answered.add(answer)
         if not counts(sender, reply.warming, round_.joint):
-            self._context.counters.acks_warming += 1
+            self._counters.acks_warming += 1
         elif higher or not round_.is_over:
             self._count(round_, answer, dict(higher))
         return True
 
     def _take_promise(self, round_: PaxosRound, sender: NodeId, reply: RegisterPromise) -> bool:
+        """Count the answer to a prepare or a look; False if it is invalid.
+
+        The answer leaves out records that this node holds, too. If it is full, it covers only the
+        first keys, and the others are asked again.
+        """
         if not counts(sender, reply.warming, round_.joint):
             round_.refused[sender] = FailureCode.WARMING
             return True
@@ -439,7 +449,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
 
     def early(self, round_: PaxosRound) -> None:
         """Ask the spared owners if there are any; otherwise continue without the silent ones."""
-        round_.early_at, round_.is_late = inf, True
+        round_.early_at = inf
+        round_.is_late = True
         if round_.not_asked:
             self._note_missed(round_)
             self._ask_remaining(round_)
@@ -452,7 +463,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         """Register silent owners as slow, so that others are asked first from now on."""
         for node, asked_at in round_.asked.items():
             if node not in round_.answered:
-                self._latency.missed(node, self._context.now - asked_at)
+                self._rounds.peer_latency.missed(node, self._time.now - asked_at)
 
     def repeat(self, round_: PaxosRound) -> None:
         """Resend the round if a proposal still waits for it; otherwise end it."""
@@ -463,9 +474,10 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if not any(each.listens and not each.is_chosen for each in proposals):
             self.expire(round_)
             return
-        round_.not_asked, round_.early_at = (), inf
+        round_.not_asked = ()
+        round_.early_at = inf
         super().repeat(round_)
-        own = self._context.settings.node_id
+        own = self._settings.node_id
         if own in round_.owners and round_.awaits(own):
             self._ask_self(round_)
         self._go_on(round_, is_all=True)
@@ -476,10 +488,9 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         An owner refuses or ignores its whole share, even if only one key is the cause.
         """
         round_.not_asked = ()
-        self._go_on(round_, is_all=True)
-        for proposal in [round_.proposals[at] for at in round_.current()]:
-            if proposal.listens and not proposal.is_chosen:
-                self.ask(proposal, mixes=False)
+        for proposal in self._go_on(round_, is_all=True):
+            if not proposal.is_chosen:
+                self._agenda.append(AskApart(proposal))
         if round_.round_id in self._rounds:
             self.expire(round_)
 
@@ -501,4 +512,4 @@ class PaxosRounds(RoundHandler[PaxosRound]):
                 lacking = [each for each in lacking if node in each.refused]
             if lacking:
                 keys, records = [each.key for each in lacking], [each.record for each in lacking]
-                self.late_accepts.note(node, keys, records)
+                self._late_accepts.note(node, keys, records)

@@ -21,15 +21,7 @@ from cluster.core.values import (
 
 
 class Announcer:
-    """The news of this node for its peers.
-
-    Both attributes are stored rather than computed, since they are read for every request.
-
-    Attributes:
-        has_news: whether `refresh` may find a change, or a peer lacks an announcement.
-        informed: peers that are sure to know all boots. An answer to any other peer has to carry
-            `unheard_boots`.
-    """
+    """The news of this node for its peers."""
 
     def __init__(
         self,
@@ -39,22 +31,38 @@ class Announcer:
         counters: RecoveryCounters,
     ) -> None:
         self._voting: Final = voting
-        self._context: Final = coordinator.context
+        self._time: Final = coordinator.time
+        self._routes: Final = coordinator.routes
         self._disk: Final = disk
         self._counters: Final = counters
         self._announcements: Final = Announcements()
         self._changing_epoch = 0
         """The epoch of the ring while it is changing, else 0."""
-        self._is_stale = True
+        self._has_changed = True
+        """Whether `note_change` was called since the last `refresh`."""
+        self._boots_learned = 0
+        """`Routes.boots_learned` at the last `refresh`."""
+        self._is_peer_behind = False
+        self._informed: AbstractSet[NodeId] = frozenset()
+
+    @property
+    def _is_stale(self) -> bool:
         """Whether something may have changed since the last `refresh`."""
-        self.has_news = True
-        self.informed: AbstractSet[NodeId] = frozenset()
+        return self._has_changed or self._boots_learned != self._routes.boots_learned
+
+    @property
+    def has_news(self) -> bool:
+        """Whether `refresh` may find a change, or a peer lacks an announcement."""
+        return self._is_peer_behind or self._is_stale
+
+    @property
+    def informed(self) -> AbstractSet[NodeId]:
+        """The peers that surely know all boots. An answer to others carries `unheard_boots`."""
+        return frozenset() if self._is_stale else self._informed
 
     def note_change(self) -> None:
-        """Note that boots, members, local copies, or what peers know of them may have changed."""
-        self._is_stale = True
-        self.has_news = True
-        self.informed = frozenset()
+        """Note that members, local copies, or what peers know of them may have changed."""
+        self._has_changed = True
 
     def enter_ring(self, view: RingView) -> None:
         """Let the next announcement be about this ring."""
@@ -64,16 +72,17 @@ class Announcer:
     def refresh(self) -> None:
         """Bring the announcements, `informed` and `has_news` up to date."""
         if self._is_stale:
-            self._is_stale = False
+            self._has_changed = False
+            self._boots_learned = self._routes.boots_learned
             self._announcements.update(
                 bits=self._voting.recovering_bits,
-                boots=self._context.routes.boots(),
+                boots=self._routes.boots(),
                 unsynced=self.unsynced,
                 epoch=self._changing_epoch,
                 disk=None if self._disk is None else self._disk.news(),
             )
-            self.informed = self._announcements.informed()
-        self.has_news = bool(self._announcements.behind)
+            self._informed = self._announcements.informed()
+        self._is_peer_behind = bool(self._announcements.behind)
 
     @property
     def unsynced(self) -> int:
@@ -101,7 +110,7 @@ class Announcer:
 
     def due(self) -> list[tuple[NodeId, WarmBits]]:
         """Return the announcements to send now, each with its peer."""
-        found = self._announcements.due(self._context.now)
+        found = self._announcements.due(self._time.now)
         self._counters.warm_bits_told += len(found)
         return found
 

@@ -57,7 +57,9 @@ class CopyJudge:
         counters: RecoveryCounters,
     ) -> None:
         self._voting: Final = voting
-        self._context: Final = coordinator.context
+        self._time: Final = coordinator.time
+        self._clock: Final = coordinator.clock
+        self._routes: Final = coordinator.routes
         self._acceptor: Final = coordinator.acceptor
         self._disk: Final = disk
         self._counters: Final = counters
@@ -82,7 +84,7 @@ class CopyJudge:
         Answers of a node that has restarted since do not count.
         """
         assert self._voting.confirmed, "no copy votes in a ring that may be outdated"
-        is_current = self._context.routes.is_current
+        is_current = self._routes.is_current
         report = DiskReport() if self._disk is None else self._disk.report()
         verdicts: list[CopyVerdict] = []
         for partition, heard in pulled:
@@ -98,7 +100,7 @@ class CopyJudge:
         self, view: RingView, partition: int, heard: Mapping[NodeId, PulledFrom]
     ) -> CopyVerdict:
         """Judge one copy of a node without a journal."""
-        rule = self._voting.try_complete(partition, heard, self._context.routes.is_current)
+        rule = self._voting.try_complete(partition, heard, self._routes.is_current)
         if rule is VotingRule.LOSS:
             this_node = PresentOwner(False, NO_COPY, DiskReport())
             self._note_loss(view, partition, [*map(present_owner, heard.values()), this_node])
@@ -119,7 +121,7 @@ class CopyJudge:
         ceiling = max(each.disk.ceiling for each in present.values())
         if rule is VotingRule.LOSS:
             # New writes have to be stamped above the lost ones, which may yet come back.
-            self._context.clock.advance_to(ceiling)
+            self._clock.advance_to(ceiling)
             self._note_loss(view, partition, [*present.values()])
             disk.note_loss(partition)
         lacked_voting_quorum = rule in {VotingRule.EVERYONE, VotingRule.LOSS}
@@ -143,7 +145,7 @@ class CopyJudge:
         voting = self._voting
         was_recovering = _has(voting.recovering_bits, partition)
         was_unpulled = _has(voting.copies.unpulled, partition)
-        rule = voting.try_complete(partition, heard, self._context.routes.is_current)
+        rule = voting.try_complete(partition, heard, self._routes.is_current)
         supersedes = [*superseded_by(present.values()).items()]
         if _has(voting.recovering_bits, partition):
             by_majority = disk.by_majority(partition, present)
@@ -161,7 +163,7 @@ class CopyJudge:
     def _note_loss(self, view: RingView, partition: int, present: Sequence[PresentOwner]) -> None:
         """Add a partition to `loss`, with the span of time whose writes it may lack."""
         since_ms = doubt_since_ms(present, len(view.holders[partition]))
-        now_ms = self._context.wall_ms
+        now_ms = self._time.wall_ms
         # The doubt is dated by other clocks or earlier boots, so it may seem to begin after now.
         loss = PossibleLoss(1, min(since_ms, now_ms), max(since_ms, now_ms))
         self.loss = loss if self.loss is None else self.loss + loss
@@ -172,7 +174,7 @@ class CopyJudge:
         A majority of its acceptors has forgotten its promises, but not its records. A proposal that
         was prepared before might otherwise be accepted after another one that it does not know.
         """
-        now = ballot(self._context.clock.read(self._context.wall_ms), 0)
+        now = ballot(self._clock.read(self._time.wall_ms), 0)
         self._acceptor.recover((), ((partition, now),))
 
 

@@ -54,13 +54,16 @@ class DiskRecovery:
     def __init__(
         self, ledger: JournalLedger, voting: VotingCopies, coordinator: Coordinator
     ) -> None:
-        self._context: Final = coordinator.context
-        self._own: Final = self._context.settings.node_id
+        self._settings: Final = coordinator.settings
+        self._time: Final = coordinator.time
+        self._clock: Final = coordinator.clock
+        self._copies: Final = coordinator.copies
+        self._own: Final = self._settings.node_id
         self._ledger: Final = ledger
         self._voting: Final = voting
         self._coordinator: Final = coordinator
         self._routes: Final = coordinator.routes
-        self.copies: Final = LoadedCopies(self._own, self._context.settings.boot)
+        self.copies: Final = LoadedCopies(self._own, self._settings.boot)
         self.fenced: Final[list[NodeId]] = []
         self._ceiling = 0
         """The ceiling that was loaded from the disk."""
@@ -114,7 +117,7 @@ class DiskRecovery:
     def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
         """Tell the journal that copies are about to be dropped, and whether to keep its files."""
         self._ledger.has_dropped |= bool(partitions)
-        if sets_aside and any(map(self._context.table.size_of, partitions)):
+        if sets_aside and any(map(self._copies.table.size_of, partitions)):
             self._ledger.sets_aside = True
 
     # ------------------------------------------------------------------ what others are told
@@ -140,7 +143,7 @@ class DiskRecovery:
         It saves the boot of the asking node first, so that a later fence is above that boot. A disk
         that fails or hangs holds up no recovery. Loaded copies wait until the node is confirmed.
         """
-        ledger, now = self._ledger, self._context.now
+        ledger, now = self._ledger, self._time.now
         if ledger.saved.state.boots == ledger.known_boots.changes:
             self._saving_since = None
         elif self._saving_since is None:
@@ -223,7 +226,7 @@ class DiskRecovery:
 
     def may_vote(self, partition: int, present: Mapping[NodeId, PresentOwner]) -> bool:
         """Whether the clock and the disks let a copy get its vote, whatever the rule."""
-        if self._context.settings.clock_doubt():
+        if self._settings.clock_doubt():
             return False  # fences, and the ballots that it would refuse, are readings of the clock
         fence = superseded_by(present.values()).get(self._own)
         if fence is not None and self.copies.superseded_at(fence) >> partition & 1:
@@ -234,7 +237,7 @@ class DiskRecovery:
         if len(doubtful) + owners - len(present) < quorum(owners):
             return True
         ceiling = max((each.disk.ceiling for each in doubtful), default=0)
-        ahead_ms = (ceiling >> COUNTER_BITS) - self._context.wall_ms
+        ahead_ms = (ceiling >> COUNTER_BITS) - self._time.wall_ms
         return owners == 1 or not 0 <= ahead_ms <= CEILING_WAIT_MS
 
     def by_majority(
@@ -256,7 +259,7 @@ class DiskRecovery:
         for node, boot in verdict.to_fence:
             if self._routes.fences.get(node, 0) <= boot:
                 self.fenced.append(node)
-                fence = fence_above(max(boot, self._context.clock.read(self._context.wall_ms)))
+                fence = fence_above(max(boot, self._clock.read(self._time.wall_ms)))
                 self._coordinator.learn_boot(node, fence)
         return None
 
@@ -280,7 +283,7 @@ class DiskRecovery:
 
     def give_saved_votes(self) -> bool:
         """Let the copies vote whose states are saved by now. Returns whether there are any."""
-        boot = self._context.settings.boot
+        boot = self._settings.boot
         saved = sum(
             bits for each, bits in self._ledger.saved.state.copies.states if each.voted_in == boot
         )
@@ -294,6 +297,6 @@ class DiskRecovery:
         """Note that a copy has got its vote with a possible loss."""
         if self._routes.view is not None and self._routes.view.is_changing:
             self._lost |= 1 << partition
-            clock = self._context.clock
-            before = clock.read(self._context.wall_ms) - (clock.offset_max_ms << COUNTER_BITS)
+            clock = self._clock
+            before = clock.read(self._time.wall_ms) - (clock.offset_max_ms << COUNTER_BITS)
             self._lost_before = self._lost_before or before

@@ -27,16 +27,18 @@ class PageGiver:
         disk: DiskRecovery | None,
         counters: RecoveryCounters,
     ) -> None:
-        self._context: Final = coordinator.context
+        self._settings: Final = coordinator.settings
+        self._time: Final = coordinator.time
+        self._copies: Final = coordinator.copies
         self._disk: Final = disk
         self._counters: Final = counters
         self._source: Final = TransferSource(
-            self._context.settings.boot,
-            self._context.table,
+            self._settings.boot,
+            self._copies.table,
             voting,
             coordinator.routes.boots,
             coordinator.acceptor.promised_in,
-            bytes_max=self._context.settings.reply_bytes_max,
+            bytes_max=self._settings.reply_bytes_max,
         )
 
     def answer(self, request: TransferRead, *, same_ring: bool) -> TransferReply:
@@ -44,7 +46,7 @@ class PageGiver:
         if self._disk is not None and same_ring and request.partitions:
             reply = self._answer_with_disk(self._disk, request)
         else:
-            reply = self._source.answer(request, same_ring=same_ring, is_idle=self._context.is_idle)
+            reply = self._source.answer(request, same_ring=same_ring, is_idle=self._time.is_idle)
         if reply.refused:
             self._counters.transfer_refused += 1
         else:
@@ -70,7 +72,7 @@ class PageGiver:
                 return self._source.withhold(request, len(held_back))
             given = list(takewhile(lambda each: not disk.is_held_back(each), asked))
             request = attrs.evolve(request, partitions=given, roots=request.roots[: len(given)])
-        page = self._source.answer(request, same_ring=True, is_idle=self._context.is_idle)
+        page = self._source.answer(request, same_ring=True, is_idle=self._time.is_idle)
         if page.refused:
             return page
         # The page may also hold a part of the partition after the complete ones.

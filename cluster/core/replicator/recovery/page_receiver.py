@@ -31,8 +31,9 @@ class PageReceiver:
 
     def __init__(self, coordinator: Coordinator, counters: RecoveryCounters) -> None:
         self._coordinator: Final = coordinator
-        self._context: Final = coordinator.context
-        self._table: Final = coordinator.context.table
+        self._time: Final = coordinator.time
+        self._clock: Final = coordinator.clock
+        self._table: Final = coordinator.copies.table
         self._counters: Final = counters
         self._epoch = 0
         self._last_partition: Final[dict[NodeId, tuple[int, set[bytes]]]] = {}
@@ -77,7 +78,7 @@ class PageReceiver:
             self._counters.transfer_records_invalid += 1
             return str(error)
         if stamps:
-            refusal = self._context.clock.observe(highest_reading(stamps), self._context.wall_ms)
+            refusal = self._clock.observe(highest_reading(stamps), self._time.wall_ms)
             if refusal is not None:
                 self._counters.transfer_records_skewed += 1
                 return "a record is stamped further ahead of the own clock than --clock-offset-max"

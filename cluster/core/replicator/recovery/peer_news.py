@@ -39,7 +39,7 @@ class PeerNews:
     def __init__(self, coordinator: Coordinator, counters: RecoveryCounters) -> None:
         self._coordinator: Final = coordinator
         self._counters: Final = counters
-        self._bitmap_bytes_max: Final = (coordinator.context.table.partitions + 7) // 8
+        self._bitmap_bytes_max: Final = (coordinator.copies.table.partitions + 7) // 8
         self._latest: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """By peer: the boot and the version of its latest announcement."""
 

@@ -72,7 +72,7 @@ class Recovery:
     ) -> None:
         self._voting: Final = voting
         self._coordinator: Final = coordinator
-        self._table: Final = coordinator.context.table
+        self._table: Final = coordinator.copies.table
         self.counters: Final = RecoveryCounters()
         self.disk: Final = None if journal is None else DiskRecovery(journal, voting, coordinator)
         self.receiver: Final = PageReceiver(coordinator, self.counters)
@@ -87,7 +87,6 @@ class Recovery:
         self._restored = 0
         """The recovering partitions, as a bitmap, whose copies were on the disk: they lack no more
         than the last moments of the boot before."""
-        coordinator.routes.on_boot = self.announcer.note_change
         if isinstance(self._table, EvictingTable):
             self._table.watermarks.lacking = voting.recovering_bits
 
@@ -97,15 +96,14 @@ class Recovery:
         self, view: RingView, founding: Mapping[NodeId, BootId], *, confirmed: bool = True
     ) -> None:
         """Adopt a ring, and drop the copies that this node is not to hold in it."""
-        context = self._coordinator.context
         before = self._view
         self._view = view
         if before is not None and view.table_number != before.table_number:
             # This node cannot know which writes were overwritten at the former owners.
             moved = bits_of(self._voting.copies.moving)
-            self._table.overwritten.begin_again(moved, context.clock.last)
+            self._table.overwritten.begin_again(moved, self._coordinator.clock.last)
         dropped = self._voting.enter_ring(
-            view, context.settings.boot, founding, confirmed=confirmed
+            view, self._coordinator.settings.boot, founding, confirmed=confirmed
         )
         astray = self._follow_founding(founding, dropped)
         if self.disk is not None:
@@ -129,7 +127,7 @@ class Recovery:
             The keys and records of the `dropped` copies if the node leaves a ring that it has
             bootstrapped for one that it has not, since the owners in that ring lack them.
         """
-        settings = self._coordinator.context.settings
+        settings = self._coordinator.settings
         was_founder = self._is_founder
         self._is_founder = founding.get(settings.node_id) == settings.boot
         if was_founder and not self._is_founder:
@@ -152,15 +150,14 @@ class Recovery:
         It had bootstrapped again by mistake. Registers are left out: there, they started from an
         empty key.
         """
-        context = self._coordinator.context
         for key, record in astray:
             if is_ballot(record):
                 continue
             for node in view.rows[partition_of(key, view.shift)]:
-                if node == context.settings.node_id:
+                if node == self._coordinator.settings.node_id:
                     self._table.apply(key, record)
                 else:
-                    context.missed(node, (key,), (record,))
+                    self._coordinator.output.missed(node, (key,), (record,))
 
     def restored(self, *, is_whole: bool) -> None:
         """Note that the table was restored from a disk, and that the ring is the one it belongs to.
@@ -312,7 +309,7 @@ class Recovery:
         overwritten = self._table.overwritten
         new_votes = overwritten.non_voting & ~voting.non_voting_bits
         overwritten.non_voting = voting.non_voting_bits
-        overwritten.begin_again(bits_of(new_votes), self._coordinator.context.clock.last)
+        overwritten.begin_again(bits_of(new_votes), self._coordinator.clock.last)
         routes = self._coordinator.routes
         self._coordinator.set_warming(routes.node_id, voting.recovering_bits)
         routes.confirmed = voting.confirmed

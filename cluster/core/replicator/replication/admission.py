@@ -1,12 +1,12 @@
 """Admission: the checks before a client's request begins, and the errors for those that fail them.
 
 A refused request has had no effect, and nothing of it was sent to other nodes. That is why room for
-a set is looked for first (`requests.room_elsewhere`). Once a write was sent, the refusal of an
+a set is looked for first (`room_elsewhere`). Once a write was sent, the refusal of an
 owner does not prove that nothing was done: another owner may have taken it.
 """
 
-from collections.abc import Callable, Sequence
-from typing import Final, TypeAlias
+from collections.abc import Sequence
+from typing import Final
 
 from cluster.core.key_limits import REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
@@ -22,9 +22,11 @@ from cluster.core.messages.operations import (
     Touch,
     Write,
 )
-from cluster.core.owners.routes import Route, recovering
-from cluster.core.replicator.replication.context import CoordinatorContext, Settings
-from cluster.core.replicator.replication.request import GET, PendingRequest
+from cluster.core.owners.routes import Route, Routes, recovering
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.request import GET, PendingRequest
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.reserved_keys import WHY_CLOSED, any_reserved, reserved_prefix
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
@@ -48,47 +50,51 @@ _KINDS: Final = frozenset(AtomicKind)
 _ENCODINGS: Final = frozenset(bytes((n,)) for n in range(rec.BYTES, rec.CUSTOM + 1))
 
 
-SeekRoom: TypeAlias = Callable[
-    [PendingRequest, Route, Sequence[int], int, Callable[[], None]], None
-]
-"""Takes over the keys for which the local copy has no room; see `RoomElsewhere.seek`."""
+class Admission:
+    """Decides which requests of clients may begin at one node."""
 
+    def __init__(
+        self, settings: Settings, time: BatchTime, routes: Routes, counters: Counters
+    ) -> None:
+        self._settings: Final = settings
+        self._time: Final = time
+        self._routes: Final = routes
+        self._counters: Final = counters
 
-def refusal(
-    context: CoordinatorContext, request: ClientRequest, *, is_ordered: bool = False
-) -> Refused | None:
-    """The refusal of a request that may not begin; None if it may.
+    def refusal(self, request: ClientRequest, pending: int, *, is_ordered: bool) -> Refused | None:
+        """The refusal of a request that may not begin; None if it may.
 
-    `is_ordered` says that it comes from the node's own actor for ordered databases.
-    """
-    counters = context.counters
-    if request.deadline <= context.now:
-        counters.requests_expired += 1
-        text = "the deadline had passed when the request was read: nothing was done"
-        return Refused(
-            request.request_id, FailureCode.TIMEOUT, text, 0, FailureDetail.NOT_BEGUN.value
-        )
-    if context.routes.view is None:
-        counters.requests_unavailable += 1
-        text = (
-            f"{context.settings.node_id} has no ring yet; hypercache status says what it waits for"
-        )
-        return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
-    if doubt := context.settings.clock_doubt():
-        counters.requests_unavailable += 1
-        text = f"{context.settings.node_id} takes no requests: {doubt}; ask another node"
-        return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
-    if context.pending >= context.settings.requests_max:
-        counters.requests_overloaded += 1
-        text = f"{context.settings.node_id} has {context.pending} requests pending: try again later"
-        return Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
-    invalid = _invalid(request, context.settings)
-    if invalid is None and any_reserved(request.keys):
-        invalid = _invalid_reserved(request.keys, is_ordered=is_ordered)
-    if invalid is not None:
-        counters.requests_refused += 1
-        return Refused(request.request_id, *invalid)
-    return None
+        Args:
+            request: of a client.
+            pending: how many requests of clients are not answered yet.
+            is_ordered: whether it comes from the node's own actor for ordered databases.
+        """
+        node = self._settings.node_id
+        if request.deadline <= self._time.now:
+            self._counters.requests_expired += 1
+            text = "the deadline had passed when the request was read: nothing was done"
+            return Refused(
+                request.request_id, FailureCode.TIMEOUT, text, 0, FailureDetail.NOT_BEGUN.value
+            )
+        if self._routes.view is None:
+            self._counters.requests_unavailable += 1
+            text = f"{node} has no ring yet; hypercache status says what it waits for"
+            return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
+        if doubt := self._settings.clock_doubt():
+            self._counters.requests_unavailable += 1
+            text = f"{node} takes no requests: {doubt}; ask another node"
+            return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
+        if pending >= self._settings.requests_max:
+            self._counters.requests_overloaded += 1
+            text = f"{node} has {pending} requests pending: try again later"
+            return Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
+        invalid = _invalid(request, self._settings)
+        if invalid is None and any_reserved(request.keys):
+            invalid = _invalid_reserved(request.keys, is_ordered=is_ordered)
+        if invalid is not None:
+            self._counters.requests_refused += 1
+            return Refused(request.request_id, *invalid)
+        return None
 
 
 def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:
@@ -123,13 +129,12 @@ def with_room(
     return [indices[position] for position in memory_limit.admit(keys, some)]
 
 
-def fail_as_full(
-    context: CoordinatorContext, request: PendingRequest, indices: Sequence[int]
-) -> None:
-    """Fail keys of a write for which this node has no memory."""
-    assert context.memory_limit is not None, "only a node with a limit is full"
-    why = f"{context.settings.node_id} {context.memory_limit.why_full()}"
-    request.fail(indices, FailureCode.FULL, f"{request.verb}: nothing was done, as {why}")
+def fail_as_unavailable(request: PendingRequest, indices: Sequence[int], route: Route) -> None:
+    """Fail keys of which too few owners can be reached for the level of their request."""
+    request.asked = len(route.owners)
+    request.answered = 0
+    text = why_unavailable(request, route.needed[request.level], route)
+    request.fail(indices, FailureCode.UNAVAILABLE, text)
 
 
 def _invalid(request: ClientRequest, settings: Settings) -> tuple[FailureCode, str] | None:

@@ -8,18 +8,19 @@ Requests are answered together when the round is complete. Once a hedge is due, 
 soon as its own keys are, so that slow owners delay only the keys that need them.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from math import inf
-from typing import Final
 
 import attrs
 
 from cluster.core.messages.operations import FailureCode, ReplicaRead, ReplicaReadReply
-from cluster.core.replicator.replication.context import CoordinatorContext, NodeReply
+from cluster.core.owners.release_0_2 import OldPeers
+from cluster.core.replicator.common.output import NodeReply, Output
+from cluster.core.replicator.common.request import RequestPart
+from cluster.core.replicator.replication.follow_ups import ReadApart, WriteFinal
 from cluster.core.replicator.replication.hedging import Hedging
 from cluster.core.replicator.replication.quorum import ReadRound, RequestRound
-from cluster.core.replicator.replication.request import PendingRequest, RequestPart
-from cluster.core.replicator.replication.rounds import RequestHandler, Rounds, why_late
+from cluster.core.replicator.replication.rounds import RequestHandler, why_late
 from cluster.core.replicator.replication.shares import MixedRead
 from cluster.core.storage.memory.watermarks import without_watermarks
 from cluster.core.storage.record import version
@@ -70,39 +71,20 @@ class MixedReadRound(RequestRound):
         return False
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class MixedReads(RequestHandler[MixedReadRound]):
-    """Mixed read rounds of one node.
+    """Mixed read rounds of one node."""
 
-    Args:
-        context: shared with the other parts of the coordinator.
-        rounds: of the node.
-        hedging: shared with the other reads.
-        read_apart: reads keys of a request again, in rounds of their own owners.
-        write_final: continues the keys of a write that asked first.
-        settled: called with every request whose last part is closed.
-    """
-
-    def __init__(
-        self,
-        context: CoordinatorContext,
-        rounds: Rounds,
-        hedging: Hedging,
-        read_apart: Callable[[PendingRequest, Sequence[int]], None],
-        write_final: Callable[[PendingRequest, Sequence[int]], None],
-        settled: Callable[[PendingRequest], None],
-    ) -> None:
-        super().__init__(context, rounds, settled)
-        rounds.handle(MixedReadRound, self)
-        self._latency: Final = rounds.peer_latency
-        self._hedging: Final = hedging
-        self._read_apart: Final = read_apart
-        self._write_final: Final = write_final
-        self._turn = 0
+    _output: Output
+    _old_peers: OldPeers
+    _hedging: Hedging
+    """Shared with the other reads."""
+    _turn: int = attrs.field(default=0, init=False)
 
     def begin(self, gathered: ReadRound) -> None:
         """Start a mixed round for the keys and requests that a round has gathered."""
         keys = gathered.keys
-        read = MixedRead(self._context.routes.owners_of(keys), gathered.need)
+        read = MixedRead(self._routes.owners_of(keys), gathered.need)
         round_ = MixedReadRound(
             gathered.round_id, read.shares.nodes, gathered.need, read, [None] * len(keys),
             gathered.stamps_only, keys=keys, parts=gathered.parts, deadline=gathered.deadline,
@@ -112,59 +94,63 @@ class MixedReads(RequestHandler[MixedReadRound]):
 
     def start(self, round_: MixedReadRound) -> None:
         """Read the local copies, and ask as few other nodes as will do."""
-        context, read = self._context, round_.read
-        own = context.settings.node_id
+        read = round_.read
+        own = self._settings.node_id
         if own in round_.owners:
             self._read_own(round_)
-        if read.is_complete or (own in round_.owners and own not in round_.boots):
+        has_lost_vote = own in round_.owners and own not in round_.boots
+        if read.is_complete or has_lost_vote:
             self._finish(round_)
             return
         self._turn += 1
         order = self._order(round_)
         chosen = read.choose(order)
-        if self._latency.any_slow:
+        if self._rounds.peer_latency.any_slow:
             spared = [node for node in order if node not in read.asked]
-            if (slow := self._latency.to_try(spared, context.now)) is not None:
-                context.counters.reads_timing += 1
+            if (slow := self._rounds.peer_latency.to_try(spared, self._time.now)) is not None:
+                self._counters.reads_timing += 1
                 read.add(slow)
                 chosen.append(slow)
         self._ask(round_, chosen)
         self._hedging.begun()
-        round_.early_at = self._hedging.due_at(context.now)
+        round_.early_at = self._hedging.due_at(self._time.now)
         self._rounds.open(round_)
 
     def _read_own(self, round_: MixedReadRound) -> None:
-        context, read, own = self._context, round_.read, self._context.settings.node_id
+        read = round_.read
+        own = self._settings.node_id
         keys = round_.share(own, round_.keys)
-        if context.own_uncounted(keys):  # the ring has changed since the round was gathered
+        if self._copies.uncounted(keys):  # the ring has changed since the round was gathered
             return
         read.choose((own,))
-        copies = context.table.read_many(keys)
+        copies = self._copies.table.read_many(keys)
         for position, copy in zip(read.asked[own], copies, strict=True):
             round_.copies[position] = copy
-        promised = context.promises.with_open_promise(keys) if context.promises.open else ()
-        read.answer(own, copies, promised, context.old_peers.left_out(keys, context.now))
-        round_.boots[own] = context.settings.boot
+        promised = (
+            self._copies.promises.with_open_promise(keys) if self._copies.promises.open else ()
+        )
+        read.answer(own, copies, promised, self._old_peers.left_out(keys, self._time.now))
+        round_.boots[own] = self._settings.boot
 
     def _order(self, round_: MixedReadRound) -> Sequence[NodeId]:
-        return self._latency.order(self._context.routes.reached(round_.owners), self._turn)
+        return self._rounds.peer_latency.order(self._routes.reached(round_.owners), self._turn)
 
     def _ask(self, round_: MixedReadRound, nodes: Sequence[NodeId]) -> None:
         """Ask these nodes for their keys; one that owes an answer is asked when that arrives."""
         for node in nodes:
             if node not in round_.waits:
-                round_.waits[node] = self._context.now
-                self._context.send((node,), round_.message(node))
+                round_.waits[node] = self._time.now
+                self._output.send((node,), round_.message(node))
 
     # ------------------------------------------------------------------ answers
 
     def on_answer(self, round_: MixedReadRound, sender: NodeId, reply: NodeReply) -> bool:
         """Count the answer of a node, and answer the requests that are complete."""
-        read, now = round_.read, self._context.now
+        read = round_.read
         if not isinstance(reply, ReplicaReadReply) or sender not in read.asked:
             return False
         if sender not in round_.waits or reply.after != read.covered.get(sender, 0):
-            self._context.counters.answers_late += 1
+            self._counters.answers_late += 1
             return True
         rest = read.rest(sender)
         if not reply.fits(len(rest)):
@@ -174,15 +160,16 @@ class MixedReads(RequestHandler[MixedReadRound]):
         if reply.warming or not is_same_boot or (found and not self._believes(found)):
             self._finish(round_)
             return True
-        took_s = now - round_.waits.pop(sender)
-        self._latency.answered(sender, took_s)
+        took_s = self._time.now - round_.waits.pop(sender)
+        self._rounds.peer_latency.answered(sender, took_s)
         self._hedging.answered(took_s)
         records = [round_.copies[position] for position in rest[: reply.covered]]
         for index, record in zip(reply.indices, reply.records, strict=True):
             records[index] = record
         read.answer(sender, records, reply.promised, reply.left_out)
         if read.is_complete:
-            self._context.counters.read_hedges_won += bool(round_.hedges and round_.waits)
+            if round_.hedges and round_.waits:
+                self._counters.read_hedges_won += 1
             self._finish(round_)
             return True
         if reply.covered < len(rest):
@@ -199,7 +186,9 @@ class MixedReads(RequestHandler[MixedReadRound]):
         """End a round; the keys that it has not settled are read again."""
         self._rounds.close(round_)
         for node, asked_at in round_.waits.items():
-            self._latency.note_unanswered(node, round_.round_id, asked_at, self._context.now)
+            self._rounds.peer_latency.note_unanswered(
+                node, round_.round_id, asked_at, self._time.now
+            )
         self._let_go(round_, self._unsettled(round_), waiting=set())
 
     def _answer_complete(self, round_: MixedReadRound) -> None:
@@ -211,24 +200,27 @@ class MixedReads(RequestHandler[MixedReadRound]):
 
         The unsettled ones are read again. For the others, their requests get the records.
         """
-        stay, found = waiting | round_.left, without_watermarks(round_.read.found)
+        stay = waiting | round_.left
+        found = without_watermarks(round_.read.found)
         for part in round_.parts:
-            request, again, asked = part.request, [], []
-            for position, index in enumerate(part.indices, part.start) if part.open else ():
+            if not part.open:
+                continue
+            to_read: list[int] = []
+            to_write: list[int] = []
+            for position, index in enumerate(part.indices, part.start):
                 if position in stay:
                     continue
                 if position in unsettled:
-                    again.append(index)
-                    continue
-                if round_.stamps_only:
-                    asked.append(index)
-                    continue
-                request.records[index] = found[position]
-            if asked:
-                self._write_final(request, asked)
-            if again:
-                self._context.counters.reads_apart += len(again)
-                self._read_apart(request, again)
+                    to_read.append(index)
+                elif round_.stamps_only:
+                    to_write.append(index)
+                else:
+                    part.request.records[index] = found[position]
+            if to_write:
+                self._agenda.append(WriteFinal(part.request, to_write))
+            if to_read:
+                self._counters.reads_apart += len(to_read)
+                self._agenda.append(ReadApart(part.request, to_read))
         parts = round_.parts
         if waiting:
             round_.left = set(range(len(found))) - waiting
@@ -237,11 +229,11 @@ class MixedReads(RequestHandler[MixedReadRound]):
 
     def _unsettled(self, round_: MixedReadRound) -> set[int]:
         """The keys without an outcome, among them those of nodes that have restarted since."""
-        read, is_current = round_.read, self._context.routes.is_current
+        read = round_.read
         unsettled = read.unanswered() if round_.stamps_only else read.unsettled()
         for node, boot in round_.boots.items():
-            if not is_current(node, boot):
-                self._context.counters.answers_void += 1
+            if not self._routes.is_current(node, boot):
+                self._counters.answers_void += 1
                 unsettled.update(round_.read.asked[node])
         return unsettled
 
@@ -249,33 +241,34 @@ class MixedReads(RequestHandler[MixedReadRound]):
 
     def early(self, round_: MixedReadRound) -> None:
         """Ask one more owner of the keys that lack an answer, if the hedge budget allows it."""
-        context, next_at = self._context, self._hedging.due_at(self._context.now)
-        if context.now > round_.early_at + self._hedging.delay_s:
+        next_at = self._hedging.due_at(self._time.now)
+        if self._time.now > round_.early_at + self._hedging.delay_s:
             round_.early_at = next_at  # this node itself was busy: take its mail first
             return
-        round_.early_at, round_.is_late = inf, True
+        round_.early_at = inf
+        round_.is_late = True
         self._note_missed(round_)
         self._answer_complete(round_)
         if round_.need == len(round_.owners_at(0)):
             return
         if not self._hedging.take():
-            context.counters.read_hedges_refused += 1
+            self._counters.read_hedges_refused += 1
             return
         more = round_.read.choose_more(self._order(round_))
         if more:
-            context.counters.read_hedges += 1
+            self._counters.read_hedges += 1
             round_.hedges += more
             round_.early_at = next_at
             self._ask(round_, more)
 
     def _note_missed(self, round_: MixedReadRound) -> None:
         for node, asked_at in round_.waits.items():
-            self._latency.missed(node, self._context.now - asked_at)
+            self._rounds.peer_latency.missed(node, self._time.now - asked_at)
 
     def repeat(self, round_: MixedReadRound) -> None:
         """Resend to nodes that are slow, and ask one more owner of their keys."""
         round_.is_late = True
-        if self._context.now <= round_.repeat_at + self._hedging.delay_s:
+        if self._time.now <= round_.repeat_at + self._hedging.delay_s:
             self._note_missed(round_)
         self._answer_complete(round_)
         if self._rounds.repeat(round_, list(round_.waits)) or not round_.waits:

@@ -35,7 +35,7 @@ from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.release_0_2 import LeftOut
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally, counts
 from cluster.core.rare_branches import Rare, reach
-from cluster.core.replicator.replication.request import PendingRequest, RequestPart
+from cluster.core.replicator.common.request import PendingRequest, RequestPart
 from cluster.core.replicator.replication.shares import Owners, Shares
 from cluster.core.replicator.replication.verdict import Said, WriteKind, WriteVerdict, verdict
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot, is_final
@@ -44,7 +44,7 @@ from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, are_plain, stam
 from cluster.core.values import BootId, Level, NodeId, Stamp, quorum
 
 if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it
-    from cluster.core.replicator.replication.context import NodeRequest
+    from cluster.core.replicator.common.output import NodeRequest
 
 T = TypeVar("T")
 
@@ -199,7 +199,7 @@ class WriteRound(RequestRound):
     answers: QuorumTally[Refusals] = attrs.field(factory=QuorumTally)
     done: bool = False
     """Whether no key waits any more. It stays True while the stragglers get the records."""
-    left_out: Mapping[NodeId, int] | None = None
+    left_out: LeftOut | None = None
     """For a write-back: the owners that do not count until `early_at`; see `release_0_2`."""
     contested: set[int] = attrs.field(factory=set, init=False)
     """Positions that an owner has refused, and whose verdict is to wait."""

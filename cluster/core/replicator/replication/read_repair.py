@@ -16,7 +16,12 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import Origin
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.replication.follow_ups import Push
 from cluster.core.storage.clock import is_ballot
 from cluster.core.values import ITEM_BYTES, NodeId
 
@@ -29,8 +34,8 @@ BATCHES_MAX: Final = 10
 BYTES_MAX: Final = 16 << 20
 """Most bytes of keys and records that wait, for all peers together."""
 
-Bring = Callable[[NodeId, list[bytes], list[bytes]], int]
-"""Sends records to a peer until it has acked them, and returns the id of the round."""
+DEADLINE_S: Final = 2.0
+"""How long a batch is resent; a later read finds the owners that it did not reach."""
 
 
 @attrs.define(eq=False)
@@ -47,16 +52,26 @@ class ReadRepair:
     """Background repairs of one node.
 
     Args:
-        context: for clock, table, settings and counters.
-        bring: sends records to a peer until it has acked them, and returns the id of the round.
+        push: starts a round that sends records, and returns its id.
         is_under_way: whether a round has not ended yet.
     """
 
     def __init__(
-        self, context: CoordinatorContext, bring: Bring, is_under_way: Callable[[int], bool]
+        self,
+        settings: Settings,
+        time: BatchTime,
+        routes: Routes,
+        copies: OwnCopies,
+        counters: Counters,
+        push: Callable[[Push], int],
+        is_under_way: Callable[[int], bool],
     ) -> None:
-        self._context: Final = context
-        self._bring: Final = bring
+        self._settings: Final = settings
+        self._time: Final = time
+        self._routes: Final = routes
+        self._copies: Final = copies
+        self._counters: Final = counters
+        self._push: Final = push
         self._is_under_way: Final = is_under_way
         self._queues: dict[NodeId, _Queue] = {}
         self.size_bytes = 0
@@ -69,66 +84,66 @@ class ReadRepair:
 
     def note(self, nodes: Iterable[NodeId], key: bytes, record: bytes) -> None:
         """Note that these owners lack this record, which is at a write quorum."""
-        context = self._context
-        if not context.settings.read_repair:
+        if not self._settings.read_repair:
             return
         for node in nodes:
-            if node == context.settings.node_id:
+            if node == self._settings.node_id:
                 self._repair_own(key, record)
-            elif context.routes.is_reachable(node):
+            elif self._routes.is_reachable(node):
                 self._add(node, key, record)
             else:
-                context.counters.read_repairs_dropped += 1
+                self._counters.read_repairs_dropped += 1
 
     def _repair_own(self, key: bytes, record: bytes) -> None:
-        context = self._context
-        is_full = context.memory_limit is not None and not context.memory_limit.has_room_for(
-            [key], [record], Origin.REPAIR
+        is_full = (
+            self._copies.memory_limit is not None
+            and not self._copies.memory_limit.has_room_for([key], [record], Origin.REPAIR)
         )
-        if is_full or (context.routes.closed and context.routes.is_closed([key])):
-            context.counters.read_repairs_dropped += 1
+        if is_full or (self._routes.closed and self._routes.is_closed([key])):
+            self._counters.read_repairs_dropped += 1
         else:
             if is_ballot(record):
-                context.registers.check_replaced([key], [record])
-            context.counters.read_repairs += not context.table.apply_many([key], [record])
+                self._copies.check_replaced([key], [record])
+            is_outdated = self._copies.table.apply_many([key], [record])
+            if not is_outdated:
+                self._counters.read_repairs += 1
 
     def _add(self, node: NodeId, key: bytes, record: bytes) -> None:
-        context = self._context
         queue = self._queues.get(node)
         if queue is None:
             queue = self._queues[node] = _Queue()
         known = queue.records.get(key)
         if known is not None:
-            context.counters.read_repairs_coalesced += 1
+            self._counters.read_repairs_coalesced += 1
             if known >= record:
                 return
         grows = len(record) - len(known) if known else len(key) + len(record) + ITEM_BYTES
-        is_full = len(queue.records) >= BATCHES_MAX * context.settings.repair_keys
+        is_full = len(queue.records) >= BATCHES_MAX * self._settings.repair_keys
         if self.size_bytes + grows > BYTES_MAX or (is_full and not known):
-            context.counters.read_repairs_dropped += 1
+            self._counters.read_repairs_dropped += 1
             return
         queue.records[key] = record
         self._grow(queue, grows)
-        if len(queue.records) >= context.settings.repair_keys and not self._is_busy(queue):
+        if len(queue.records) >= self._settings.repair_keys and not self._is_busy(queue):
             self._flush(node, queue)
         elif self.wake_at is None:
-            self.wake_at = context.now + FLUSH_S
+            self.wake_at = self._time.now + FLUSH_S
 
     def tick(self) -> None:
         """Send the repairs that have waited long enough."""
-        if self.wake_at is None or self._context.now < self.wake_at:
+        if self.wake_at is None or self._time.now < self.wake_at:
             return
         for node, queue in self._queues.items():
             if queue.records and not self._is_busy(queue):
                 self._flush(node, queue)
         waits = any(queue.records for queue in self._queues.values())
-        self.wake_at = self._context.now + FLUSH_S if waits else None
+        self.wake_at = self._time.now + FLUSH_S if waits else None
 
     def forget(self, node: NodeId) -> None:
         """Drop the repairs for a peer that can no longer be reached."""
         queue = self._queues.pop(node, None)
         if queue is not None:
-            self._context.counters.read_repairs_dropped += len(queue.records)
+            self._counters.read_repairs_dropped += len(queue.records)
             self._grow(queue, -queue.size_bytes)
 
     def ring_changed(self) -> None:
@@ -141,7 +156,7 @@ class ReadRepair:
 
     def _flush(self, node: NodeId, queue: _Queue) -> None:
         """Send one batch: at most `repair_keys` keys, and no more bytes than a round may have."""
-        settings = self._context.settings
+        settings = self._settings
         keys: list[bytes] = []
         size = 0
         for key, record in queue.records.items():
@@ -154,8 +169,9 @@ class ReadRepair:
                 break
         records = [queue.records.pop(key) for key in keys]
         self._grow(queue, -size)
-        self._context.counters.read_repairs += len(keys)
-        queue.round_id = self._bring(node, keys, records)
+        self._counters.read_repairs += len(keys)
+        deadline = self._time.now + DEADLINE_S
+        queue.round_id = self._push(Push((node,), keys, records, deadline, need=1))
 
     def _grow(self, queue: _Queue, by_bytes: int) -> None:
         queue.size_bytes += by_bytes

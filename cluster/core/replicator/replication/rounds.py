@@ -3,27 +3,37 @@
 A round gathers requests until `flush` starts it. From then on it is open, and is checked when a
 resend is due or its deadline has passed. An answer counts while the round is open and no newer boot
 of the answering node is known. A handler for each kind of round decides what to ask and when the
-answers are enough: `writes`, `reads`, `paxos.rounds`.
+answers are enough: `writes`, `reads`, `paxos.rounds`. The coordinator passes each round to its
+handler.
 
 A round is one entry in one dict, its timer one entry in one heap. Nothing else exists per request.
 """
 
 import heapq
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from math import inf
-from typing import Any, Final, Generic, TypeVar, cast
+from typing import Final, Generic, TypeVar, cast
+
+import attrs
 
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import FailureCode
+from cluster.core.owners.calm import Calm
 from cluster.core.owners.peer_latency import PeerLatency
-from cluster.core.replicator.replication.context import CoordinatorContext, NodeReply
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.output import NodeReply, Output
+from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.request import PendingRequest, RequestPart
+from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.replication.follow_ups import Agenda, PartDone
 from cluster.core.replicator.replication.quorum import RequestRound, Round
-from cluster.core.replicator.replication.request import PendingRequest, RequestPart
 from cluster.core.replicator.replication.resend_timeouts import ResendTimeouts
-from cluster.core.storage.clock import highest_reading
+from cluster.core.storage.clock import HybridClock, highest_reading
 from cluster.core.storage.record import check_many
 from cluster.core.values import BootId, CoreError, NodeId
 
@@ -45,6 +55,8 @@ RESTART_SLICE: Final = 100
 """Rounds that begin again between two messages after a ring change: 1 to 2 ms of work. There may be
 one round for each of tens of thousands of requests."""
 
+ANY_OWNERS: Final = "any"
+"""Stands for the owners in the slot of a round that takes keys of any owners."""
 
 RoundT = TypeVar("RoundT", bound=Round)
 RequestRoundT = TypeVar("RequestRoundT", bound=RequestRound)
@@ -53,10 +65,23 @@ RequestRoundT = TypeVar("RequestRoundT", bound=RequestRound)
 class Rounds:
     """Every round of one node that gathers or is open."""
 
-    def __init__(self, context: CoordinatorContext) -> None:
-        self._context: Final = context
-        self._first_s: Final = context.settings.resend_first_s
-        self._handlers: dict[type[Round], RoundHandler[Any]] = {}
+    def __init__(
+        self,
+        settings: Settings,
+        time: BatchTime,
+        routes: Routes,
+        output: Output,
+        counters: Counters,
+        new_id: Callable[[], int],
+    ) -> None:
+        self._settings: Final = settings
+        self._time: Final = time
+        self._routes: Final = routes
+        self._output: Final = output
+        self._counters: Final = counters
+        self.new_id: Final = new_id
+        """Returns the id for a new round."""
+        self._first_s: Final = self._settings.resend_first_s
         self._open: dict[int, Round] = {}
         self._outdated: dict[int, Round] = {}
         """Rounds of an earlier ring that are still to begin again. Answers to them do not count."""
@@ -68,13 +93,12 @@ class Rounds:
         self.gathered: list[Round] = []
         """All rounds that wait for `flush`, oldest first."""
         self.peer_latency: Final = PeerLatency()
+        self.calm: Final = Calm()
+        self.unresponsive: Final[dict[NodeId, None]] = {}
+        """Nodes that needed a resend, until `Coordinator.take_unresponsive` is called."""
         self._resend_timeouts: Final = ResendTimeouts(self._first_s, ANSWER_MAX_S)
         self._slow_s: Final = self._first_s / 4
         """Answers within this time are not measured while no resend timeout is raised."""
-
-    def handle(self, kind: type[RoundT], handler: "RoundHandler[RoundT]") -> None:
-        """Set the handler for a kind of round."""
-        self._handlers[kind] = handler
 
     # ------------------------------------------------------------------ gathering
 
@@ -84,7 +108,7 @@ class Rounds:
         round_ = cast("RoundT | None", self._gathering.get((kind, slot)))
         if round_ is None or len(round_.keys) >= ROUND_KEYS_MAX:
             return None
-        fits = round_.size_bytes + more_bytes <= self._context.settings.round_bytes_max
+        fits = round_.size_bytes + more_bytes <= self._settings.round_bytes_max
         return round_ if fits else None
 
     def gather(self, slot: Hashable, round_: RoundT) -> RoundT:
@@ -93,12 +117,12 @@ class Rounds:
         self.gathered.append(round_)
         return round_
 
-    def flush(self) -> None:
-        """Start every gathered round."""
-        gathered, self.gathered = self.gathered, []
+    def take_gathered(self) -> list[Round]:
+        """Take every gathered round. The caller has to start each."""
+        gathered = self.gathered
+        self.gathered = []
         self._gathering.clear()
-        for round_ in gathered:
-            self._handlers[type(round_)].start(round_)
+        return gathered
 
     # ------------------------------------------------------------------ open rounds
 
@@ -109,11 +133,15 @@ class Rounds:
         """The open rounds of a kind, oldest first."""
         return [round_ for round_ in self._open.values() if isinstance(round_, kind)]
 
+    def under_way(self) -> list[Round]:
+        """The open rounds, and those that are still to begin again in a new ring."""
+        return [*self._open.values(), *self._outdated.values()]
+
     def open(self, round_: Round) -> None:
         """Begin to take answers to a round, and to resend it when they are late."""
         self._open[round_.round_id] = round_
-        round_.opened_at = self._context.now
-        round_.repeat_at = self._context.now + self._first_s
+        round_.opened_at = self._time.now
+        round_.repeat_at = self._time.now + self._first_s
         self.look_again(round_)
 
     def close(self, round_: Round) -> None:
@@ -124,19 +152,18 @@ class Rounds:
     def send(self, round_: Round, nodes: Sequence[NodeId]) -> None:
         """Send these owners their first message of a round."""
         if round_.shares is None:
-            self._context.send(nodes, round_.message())
+            self._output.send(nodes, round_.message())
             return
         for node in nodes:
-            self._context.send((node,), round_.message(node))
+            self._output.send((node,), round_.message(node))
 
     def ask_again(self, round_: Round, nodes: Iterable[NodeId]) -> None:
         """Resend to those of these nodes that are owners and have not answered."""
-        context = self._context
         for node in nodes:
             if node in round_.owners and round_.awaits(node):
-                context.counters.resends += 1
-                context.unresponsive[node] = None
-                context.send((node,), round_.question(node, context.now))
+                self._counters.resends += 1
+                self.unresponsive[node] = None
+                self._output.send((node,), round_.question(node, self._time.now))
 
     def repeat(self, round_: Round, nodes: Iterable[NodeId]) -> bool:
         """Resend to those of these nodes that take longer than usual, or have turned it away.
@@ -144,49 +171,52 @@ class Rounds:
         Returns:
             Whether there were any.
         """
-        now, known = self._context.now, self._resend_timeouts
-        turned_away, round_.turned_away = round_.turned_away, ()
+        now = self._time.now
+        timeouts = self._resend_timeouts
+        turned_away = round_.turned_away
+        round_.turned_away = ()
         late = []
         for node in filter(round_.awaits, nodes):
-            is_overdue = now >= round_.opened_at + known.wait_s(node) + _travel_s(round_)
+            is_overdue = now >= round_.opened_at + timeouts.wait_s(node) + _travel_s(round_)
             if is_overdue:  # a quick refusal must not raise the timeout of other rounds
-                known.asked_again(node, now)
+                timeouts.asked_again(node, now)
             if is_overdue or node in turned_away:
                 round_.is_repeated = True
                 late.append(node)
         self.ask_again(round_, late)
         return bool(late)
 
-    def on_reply(self, sender: NodeId, reply: NodeReply) -> None:
-        """Take the answer of an owner, if it still matters and is valid."""
-        context, counters = self._context, self._context.counters
+    def answered_by(self, sender: NodeId, reply: NodeReply) -> Round | None:
+        """The open round that a reply belongs to; None if the reply does not count."""
         round_ = self._open.get(reply.round_id)
-        if round_ is not None and not round_.is_repeated:
-            took_s = self._context.now - round_.opened_at
+        if round_ is None:
+            self._counters.answers_late += 1
+            self.peer_latency.answered_late(sender, reply.round_id, self._time.now)
+            return None
+        if not round_.is_repeated:  # else it is not known which message is answered
+            took_s = self._time.now - round_.opened_at
             if took_s > self._slow_s or self._resend_timeouts.any:
                 self._resend_timeouts.answered(sender, max(0.0, took_s - _travel_s(round_)))
-        if round_ is None:
-            counters.answers_late += 1
-            self.peer_latency.answered_late(sender, reply.round_id, context.now)
-        elif sender not in round_.owners:
-            counters.answers_invalid += 1
-        elif reply.refused:
-            counters.answers_refused += 1
-            round_.refused[sender] = reply.refused
-            self._handlers[type(round_)].refused(round_)
-            if reply.refused == FailureCode.NOT_OWNER:
-                self._resend_soon(round_)
-            else:
-                context.calm.note_refusal(sender, context.now)
-            if reply.refused in (FailureCode.OVERLOADED, FailureCode.NOT_OWNER):
-                round_.turned_away += (sender,)
-        elif not context.routes.is_current(sender, reply.boot):
-            counters.answers_void += 1
-        elif not self._handlers[type(round_)].on_answer(round_, sender, reply):
-            counters.answers_invalid += 1
+        if sender not in round_.owners:
+            self._counters.answers_invalid += 1
+            return None
+        if not reply.refused and not self._routes.is_current(sender, reply.boot):
+            self._counters.answers_void += 1
+            return None
+        return round_
+
+    def plan_after_refusal(self, round_: Round, node: NodeId, code: int) -> None:
+        """Decide when an owner that has refused is asked again, and whether it is still calm."""
+        self._counters.answers_refused += 1
+        if code == FailureCode.NOT_OWNER:
+            self._resend_soon(round_)
+        else:
+            self.calm.note_refusal(node, self._time.now)
+        if code in (FailureCode.OVERLOADED, FailureCode.NOT_OWNER):
+            round_.turned_away += (node,)
 
     def _resend_soon(self, round_: Round) -> None:
-        at = self._context.now + SPREADING.pause_s(round_.attempt)
+        at = self._time.now + SPREADING.pause_s(round_.attempt)
         if at < round_.repeat_at:
             round_.repeat_at = at
             self.look_again(round_)
@@ -198,22 +228,16 @@ class Rounds:
                 del round_.refused[node]
                 self.ask_again(round_, (node,))
 
-    def restart(self) -> None:
-        """Begin all rounds again under another ring: answers from the earlier ring no longer count.
-
-        Rounds that requests wait for begin again in slices, the first slice at once (see `tick`).
-        """
-        for round_ in list(self._open.values()):
-            if not isinstance(round_, RequestRound):
-                self._handlers[type(round_)].restart(round_)
+    def outdate(self) -> None:
+        """Let no answer to the open rounds count any more, since the ring has changed."""
         self._outdated.update(self._open)
         self._open = {}
-        self._restart_some()
 
-    def _restart_some(self) -> None:
+    def take_outdated(self) -> Iterator[Round]:
+        """Yield the next slice of the outdated rounds. The caller has to restart each."""
         for round_ in list(islice(self._outdated.values(), RESTART_SLICE)):
             self._outdated.pop(round_.round_id, None)
-            self._handlers[type(round_)].restart(round_)
+            yield round_
 
     # ------------------------------------------------------------------ time and peers
 
@@ -222,37 +246,26 @@ class Rounds:
         at = min(round_.repeat_at, round_.deadline, round_.early_at)
         heapq.heappush(self._heap, (at, round_.round_id))
 
-    def tick(self) -> None:
-        """Resend unanswered messages, and end rounds that are past their deadline."""
-        if self._outdated:
-            self._restart_some()
-        now, due = self._context.now, dict[int, None]()
-        while self._heap and self._heap[0][0] <= now:
-            due[heapq.heappop(self._heap)[1]] = None
+    def take_due(self) -> Iterator[Round]:
+        """Yield the open rounds that are to be checked now. The caller has to `look_again`."""
+        due: dict[int, None] = {}
+        while self._heap and self._heap[0][0] <= self._time.now:
+            _, round_id = heapq.heappop(self._heap)
+            due[round_id] = None
         for round_id in due:
             if round_id in self._open:
-                self._look(self._open[round_id], now)
+                yield self._open[round_id]
 
-    def _look(self, round_: Round, now: float) -> None:
-        handler = self._handlers[type(round_)]
-        if now >= round_.deadline:
-            handler.expire(round_)
-            if round_.round_id not in self._open:
-                return
-        if now >= round_.repeat_at:
-            round_.attempt += 1
-            handler.repeat(round_)
-            # Pauses double with the age of the round, however many early resends there were.
-            round_.repeat_at = now + min(self._first_s + now - round_.opened_at, RESEND_MAX_S)
-        elif now >= round_.early_at:
-            handler.early(round_)
-        self.look_again(round_)
+    def plan_next_resend(self, round_: Round) -> None:
+        """Pauses double with the age of a round, however many early resends there were."""
+        now = self._time.now
+        round_.repeat_at = now + min(self._first_s + now - round_.opened_at, RESEND_MAX_S)
 
     @property
     def wake_at(self) -> float | None:
         """When `tick` is needed next; None if nothing waits."""
         if self._outdated:
-            return self._context.now
+            return self._time.now
         heap = self._heap
         while heap and heap[0][1] not in self._open:
             heapq.heappop(heap)
@@ -266,11 +279,11 @@ class Rounds:
     def void(self, node: NodeId, boot: BootId) -> None:
         """Drop the answers of a node's older boots, since a newer one is known."""
         for round_ in self.gathered:  # proposals bring the votes of earlier rounds along
-            self._context.counters.answers_void += round_.void(node, boot)
+            self._counters.answers_void += round_.void(node, boot)
         for round_ in list(self._open.values()):
             if round_.void(node, boot):
-                self._context.counters.answers_void += 1
-                if self._context.routes.is_reachable(node):
+                self._counters.answers_void += 1
+                if self._routes.is_reachable(node):
                     self.ask_again(round_, (node,))
 
 
@@ -278,12 +291,21 @@ def _travel_s(round_: Round) -> float:
     return max(0, round_.size_bytes - USUAL_BYTES) / TRAVEL_BYTES_PER_S
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class RoundHandler(ABC, Generic[RoundT]):
-    """Decides for one kind of round what to ask, and when the answers are enough."""
+    """Decides for one kind of round what to ask, and when the answers are enough.
 
-    def __init__(self, context: CoordinatorContext, rounds: Rounds) -> None:
-        self._context: Final = context
-        self._rounds: Final = rounds
+    What has to happen beyond the round goes on the agenda; see `follow_ups`.
+    """
+
+    _rounds: Rounds
+    _agenda: Agenda
+    _settings: Settings
+    _time: BatchTime
+    _clock: HybridClock
+    _routes: Routes
+    _counters: Counters
+    _copies: OwnCopies
 
     @abstractmethod
     def start(self, round_: RoundT) -> None:
@@ -299,14 +321,16 @@ class RoundHandler(ABC, Generic[RoundT]):
 
     def _believes(self, records: Sequence[bytes]) -> bool:
         """Whether records of an owner may be answered and written; if not, that is counted."""
-        context = self._context
         try:
             check_many(records)
         except CoreError:
-            context.counters.answers_invalid += 1
+            self._counters.answers_invalid += 1
             return False
-        if records and context.clock.observe(highest_reading(records), context.wall_ms) is not None:
-            context.counters.stamps_skewed += 1
+        if (
+            records
+            and self._clock.observe(highest_reading(records), self._time.wall_ms) is not None
+        ):
+            self._counters.stamps_skewed += 1
             return False
         return True
 
@@ -316,7 +340,7 @@ class RoundHandler(ABC, Generic[RoundT]):
 
     def repeat(self, round_: RoundT) -> None:
         """Resend to owners that have not answered for long."""
-        self._rounds.repeat(round_, self._context.routes.reached(round_.owners))
+        self._rounds.repeat(round_, self._routes.reached(round_.owners))
 
     def early(self, round_: RoundT) -> None:
         """Do what is due at `early_at`, and set the next such time."""
@@ -330,16 +354,11 @@ class RoundHandler(ABC, Generic[RoundT]):
 class RequestHandler(RoundHandler[RequestRoundT]):
     """A handler of rounds that requests wait for."""
 
-    def __init__(
-        self, context: CoordinatorContext, rounds: Rounds, settled: Callable[[PendingRequest], None]
-    ) -> None:
-        """Create the handler; `settled` is called with every request whose last part is closed."""
-        super().__init__(context, rounds)
-        self._settled: Final = settled
+    __slots__ = ()
 
     def expire(self, round_: RequestRoundT) -> None:
         """Fail the requests that are past their deadline; end the round if no others are left."""
-        due = [part for part in round_.parts if part.request.deadline <= self._context.now]
+        due = [part for part in round_.parts if part.request.deadline <= self._time.now]
         self._settle(round_, self._time_out, due)
         left = [part.request.deadline for part in round_.parts if part.open]
         if left:
@@ -362,16 +381,11 @@ class RequestHandler(RoundHandler[RequestRoundT]):
         """
         asked = len(round_.owners_at(0))
         for part in round_.parts if parts is None else parts:
-            request = part.request
             if part.open:
                 if tell is not None:
                     tell(round_, part)
                 part.open = False
-                request.asked = asked
-                request.answered = max(request.answered, round_.answered_at(part.start))
-                request.open_parts -= 1
-                if request.open_parts == 0:
-                    self._settled(request)
+                self._agenda.append(PartDone(part.request, asked, round_.answered_at(part.start)))
 
     @abstractmethod
     def _time_out(self, round_: RequestRoundT, part: RequestPart) -> None:

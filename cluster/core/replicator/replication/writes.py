@@ -1,51 +1,63 @@
 """The write half of the coordinator: one round to all owners, restamps, resends to stragglers.
 
 If an owner holds a record of level LINEARIZABLE for a key, or has promised a ballot for it, the key
-leaves its round and continues as a register (`context.Registers`). The local copy is checked for
-that before anything is sent, except in large rounds (`LARGE_KEYS`).
+leaves its round and continues as a register. The local copy is checked for that before anything is
+sent, except in large rounds (`LARGE_KEYS`).
 
 Requests of one batch share a round if they need equally many acks, whichever nodes own their keys
 (`shares`). Only keys whose owners change or recover their copies have rounds by owners. After its
-requests are answered, a round stays open until every reachable owner has acked or its deadline has
-passed. Owners that still lack the records are then reported for repair.
+requests are answered, a round stays open for its `stragglers`.
 
 A write of room keys (`reserved_keys`) fails as soon as a single owner is full, which would
 otherwise take pages without a limit. So it waits for all reachable owners, until its first resend.
 
-In a stream of small writes, only the owners that were quickest get each round at once. The others
-get several in one frame (`CoordinatorContext.hold`). To the rules that is a slow link, no more.
+In a stream of small writes, only the `quickest` owners get each round at once.
 
 `verdict` decides what follows from the answers; this module carries that out.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from math import inf
-from typing import Any, Final
+from typing import Final
+
+import attrs
 
 from cluster.core.messages.operations import EarlyWriteReply, FailureCode, Origin, ReplicaWriteReply
-from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.owners.quickest import QuickestOwners
+from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Route, mixed
 from cluster.core.owners.tally import QuorumAnswer, counts
 from cluster.core.rare_branches import Rare, reach
-from cluster.core.replicator.replication.admission import SeekRoom, why_unavailable, with_room
-from cluster.core.replicator.replication.context import (
-    HELD_S,
-    CoordinatorContext,
-    NodeReply,
-    pieces,
-    size_of,
-)
-from cluster.core.replicator.replication.quorum import ACK, Refusals, WriteRound, locate
-from cluster.core.replicator.replication.request import (
+from cluster.core.replicator.common.output import HELD_S, NodeReply, Output
+from cluster.core.replicator.common.request import (
     DELETE,
-    DELIVER,
     SET,
     PendingRequest,
     RequestPart,
+    Stage,
 )
-from cluster.core.replicator.replication.rounds import RequestHandler, Rounds, unanswered, why_late
+from cluster.core.replicator.common.sizes import pieces, size_of
+from cluster.core.replicator.replication.admission import fail_as_unavailable, with_room
+from cluster.core.replicator.replication.follow_ups import (
+    AdoptLateWrite,
+    CheckGuesses,
+    GoOnAsRegister,
+    Push,
+    ReadAgain,
+    Restamp,
+    TellEarly,
+    WriteAgain,
+)
+from cluster.core.replicator.replication.quorum import ACK, Refusals, WriteRound, locate
+from cluster.core.replicator.replication.room_elsewhere import RoomElsewhere
+from cluster.core.replicator.replication.rounds import (
+    ANY_OWNERS,
+    RequestHandler,
+    unanswered,
+    why_late,
+)
 from cluster.core.replicator.replication.shares import TOGETHER_S
+from cluster.core.replicator.replication.stragglers import Stragglers
 from cluster.core.replicator.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.reserved_keys import ROOM_PREFIX, reserved_prefix
 from cluster.core.storage.clock import (
@@ -69,43 +81,18 @@ SMALL_KEYS_MAX: Final = 8
 SMALL_BYTES_MAX: Final = 4096
 """Limits of a round that may be held for the owners that a majority does not need."""
 
-RACE_S: Final = 0.1
-"""How often such a round goes to all owners at once, to find out which are quickest."""
 
-DELIVERY_MAX: Final = 4096
-DELIVERY_BYTES_MAX: Final = 32 << 20
-"""Most completed rounds that are kept for stragglers, and most bytes in them; beyond either limit
-the oldest round is dropped."""
-
-
+@attrs.define(eq=False, repr=False, kw_only=True)
 class WriteCoordinator(RequestHandler[WriteRound]):
     """Write rounds of one node."""
 
-    def __init__(
-        self,
-        context: CoordinatorContext,
-        rounds: Rounds,
-        seek_room: SeekRoom,
-        settled: Callable[[PendingRequest], None],
-    ) -> None:
-        super().__init__(context, rounds, settled)
-        rounds.handle(WriteRound, self)
-        self._seek_room: Final = seek_room
-        self.read_again: Callable[[PendingRequest, int], None]
-        """Reads a key of a request again: newer writes have replaced the record that it found."""
-        self.on_undecided: Callable[[WriteRound], None]
-        """Called at each resend of a round with refused keys that still wait."""
-        self.unapplied: list[WriteRound] = []
-        """Large rounds that were sent and are not applied to the local copy yet."""
-        self._delivery: dict[int, WriteRound] = {}
-        """Completed rounds that wait for the acks of stragglers, by id."""
-        self._delivery_bytes = 0
-        self._race: WriteRound | None = None
-        """The last small round that went to all owners at once."""
-        self._quickest: tuple[NodeId, ...] = ()
-        """The owners whose acks completed it; empty until then."""
-        self._small_at = -inf
-        """When the last small round began."""
+    _output: Output
+    _old_peers: OldPeers
+    _room: RoomElsewhere
+    _stragglers: Stragglers
+    _quickest: QuickestOwners = attrs.field(factory=lambda: QuickestOwners(HELD_S), init=False)
+    unapplied: list[WriteRound] = attrs.field(factory=list, init=False)
+    """Large rounds that were sent and are not applied to the local copy yet."""
 
     # ------------------------------------------------------------------ requests
 
@@ -136,23 +123,31 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         A set fails if too few owners have room for it. A delete may be accepted where a set is
         refused, so the two never share a round.
         """
-        context = self._context
-        ends = context.memory_limit is not None and request.op == DELETE
+        deletes = self._copies.memory_limit is not None and request.op == DELETE
         request.size_bytes = request.size_bytes or sum(map(len, filter(None, records)))
         found = self._admitted(request, groups, records, begun=begun)
-        alike = kind, ends, origin, reserved_prefix(request.keys[0])
-        for route, indices, is_mixed in (
-            mixed(found) if mixes else [(*each, False) for each in found]
-        ):
-            need, joint = route.needed[request.level], route.joints[request.level]
-            slot = ((mixes and route.mixes) or (route.owners, route.warming), need, joint, alike)
+        lots = mixed(found) if mixes else [(*each, False) for each in found]
+        alike = kind, deletes, origin, reserved_prefix(request.keys[0])
+        for route, indices, is_mixed in lots:
+            need = route.needed[request.level]
+            joint = route.joints[request.level]
+            # Requests share a round if their slots are equal.
+            owners = ANY_OWNERS if mixes and route.mixes else (route.owners, route.warming)
+            slot = owners, need, joint, alike
             for some, size in pieces(
-                indices, request.keys, records, context.settings.round_bytes_max
+                indices, request.keys, records, self._settings.round_bytes_max
             ):
                 round_ = self._rounds.gathering(WriteRound, slot, size)
                 if round_ is None:
-                    round_ = WriteRound(context.new_id(), route.owners, need, kind, origin, True)
-                    round_.joint = joint
+                    round_ = WriteRound(
+                        self._rounds.new_id(),
+                        route.owners,
+                        need,
+                        kind,
+                        origin,
+                        tells_missed=True,
+                        joint=joint,
+                    )
                     self._rounds.gather(slot, round_)
                 round_.is_mixed |= is_mixed or route.owners != round_.owners
                 round_.join(request, some, size)
@@ -166,30 +161,30 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
         A node that evicts decides now. If peers take the room meanwhile, the write waits for more.
         """
-        if not self._evicts:
+        if not self._copies.evicts:
             return groups
         found = self._admitted(request, groups, request.unsent, begun=False)
         admitted = sorted(index for _, indices in found for index in indices)
-        return self._context.routes.groups_among(request.keys, admitted) if admitted else {}
+        return self._routes.groups_among(request.keys, admitted) if admitted else {}
 
     def write_final(self, request: PendingRequest, indices: Sequence[int]) -> None:
         """Write keys that have asked first: the clock has observed the stamps of other owners."""
-        context = self._context
-        copies = RecordTable.get_many(context.table, [request.keys[at] for at in indices])
+        copies = RecordTable.get_many(self._copies.table, [request.keys[at] for at in indices])
         held = list(filter(None, copies))
-        kind = WriteKind.GUESS if held and self._is_skewed(held) else WriteKind.FINAL
-        pack = final_stamp if kind is WriteKind.FINAL else stamp
-        records = self._stamped(request, {at: request.unsent[at] for at in indices}, pack)
-        self._submit_some(request, records, kind, Origin.CLIENT, begun=self._evicts)
+        unsent = {index: request.unsent[index] for index in indices}
+        if held and self._is_skewed(held):  # no stamp of this clock is sure to be above the copies
+            kind = WriteKind.GUESS
+            records = self._stamped(request, unsent, stamp)
+        else:
+            kind = WriteKind.FINAL
+            records = self._stamped(request, unsent, final_stamp)
+        # A node that evicts has admitted the keys before they asked.
+        self.submit_some(request, records, kind, Origin.CLIENT, begun=self._copies.evicts)
 
-    def recount(self, request: PendingRequest, index: int, guess: bytes) -> None:
-        """Let the owners decide a guess that a register has replaced; see `WriteKind.RECOUNT`."""
-        reach(Rare.GUESS_RECOUNTED)
-        self._submit_some(request, {index: guess}, WriteKind.RECOUNT, Origin.CLIENT, mixes=False)
-
-    @property
-    def _evicts(self) -> bool:
-        return self._context.memory_limit is not None and self._context.memory_limit.evicts
+    def restamp(self, request: PendingRequest, records: Mapping[int, bytes]) -> None:
+        """Write records of a request, by index, under a new and final stamp."""
+        final = self._stamped(request, records, final_stamp)
+        self.submit_some(request, final, WriteKind.FINAL, Origin.CLIENT)
 
     def _stamped(
         self,
@@ -198,12 +193,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         pack: Callable[[int, BootId], Stamp],
     ) -> dict[int, bytes]:
         """Give records of a request, by index, a stamp above all that this node has seen."""
-        context = self._context
-        above = pack(context.clock.tick(context.wall_ms), context.settings.boot)
+        above = pack(self._clock.tick(self._time.wall_ms), self._settings.boot)
         request.restamp(list(records), above)
         return {index: above + record[STAMP_BYTES:] for index, record in records.items()}
 
-    def _submit_some(
+    def submit_some(
         self,
         request: PendingRequest,
         records: Mapping[int, bytes],
@@ -213,7 +207,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         begun: bool = True,
         mixes: bool = True,
     ) -> None:
-        groups = self._context.routes.groups_among(request.keys, sorted(records))
+        """Put some records of a request, by index, into rounds; `submit` explains the arguments."""
+        groups = self._routes.groups_among(request.keys, sorted(records))
         column = list(map(records.get, range(len(request.keys))))
         self.submit(request, groups, column, kind, origin, begun=begun, mixes=mixes)
 
@@ -226,86 +221,73 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         begun: bool,
     ) -> list[tuple[Route, Sequence[int]]]:
         """Fail the keys that cannot be written now; returns the others with their routes."""
-        context, found = self._context, list[tuple[Route, Sequence[int]]]()
-        for group, wanted in groups.items():
-            route, indices = context.routes.route(group), wanted
-            if context.is_disk_stuck:
-                route = context.route_for(request.keys[0], route)
-            if not route.serves[request.level] and not begun:
-                request.asked, request.answered = len(route.owners), 0
-                text = why_unavailable(request, route.needed[request.level], route)
-                request.fail(wanted, FailureCode.UNAVAILABLE, text)
-                continue
-            if context.memory_limit is not None and route.local and request.op == SET and not begun:
-                indices = with_room(context.memory_limit, request, wanted, records)
-                if len(indices) < len(wanted):
-                    left = {at: records[at] or b"" for at in sorted({*wanted} - {*indices})}
-                    write = partial(self._write_elsewhere, request, left)
-                    self._seek_room(request, route, [*left], sum(map(len, left.values())), write)
-            if indices:
+        found: list[tuple[Route, Sequence[int]]] = []
+        for group, indices in groups.items():
+            route = self._routes.route(group)
+            if self._copies.is_disk_stuck:
+                route = self._copies.route_for(request.keys[0], route)
+            if begun:
                 found.append((route, indices))
+            elif not route.serves[request.level]:
+                fail_as_unavailable(request, indices, route)
+            elif self._copies.memory_limit is None or not route.local or request.op != SET:
+                found.append((route, indices))
+            elif fitting := self._find_room(request, route, indices, records):
+                found.append((route, fitting))
         return found
 
-    def _write_elsewhere(self, request: PendingRequest, records: Mapping[int, bytes]) -> None:
-        """Write records for which other owners have room. These have also told their stamps."""
-        final = self._stamped(request, records, final_stamp)
-        self._submit_some(request, final, WriteKind.FINAL, Origin.CLIENT)
-
-    def push(
+    def _find_room(
         self,
-        owners: tuple[NodeId, ...],
-        keys: list[bytes],
-        records: list[bytes],
-        deadline: float,
-        *,
-        need: int = 0,
-        origin: Origin = Origin.REPAIR,
-        acked: Iterable[QuorumAnswer[Any]] = (),
-        tells_missed: bool = False,
-        parts: Sequence[RequestPart] = (),
-        joint: JointQuorum | None = None,
-        left_out: Mapping[NodeId, int] | None = None,
-    ) -> int:
-        """Send owners existing records, or markers that evict their keys, at once. Stamps are kept.
+        request: PendingRequest,
+        route: Route,
+        indices: Sequence[int],
+        records: Sequence[bytes | None],
+    ) -> Sequence[int]:
+        """Return the keys that fit into the local copy, and seek room elsewhere for the others."""
+        memory_limit = self._copies.memory_limit
+        assert memory_limit is not None, "without a limit all keys fit"
+        fitting = with_room(memory_limit, request, indices, records)
+        if len(fitting) < len(indices):
+            left = {index: records[index] or b"" for index in sorted({*indices} - {*fitting})}
+            size = sum(map(len, left.values()))
+            # Owners that have room also tell their stamps, so the write can be final.
+            self._room.seek(request, route, list(left), size, Restamp(request, left))
+        return fitting
 
-        Args:
-            owners: the owners of the keys, or a single one of them. The ack of a single owner
-                counts even if it is recovering its copy.
-            keys: about as many as a request may name.
-            records: one for each key.
-            deadline: seconds on the node's clock.
-            need: number of acks that `parts` wait for.
-            origin: why the records are sent.
-            acked: earlier answers of the owners that have the records already.
-            tells_missed: whether owners that have not acked in the end are reported.
-            parts: parts of requests that wait for this round. They are counted as open already.
-            joint: the joint quorum that is needed while the owners change; None at other times.
-            left_out: owners whose acks do not count yet; see `release_0_2`.
-
-        Returns:
-            The id of the round.
-        """
-        kind = WriteKind.READ if origin == Origin.WRITE_BACK else WriteKind.COPY
+    def push(self, push: Push) -> int:
+        """Start a round that sends existing records, and return its id."""
         round_ = WriteRound(
-            self._context.new_id(), owners, need, kind, origin, tells_missed, records,
-            keys=keys, parts=list(parts), size_bytes=size_of(keys, records), deadline=deadline,
-            done=not need, joint=joint, left_out=left_out,
-        )  # fmt: skip
-        for each in acked:
+            self._rounds.new_id(),
+            push.owners,
+            push.need,
+            WriteKind.READ if push.origin == Origin.WRITE_BACK else WriteKind.COPY,
+            push.origin,
+            tells_missed=push.tells_missed,
+            records=push.records,
+            keys=push.keys,
+            parts=list(push.parts),
+            size_bytes=size_of(push.keys, push.records),
+            deadline=push.deadline,
+            done=not push.need,
+            joint=push.joint,
+            left_out=push.left_out,
+        )
+        for each in push.acked:
             round_.answers.add(each._replace(content=ACK))
-        if left_out:
-            round_.early_at = self._context.now + max(left_out.values()) / 1000
+        if push.left_out:
+            round_.early_at = self._time.now + push.left_out.lasts_s
         self.start(round_)
         return round_.round_id
 
+    # ------------------------------------------------------------------ sending
+
     def start(self, round_: WriteRound) -> None:
         """Send a round to the other owners, apply it to the local copy, and count the result."""
-        context = self._context
-        context.counters.rounds += 1
+        self._counters.rounds += 1
         if round_.is_mixed:
-            round_.spread(context.routes.owners_of(round_.keys))
+            round_.spread(self._routes.owners_of(round_.keys))
         if round_.shares is not None:
-            round_.early_at = context.now + TOGETHER_S
+            round_.early_at = self._time.now + TOGETHER_S
         self._rounds.open(round_)
         if len(round_.keys) >= LARGE_KEYS:
             self._send(round_)
@@ -319,88 +301,79 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._count(round_, own)
 
     def _send(self, round_: WriteRound) -> None:
-        context = self._context
-        others = context.routes.reached(round_.owners)
+        """Send a round to the reachable owners; slower ones may get it a moment later."""
+        others = self._routes.reached(round_.owners)
         if round_.answers:
             others = list(filter(round_.awaits, others))
         if not others:
             return
-        quickest = self._enough_of(round_, others)
+        quickest: Sequence[NodeId] = ()
+        if _may_be_held(round_, others):
+            quickest = self._quickest.choose(round_.round_id, round_.owners, self._time.now)
         if not quickest:
             self._rounds.send(round_, others)
             return
         message = round_.message()
         for node in others:
             if node in quickest:
-                context.send((node,), message)
+                self._output.send((node,), message)
             else:
-                context.hold(node, message)
+                self._output.hold(node, message)
 
-    def _enough_of(self, round_: WriteRound, others: Sequence[NodeId]) -> Sequence[NodeId]:
-        """The owners that are to get a round at once; empty if all are."""
-        if (
-            round_.origin != Origin.CLIENT
-            or round_.kind is not WriteKind.GUESS
-            or round_.shares is not None
-            or round_.joint is not None
-            or not 1 < round_.need <= len(others) == len(round_.owners) - 1
-            or len(round_.keys) > SMALL_KEYS_MAX
-            or round_.size_bytes > SMALL_BYTES_MAX
-            or _asks_for_room(round_)
-        ):
-            return ()
-        race, now, before = self._race, self._context.now, self._small_at
-        self._small_at = now
-        if race is None or now > min(before + HELD_S, race.opened_at + RACE_S):
-            self._race, self._quickest = round_, ()
-        elif race.owners == round_.owners:
-            return self._quickest
-        return ()
+    # ------------------------------------------------------------------ the local copy
 
-    def apply_large(self) -> None:
-        """Apply to the local copy the large rounds that were sent."""
-        unapplied, self.unapplied = self.unapplied, []
-        for round_ in unapplied:
-            self._apply_own(round_)
+    def take_unapplied(self) -> list[WriteRound]:
+        """Take the large rounds that were sent. The caller has to pass each to `apply_own`."""
+        unapplied = self.unapplied
+        self.unapplied = []
+        return unapplied
+
+    def offered_to_own_copy(self) -> Iterator[WriteRound]:
+        """Yield the open rounds that the local copy was offered; it may not have taken them."""
+        for round_ in self._rounds.of(WriteRound):
+            if round_.round_id in self._rounds and round_ not in self.unapplied:
+                yield round_
 
     def unapplied_growth(self) -> int:
-        """By how many bytes `apply_large` will make the local copies larger."""
-        own, growth = self._context.settings.node_id, self._context.table.growth
+        """By how many bytes the unapplied rounds will make the local copies larger."""
+        own = self._settings.node_id
         return sum(
-            growth(each.share(own, each.keys), each.share(own, each.records))
+            self._copies.table.growth(each.share(own, each.keys), each.share(own, each.records))
             for each in self.unapplied
             if own in each.owners
         )
 
-    def _apply_own(self, round_: WriteRound) -> None:
+    def apply_own(self, round_: WriteRound) -> None:
+        """Apply a round to the local copy and count the answer, unless it has answered before."""
         if (own := self._apply(round_)) is not None:
             self._count(round_, own)
 
     def _apply(self, round_: WriteRound) -> QuorumAnswer[Refusals] | None:
         """Apply a round to the local copy; returns its answer, None if it does not take it."""
-        context = self._context
-        own = context.settings.node_id
+        own = self._settings.node_id
         if own not in round_.owners or (round_.answers and not round_.awaits(own)):
             return None
-        keys, records = round_.share(own, round_.keys), round_.share(own, round_.records)
-        origin, memory_limit = round_.origin, context.memory_limit
-        if context.routes.closed and context.routes.is_closed(keys):
+        keys = round_.share(own, round_.keys)
+        records = round_.share(own, round_.records)
+        origin = round_.origin
+        memory_limit = self._copies.memory_limit
+        if self._routes.closed and self._routes.is_closed(keys):
             return None
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, origin):
             round_.refused[own] = FailureCode.FULL  # the other owners may be enough
-            context.calm.note_refusal(own, context.now)
+            self._rounds.calm.note_refusal(own, self._time.now)
             return None
         if origin != Origin.CLIENT:
-            context.registers.check_replaced(keys, records)
+            self._copies.check_replaced(keys, records)
         refused = ACK
         if round_.kind is WriteKind.RECOUNT:
-            higher = context.promises.recount(keys, records)
+            higher = self._copies.promises.recount(keys, records)
         else:
-            higher = context.promises.apply(keys, records, origin)
+            higher = self._copies.promises.apply(keys, records, origin)
         if higher:
-            higher, forgotten = context.table.overwritten.refused_among(keys, records, higher)
+            higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
             refused = Refusals(dict(round_.located(own, higher) or ()), forgotten)
-        return QuorumAnswer(own, context.settings.boot, context.own_uncounted(keys), refused)
+        return QuorumAnswer(own, self._settings.boot, self._copies.uncounted(keys), refused)
 
     def _hand_over_registers(self, round_: WriteRound, own: QuorumAnswer[Refusals]) -> bool:
         """Hand the registers among a client's writes over before anything is sent.
@@ -424,22 +397,22 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """Count the answer of an owner; False if it is invalid."""
         if not isinstance(reply, ReplicaWriteReply):
             return False
-        context, refused = self._context, ACK
+        refused = ACK
         if reply.higher:
             higher = round_.blocked(sender, reply.higher)
             if higher is None:
                 return False
-            forgotten = reply.forgotten or context.old_peers.forgotten(reply.boot, context.wall_ms)
+            forgotten = reply.forgotten or self._old_peers.forgotten(reply.boot, self._time.wall_ms)
             refused = Refusals(higher, forgotten)
         uncounted = reply.warming
         if uncounted and round_.kind is WriteKind.COPY and len(round_.owners) == 1:
-            uncounted = 0  # see `push`
+            uncounted = 0  # see `Push.owners`
         self._count(round_, QuorumAnswer(sender, reply.boot, uncounted, refused))
         return True
 
     def refused(self, round_: WriteRound) -> None:
         """End a round that cannot succeed after this refusal; otherwise it is resent."""
-        self._context.send_held()
+        self._output.send_held()
         is_delivery = _is_delivery(round_)
         if is_delivery and (code := round_.refused[round_.owners[0]]) in _FOR_GOOD:
             self._fail_delivery(round_, FailureCode(code), "refuses it for good")
@@ -448,42 +421,50 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         elif _asks_for_room(round_) and FailureCode.FULL in round_.refused.values():
             full = min(node for node, code in round_.refused.items() if code == FailureCode.FULL)
             self._fail(round_, FailureCode.FULL, f"{full} has reached its --memory-max")
-        elif round_.is_full and not self._evicts:  # else the owners make room
+        elif round_.is_full and not self._copies.evicts:  # else the owners make room
             self._settle(round_, self._time_out)
             self._end(round_)
         elif round_.is_late and not round_.done:
             self._answer_complete(round_)
 
     def _count(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
-        context, higher = self._context, answer.content.higher
-        if higher or answer.uncounted:
-            context.send_held()
-        if higher and self._is_skewed(list(higher.values())):
-            round_.refused[answer.node] = FailureCode.CLOCK_SKEW
-            self.refused(round_)
-            return
-        if round_.left_out and answer.node in round_.left_out and not round_.done:
-            return
-        if answer.uncounted:
-            reach(Rare.ACK_WITHOUT_VOTE)
-            context.counters.acks_warming += not counts(answer.node, answer.uncounted, round_.joint)
-        if higher and round_.kind is not WriteKind.COPY and round_.is_partial:
-            self._propose_late_writes(round_, higher)
+        """Count an answer, move the keys on that it turns away, and answer what is complete."""
+        is_plain_ack = not answer.content.higher and not answer.uncounted
+        if not is_plain_ack:
+            self._output.send_held()  # the round may need the slower owners now
+            if not self._check_stamps(round_, answer):
+                return
+        if round_.left_out and not round_.done and answer.node in round_.left_out:
+            return  # it is asked again in `early`
+        if not is_plain_ack:
+            self._note_objections(round_, answer)
         was_done = round_.done
         if leaving := round_.take(answer):
             self._leave_to_registers(round_, leaving.get(WriteVerdict.REGISTER, ()))
             self._read_again(round_, leaving.get(WriteVerdict.REREAD, ()))
-            for request, records in self._tried(
-                round_, leaving.get(WriteVerdict.RESTAMP, ())
-            ).items():
-                reach(Rare.GUESS_RESTAMPED)
-                context.counters.restamps += len(records)
-                final = self._stamped(request, records, final_stamp)
-                self._submit_some(request, final, WriteKind.FINAL, Origin.CLIENT)
+            self._restamp_guesses(round_, leaving.get(WriteVerdict.RESTAMP, ()))
         if round_.done:
             self._go_on_done(round_, was_done=was_done)
         elif round_.is_late or (round_.contested and round_.shares is None):
             self._answer_complete(round_)  # keys that wait for one more owner delay no others
+
+    def _check_stamps(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> bool:
+        """Whether an answer may count. One with a stamp too far ahead is taken as a refusal."""
+        higher = answer.content.higher
+        if higher and self._is_skewed(list(higher.values())):
+            round_.refused[answer.node] = FailureCode.CLOCK_SKEW
+            self.refused(round_)
+            return False
+        return True
+
+    def _note_objections(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
+        """Count an ack without a vote, and look for registers that a write at ONE meets late."""
+        if answer.uncounted:
+            reach(Rare.ACK_WITHOUT_VOTE)
+            if not counts(answer.node, answer.uncounted, round_.joint):
+                self._counters.acks_warming += 1
+        if answer.content.higher and round_.kind is not WriteKind.COPY and round_.is_partial:
+            self._propose_late_writes(round_, answer.content.higher)
 
     def release(self, round_: WriteRound, positions: Sequence[int]) -> None:
         """Stop waiting for open keys of a round that are done in another way."""
@@ -492,20 +473,20 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def _go_on_done(self, round_: WriteRound, *, was_done: bool) -> None:
         """Answer the requests of a round that is done, and end it once no straggler is left."""
-        if _asks_for_room(round_):
-            if round_.attempt or self._is_hopeless(round_):
+        if _asks_for_room(round_):  # it waits for all reachable owners, until its first resend
+            if round_.attempt or self._stragglers.have_all_answered(round_):
                 self._settle(round_)
                 self._rounds.close(round_)
             return
         if not was_done:
-            if round_ is self._race and len(round_.answers) >= round_.need:
-                self._quickest = tuple(round_.answers)
+            if len(round_.answers) >= round_.need:
+                self._quickest.note_complete(round_.round_id, round_.answers)
             self._settle(round_)
-            self._tell_early(round_)
+            self._offer_early_replies(round_)
         if round_.is_over:
             self._end(round_)
         elif not was_done:
-            self._deliver(round_)
+            self._stragglers.keep(round_)
 
     def _answer_complete(self, round_: WriteRound) -> None:
         """Answer the requests of an open round whose own keys are done.
@@ -529,46 +510,36 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return
         parts = [part for part in round_.parts if waiting.isdisjoint(part.positions)]
         self._settle(round_, parts=parts)
-        self._tell_early(round_)
+        self._offer_early_replies(round_)
 
-    def _tell_early(self, round_: WriteRound) -> None:
-        """Report the written keys of requests that still wait for others, to those who want it."""
+    def _offer_early_replies(self, round_: WriteRound) -> None:
+        """Let sets with several keys hear of the written ones, if their sessions want that."""
         for part in round_.parts:
             request = part.request
-            if request.open_parts and request.session_id in self._context.early_sessions:
-                stamps = [
-                    (index, stamp_of(round_.records[at]))
-                    for at, index in enumerate(part.indices, part.start)
-                    if round_.is_done_at(at)
-                ]
-                if stamps and request.op == SET:
-                    early = EarlyWriteReply(request.request_id, b"", stamps, [], 0, 0)
-                    self._context.answer(request.session_id, early)
+            is_wanted = request.session_id in self._output.early_sessions
+            if is_wanted and len(request.keys) > 1 and request.op == SET:
+                self._agenda.append(TellEarly(round_, part))
 
-    def _deliver(self, round_: WriteRound) -> None:
-        """Keep a completed round open for its stragglers, within limits."""
-        if self._is_hopeless(round_):
-            self._drop_round(round_)
+    def tell_early(self, round_: WriteRound, part: RequestPart) -> None:
+        """Report the written keys of a part, if its request still waits for others."""
+        request = part.request
+        if not request.open_parts:
             return
-        self._delivery[round_.round_id] = round_
-        self._delivery_bytes += round_.size_bytes
-        while len(self._delivery) > DELIVERY_MAX or self._delivery_bytes > DELIVERY_BYTES_MAX:
-            self._drop_round(next(iter(self._delivery.values())))
-
-    def _is_hopeless(self, round_: WriteRound) -> bool:
-        """Whether every reachable owner has the records already."""
-        return all(map(round_.answers.__contains__, self._context.routes.reached(round_.owners)))
-
-    def _drop_round(self, round_: WriteRound) -> None:
-        self._context.counters.rounds_let_go += 1
-        self._end(round_)
+        stamps = [
+            (index, stamp_of(round_.records[position]))
+            for position, index in enumerate(part.indices, part.start)
+            if round_.is_done_at(position)
+        ]
+        if stamps:
+            early = EarlyWriteReply(request.request_id, b"", stamps, [], 0, 0)
+            self._output.answer(request.session_id, early)
 
     def _is_skewed(self, stamps: Sequence[bytes]) -> bool:
         """Let the clock observe the stamps of an owner; True if one is too far ahead for that."""
-        context = self._context
-        is_skewed = context.clock.observe(highest_reading(stamps), context.wall_ms) is not None
-        context.counters.stamps_skewed += is_skewed
-        return is_skewed
+        if self._clock.observe(highest_reading(stamps), self._time.wall_ms) is None:
+            return False
+        self._counters.stamps_skewed += 1
+        return True
 
     # ------------------------------------------------------------------ keys that move
 
@@ -579,18 +550,27 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 reach(Rare.REGISTER_MET_LATE)
                 round_.completed.discard(position)
                 round_.moved.add(position)
-                key, op = round_.keys[position], locate(round_, position)[0].request.op
-                self._context.registers.propose_late_write(key, round_.records[position], op)
+                part, _ = locate(round_, position)
+                key = round_.keys[position]
+                self._agenda.append(AdoptLateWrite(key, round_.records[position], part.request.op))
+
+    def _restamp_guesses(self, round_: WriteRound, positions: Iterable[int]) -> None:
+        """Give guesses a final stamp that a majority has refused."""
+        for request, records in self._tried(round_, positions).items():
+            reach(Rare.GUESS_RESTAMPED)
+            self._counters.restamps += len(records)
+            self._agenda.append(Restamp(request, records))
 
     def _read_again(self, round_: WriteRound, positions: Iterable[int]) -> None:
+        """Read keys again whose write-back has met newer records."""
         for position in positions:
             part, index = locate(round_, position)
             if part.open:
                 reach(Rare.READ_AGAIN)
-                self._context.counters.rereads += 1
-                told = round_.answers.values()
-                part.request.refusers = tuple(a.node for a in told if position in a.content.higher)
-                self.read_again(part.request, index)
+                self._counters.rereads += 1
+                answers = round_.answers.values()
+                refusers = tuple(each.node for each in answers if position in each.content.higher)
+                self._agenda.append(ReadAgain(part.request, index, refusers))
 
     def _leave_to_registers(
         self, round_: WriteRound, positions: Iterable[int], *, was_sent: bool = True
@@ -604,7 +584,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 if tried or was_sent:
                     tried.append(stamp_of(record))  # it shows that the others were given up
                     reach(Rare.REGISTER_MET)
-                self._context.registers.continue_as_register(part.request, index, record, tried)
+                self._agenda.append(GoOnAsRegister(part.request, index, record, tried))
 
     def _continue(
         self, round_: WriteRound, positions: Iterable[int], *, mixes: bool = True
@@ -616,7 +596,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self._read_again(round_, by_kind.pop(WriteKind.READ, ()))
         for kind, some in by_kind.items():
             for request, records in self._tried(round_, some).items():
-                self._submit_some(request, records, kind, round_.origin, mixes=mixes)
+                self._agenda.append(WriteAgain(request, records, kind, round_.origin, mixes))
 
     def _tried(
         self, round_: WriteRound, positions: Iterable[int]
@@ -624,17 +604,19 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """Note that owners may have stored some records; returns them by open request and index."""
         found: dict[PendingRequest, dict[int, bytes]] = {}
         for position in positions:
-            (part, index), record = locate(round_, position), round_.records[position]
+            part, index = locate(round_, position)
+            record = round_.records[position]
             if part.open:
                 part.request.tried(index, stamp_of(record))
                 found.setdefault(part.request, {})[index] = record
             else:
-                self._context.effects.doubtful.append(round_.keys[position])
+                self._output.effects.doubtful.append(round_.keys[position])
         return found
 
     # ------------------------------------------------------------------ time and peers
 
     def _time_out(self, round_: WriteRound, part: RequestPart) -> None:
+        """Fail the keys of a part that are neither written nor continued elsewhere."""
         request = part.request
         late = [at for at in part.positions if not (at in round_.moved or at in round_.completed)]
         if not late:
@@ -659,40 +641,19 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         super().expire(round_)
 
     def _end(self, round_: WriteRound) -> None:
-        """Close a round, and report which owners missed it or, if it is not complete, its keys."""
-        self._rounds.close(round_)
-        if self._delivery.pop(round_.round_id, None) is not None:
-            self._delivery_bytes -= round_.size_bytes
-        if not round_.tells_missed or round_.is_over:
-            return
-        if not round_.done:
-            over = round_.moved | round_.completed
-            doubtful = [key for position, key in enumerate(round_.keys) if position not in over]
-            self._context.effects.doubtful.extend(doubtful)
-        self._tell_missed(round_)
-
-    def _tell_missed(self, round_: WriteRound) -> None:
-        keys, records = round_.keys, round_.records
-        for node in round_.owners if round_.tells_missed else ():
-            if node not in round_.answers and (some := round_.done_at(node)):
-                self._context.missed(
-                    node,
-                    [keys[at] for at in some],
-                    [records[at] for at in some],
-                    round_.chains(some),
-                )
+        self._stragglers.end(round_)
 
     def _fail_delivery(self, round_: WriteRound, code: FailureCode, text: str) -> None:
         self._fail(round_, code, f"{round_.owners[0]} {text}")
 
     def _fail(self, round_: WriteRound, code: FailureCode, text: str) -> None:
+        """End a round, and fail all keys that wait for it."""
         self._rounds.close(round_)
         self._settle(round_, lambda _, part: part.request.fail(part.indices, code, text))
 
     def peer_down(self, node: NodeId) -> None:
         """Stop waiting for an unreachable peer in completed rounds, and fail deliveries to it."""
-        for round_ in list(filter(self._is_hopeless, self._delivery.values())):
-            self._drop_round(round_)
+        self._stragglers.peer_down()
         for round_ in self._rounds.of(WriteRound):
             if round_.owners == (node,) and _is_delivery(round_):
                 text = "cannot be reached any more: deliver again later"
@@ -706,25 +667,30 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if round_.done and _asks_for_room(round_):
             self._go_on_done(round_, was_done=True)
             return
-        if round_.kind is WriteKind.RECOUNT and round_.contested and self._is_hopeless(round_):
+        is_open_recount = round_.kind is WriteKind.RECOUNT and round_.contested
+        if is_open_recount and self._stragglers.have_all_answered(
+            round_
+        ):  # no further answer can decide it
             round_.complete_some()
             self._settle(round_, self._time_out)
             self._end(round_)
             return
         super().repeat(round_)
-        self._apply_own(round_)
+        self.apply_own(round_)
         if round_.contested:
-            self.on_undecided(round_)
+            self._agenda.append(CheckGuesses(round_))
 
     def early(self, round_: WriteRound) -> None:
         """Stop waiting: for all keys of a mixed round, or to ask owners that were left out."""
-        left_out, round_.left_out = round_.left_out, None
-        round_.early_at, round_.is_late = inf, True
+        left_out = round_.left_out
+        round_.left_out = None
+        round_.early_at = inf
+        round_.is_late = True
         if round_.done:
             return
         if left_out:
-            self._rounds.ask_again(round_, self._context.routes.reached(left_out))
-            self._apply_own(round_)
+            self._rounds.ask_again(round_, self._routes.reached(left_out))
+            self.apply_own(round_)
         else:
             self._answer_complete(round_)
 
@@ -742,15 +708,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._continue(round_, sorted(round_.complete_some()))
             self._settle(round_)
             self._rounds.close(round_)
-            self._tell_missed(round_)
+            self._stragglers.report_missed(round_)
         else:
             self._end(round_)
-
-    def own_copies_opened(self) -> None:
-        """Apply the rounds that found the local copy closed for writes."""
-        for round_ in self._rounds.of(WriteRound):
-            if round_.round_id in self._rounds and round_ not in self.unapplied:
-                self._apply_own(round_)
 
     def recovered(self, node: NodeId) -> None:
         """Ask a peer again that may have recovered its copies: its ack may count now."""
@@ -760,10 +720,26 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._rounds.ask_again(round_, (node,))
 
 
+def _may_be_held(round_: WriteRound, others: Sequence[NodeId]) -> bool:
+    """Whether a round is a small, usual write that can do without some of the `others`."""
+    return (
+        round_.origin == Origin.CLIENT
+        and round_.kind is WriteKind.GUESS
+        and round_.shares is None
+        and round_.joint is None
+        and len(others) == len(round_.owners) - 1  # this node is an owner, and reaches all others
+        and 1 < round_.need < len(round_.owners)
+        and len(round_.keys) <= SMALL_KEYS_MAX
+        and round_.size_bytes <= SMALL_BYTES_MAX
+        and not _asks_for_room(round_)
+    )
+
+
 def _asks_for_room(round_: WriteRound) -> bool:
+    """Whether a round writes room keys, and so fails if a single owner is full."""
     return round_.keys[0].startswith(ROOM_PREFIX) and round_.origin == Origin.CLIENT
 
 
 def _is_delivery(round_: WriteRound) -> bool:
     """Whether a round is a background delivery; a client's round to a single owner looks alike."""
-    return bool(round_.parts) and round_.parts[0].request.op == DELIVER
+    return bool(round_.parts) and round_.parts[0].request.stage is Stage.DELIVERING

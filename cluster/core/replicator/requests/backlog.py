@@ -20,7 +20,7 @@ arrive when too much waits already, and those that would fill the node by themse
 
 import heapq
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Iterator
 from itertools import count
 from typing import Final
 
@@ -34,8 +34,11 @@ from cluster.core.messages.operations import (
     Refused,
     Write,
 )
-from cluster.core.replicator.replication.context import CoordinatorContext
-from cluster.core.replicator.replication.request import PendingRequest
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.request import PendingRequest, Stage
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
@@ -69,7 +72,9 @@ body."""
 
 
 @attrs.frozen(eq=False)
-class _Waiting:
+class WaitingWrite:
+    """A write of a client that came at the time `since`, and has not begun."""
+
     session: SessionReplies
     request: Write | Atomic
     since: float
@@ -82,23 +87,14 @@ class Backlog:
     """The waiting writes of one node. Times are seconds on its clock."""
 
     def __init__(
-        self,
-        context: CoordinatorContext,
-        begin: Callable[[SessionReplies, ClientRequest, float], None],
-        refuse: Callable[[SessionReplies, Refused], None],
+        self, settings: Settings, time: BatchTime, routes: Routes, copies: OwnCopies
     ) -> None:
-        """Use the node's state to decide which writes wait.
-
-        Args:
-            context: clock, table, routes and memory limit.
-            begin: begins a write, given the time at which it came.
-            refuse: tells a client why its write was not begun.
-        """
-        self._context: Final = context
-        self._begin: Final = begin
-        self._refuse: Final = refuse
+        self._settings: Final = settings
+        self._time: Final = time
+        self._routes: Final = routes
+        self._copies: Final = copies
         self._numbers: Final = count()
-        self._waiting: dict[int, _Waiting] = {}
+        self.waiting: dict[int, WaitingWrite] = {}
         self._queues: dict[tuple[int, bool], deque[int]] = {}
         """Queues of waiting writes, by session and whether they are at level LINEARIZABLE. Each has
         the numbers of its writes. The first queue has the next turn."""
@@ -114,12 +110,9 @@ class Backlog:
         self.delayed = 0
         """Writes that had to wait, since the start."""
 
-    def __len__(self) -> int:
-        return len(self._waiting)
-
     def queue_if_full(self, session: SessionReplies, request: ClientRequest) -> bool:
         """Whether a request has to wait; if so, it is in the backlog now."""
-        context, memory_limit = self._context, self._context.memory_limit
+        memory_limit = self._copies.memory_limit
         if (
             memory_limit is None
             or not memory_limit.evicts
@@ -131,36 +124,35 @@ class Backlog:
         begins_max = _begins_max(memory_limit, is_strict=is_strict)
         size = sum(map(len, request.bodies)) + sum(map(len, request.keys))
         most = size + (RECORD_OVERHEAD_BYTES + _HEAD_BYTES) * len(request.keys)
-        if not self._waiting and memory_limit.taken_bytes + self._begun + most <= begins_max:
+        if not self.waiting and memory_limit.taken_bytes + self._begun + most <= begins_max:
             self._begun += most
             return False
         grows = self._growth(request)
         if grows <= 0 or grows > memory_limit.begins_max // FILLS_SHARE:
             return False
-        if not self._waiting and memory_limit.taken_bytes + self._begun + grows <= begins_max:
+        if not self.waiting and memory_limit.taken_bytes + self._begun + grows <= begins_max:
             self._begun += grows
             return False
-        bytes_max = max(BYTES_MAX, VALUES_MAX * context.settings.value_max)
-        if len(self._waiting) >= COUNT_MAX or self._bytes + size > bytes_max:
+        bytes_max = max(BYTES_MAX, VALUES_MAX * self._settings.value_max)
+        if len(self.waiting) >= COUNT_MAX or self._bytes + size > bytes_max:
             return False
-        lead_s = min(LEAD_S, (request.deadline - context.now) / LEAD_SHARE)
+        lead_s = min(LEAD_S, (request.deadline - self._time.now) / LEAD_SHARE)
         number = next(self._numbers)
-        self._waiting[number] = _Waiting(session, request, context.now, grows, size)
+        self.waiting[number] = WaitingWrite(session, request, self._time.now, grows, size)
         self._queues.setdefault((session.session_id, is_strict), deque()).append(number)
         heapq.heappush(self._ends, (request.deadline - lead_s, number))
         self._bytes += size
-        context.pending += 1
         memory_limit.wanted += grows
         self.delayed += 1
         return True
 
-    def flush(self) -> None:
-        """Begin the writes for which there is enough memory by now."""
-        memory_limit = self._context.memory_limit
+    def take_fitting(self) -> Iterator[WaitingWrite]:
+        """Yield the writes for which there is enough memory now. The caller has to begin each."""
+        memory_limit = self._copies.memory_limit
         passed: dict[tuple[int, bool], deque[int]] = {}
         while self._queues and memory_limit is not None:
             whose, queue = next(iter(self._queues.items()))
-            first = self._waiting.get(queue[0])
+            first = self.waiting.get(queue[0])
             if first is not None:
                 _, is_strict = whose
                 begins_max = _begins_max(memory_limit, is_strict=is_strict)
@@ -170,8 +162,7 @@ class Backlog:
                     passed[whose] = self._queues.pop(whose)
                     continue
                 self._begun += first.grows
-                self._take(queue[0], memory_limit)
-                self._begin(first.session, first.request, first.since)
+                yield self._take(queue[0], memory_limit)
             queue.popleft()
             del self._queues[whose]
             if queue:
@@ -181,7 +172,7 @@ class Backlog:
 
     def reserve(self, pending: PendingRequest, request: Write) -> None:
         """Keep the memory for a set that reaches the table only after a round trip."""
-        if self._context.memory_limit is not None and self._context.memory_limit.evicts:
+        if self._copies.memory_limit is not None and self._copies.memory_limit.evicts:
             self._asking[pending] = grows = max(0, self._growth(request))
             self._asking_bytes += grows
 
@@ -197,43 +188,50 @@ class Backlog:
 
     @property
     def wake_at(self) -> float | None:
-        """When `tick` is needed; None if nothing waits."""
-        while self._ends and self._ends[0][1] not in self._waiting:
+        """When the next write is overdue; None if nothing waits."""
+        while self._ends and self._ends[0][1] not in self.waiting:
             heapq.heappop(self._ends)
         return self._ends[0][0] if self._ends else None
 
-    def tick(self) -> None:
-        """Refuse the writes that have waited for as long as they may."""
-        context, memory_limit = self._context, self._context.memory_limit
+    def take_overdue(self) -> Iterator[tuple[SessionReplies, Refused]]:
+        """Yield the refusals of the writes that have waited for as long as they may."""
+        memory_limit = self._copies.memory_limit
         while (
             memory_limit is not None
             and (wake_at := self.wake_at) is not None
-            and wake_at <= context.now
+            and wake_at <= self._time.now
         ):
             each = self._take(self._ends[0][1], memory_limit)
             memory_limit.refusals.value += 1
             why = memory_limit.why_full(each.grows)
-            text = f"nothing was done, as {context.settings.node_id} {why}"
-            self._refuse(each.session, Refused(each.request.request_id, FailureCode.FULL, text))
+            text = f"nothing was done, as {self._settings.node_id} {why}"
+            yield each.session, Refused(each.request.request_id, FailureCode.FULL, text)
 
-    def _take(self, number: int, memory_limit: MemoryLimit) -> _Waiting:
+    def check_invariants(self) -> None:
+        """Assert that the waiting and the reserved bytes belong to writes that still need them."""
+        waiting = self.waiting.values()
+        assert self._bytes == sum(each.size for each in waiting), "waiting bytes are counted"
+        assert self._asking_bytes == sum(self._asking.values()), "reserved bytes are counted"
+        for request in self._asking:
+            assert request.stage is Stage.ASKING_FIRST, "only a write that asks reserves memory"
+
+    def _take(self, number: int, memory_limit: MemoryLimit) -> WaitingWrite:
         """Remove a write from the backlog."""
-        each = self._waiting.pop(number)
+        each = self.waiting.pop(number)
         self._bytes -= each.size
-        self._context.pending -= 1
         memory_limit.wanted -= each.grows
         return each
 
     def _growth(self, request: Write | Atomic) -> int:
         """By how many bytes a write makes the local copies larger."""
-        context, grows = self._context, 0
+        grows = 0
         head = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
         counts = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
-        held = RecordTable.get_many(context.table, request.keys)
-        markers_count = context.table.counted_marker_bytes > 0
+        held = RecordTable.get_many(self._copies.table, request.keys)
+        markers_count = self._copies.table.counted_marker_bytes > 0
         for key, body, before in zip(request.keys, request.bodies, held, strict=False):
             if before is None or not (before[FLAGS_AT] & ENCODING_MASK or markers_count):
-                if context.routes.of_key(key).local:
+                if self._routes.of_key(key).local:
                     grows += RECORD_OVERHEAD_BYTES + len(key) + head + len(body)
             elif not counts:  # an existing counter grows by a few bytes at most
                 grows += head + len(body) - len(before)

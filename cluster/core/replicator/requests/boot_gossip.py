@@ -24,8 +24,12 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.storage.clock import HybridClock
 from cluster.core.values import COUNTER_BITS, BootId, NodeId, is_fence
 
 
@@ -33,13 +37,26 @@ class BootGossip:
     """Judges boots that peers name, and takes over those that are believed."""
 
     def __init__(
-        self, context: CoordinatorContext, learn: Callable[[NodeId, BootId], None]
+        self,
+        settings: Settings,
+        time: BatchTime,
+        clock: HybridClock,
+        routes: Routes,
+        counters: Counters,
+        learn: Callable[[NodeId, BootId], None],
+        on_fenced: Callable[[NodeId, BootId], None],
     ) -> None:
-        """Use `learn` to take over a boot that is believed."""
-        self._context: Final = context
+        """Use `learn` to take over a boot that is believed.
+
+        `on_fenced` is called with a peer that names a fence or later boot of this node, and that.
+        """
+        self._settings: Final = settings
+        self._time: Final = time
+        self._clock: Final = clock
+        self._routes: Final = routes
+        self._counters: Final = counters
         self._learn: Final = learn
-        self.on_fenced: Callable[[NodeId, BootId], None] = lambda *_: None
-        """Called with a peer that names a fence or later boot of this node, and with that."""
+        self._on_fenced: Final = on_fenced
 
     def learn_from(self, sender: NodeId, boots: Sequence[tuple[NodeId, BootId]]) -> bool:
         """Take over the boots that a peer names, as far as they are believed.
@@ -47,26 +64,27 @@ class BootGossip:
         Returns:
             Whether all were; if not, the message that named them must not count.
         """
-        is_all, known_boot = True, self._context.routes.known_boot
+        is_all = True
         for node, boot in boots:
-            if boot <= known_boot(node):
+            if boot <= self._routes.known_boot(node):
                 continue
-            is_later = node == self._context.settings.node_id and boot > self._context.settings.boot
-            if is_later and (is_fence(boot) or self._context.routes.view is not None):
-                self.on_fenced(sender, boot)
+            is_later = node == self._settings.node_id and boot > self._settings.boot
+            if is_later and (is_fence(boot) or self._routes.view is not None):
+                self._on_fenced(sender, boot)
             if self._is_believed(sender, node, boot):
                 self._learn(node, boot)
             else:
-                self._context.counters.boots_refused += 1
+                self._counters.boots_refused += 1
                 is_all = False
         return is_all
 
     def _is_believed(self, sender: NodeId, node: NodeId, boot: BootId) -> bool:
-        context, routes = self._context, self._context.routes
+        """Whether a boot that a peer names is near the clock, and there is room for it."""
+        routes = self._routes
         if node in {sender, routes.node_id}:
             return True
-        reached = max(context.clock.read(context.wall_ms), routes.known_boots.latest(node))
-        if (boot - reached) >> COUNTER_BITS > context.clock.offset_max_ms + BOOT_SLACK_MS:
+        reached = max(self._clock.read(self._time.wall_ms), routes.known_boots.latest(node))
+        if (boot - reached) >> COUNTER_BITS > self._clock.offset_max_ms + BOOT_SLACK_MS:
             return False
         view = routes.view
         is_member = view is not None and view.member(node) is not None

@@ -30,13 +30,19 @@ from cluster.core.messages.operations import (
     ReplicaReply,
     ReplicaWriteReply,
 )
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.output import Output
+from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.replication.admission import TTL_MS_MAX
-from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.replicator.requests.replica import Replica
 from cluster.core.reserved_keys import PREFIX, any_reserved
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import (
     READING_BYTES,
+    HybridClock,
     boot_of,
     client_boot,
     client_boot_bytes,
@@ -59,8 +65,24 @@ BEGUN_MAX_MS: Final = 60_000
 class DirectOwner:
     """Serves the clients of one node that use the direct path."""
 
-    def __init__(self, context: CoordinatorContext, replica: Replica) -> None:
-        self._context: Final = context
+    def __init__(
+        self,
+        settings: Settings,
+        time: BatchTime,
+        clock: HybridClock,
+        routes: Routes,
+        copies: OwnCopies,
+        output: Output,
+        counters: Counters,
+        replica: Replica,
+    ) -> None:
+        self._settings: Final = settings
+        self._time: Final = time
+        self._clock: Final = clock
+        self._routes: Final = routes
+        self._copies: Final = copies
+        self._output: Final = output
+        self._counters: Final = counters
         self._replica: Final = replica
         self._age_max_ms: Final = min(AGE_MAX_MS, replica.age_max_ms)
 
@@ -80,7 +102,8 @@ class DirectOwner:
         if isinstance(message, DirectMissed):
             self.report_missed(message, same_ring=same_ring)
             return None
-        context, counters, replica = self._context, self._context.counters, self._replica
+        counters = self._counters
+        replica = self._replica
         refused = replica.refusal(same_ring=same_ring) or self._bad_keys(message.keys)
         reply: ReplicaReply | None
         if isinstance(message, DirectWrite):
@@ -97,27 +120,23 @@ class DirectOwner:
         if reply is not None:
             if reply.refused:
                 counters.direct_refused += 1
-            reply.boots = context.routes.boots_unlike(message.heard, context.settings.boot)
+            reply.boots = self._routes.boots_unlike(message.heard, self._settings.boot)
         return reply
 
     def _write(
         self, session_id: int, message: DirectWrite, refused: int
     ) -> ReplicaWriteReply | None:
-        context, replica, keys, records = (
-            self._context,
-            self._replica,
-            message.keys,
-            message.records,
-        )
+        replica = self._replica
+        keys, records = message.keys, message.records
         replica.counters.replica_writes += 1
-        if message.deadline <= context.now:
+        if message.deadline <= self._time.now:
             replica.counters.replica_expired += 1
             return None
         refused = refused or self._bad_records(session_id, keys, records)
-        if not refused and (replica.is_write_refused(keys) or context.routes.any_warming(keys)):
+        if not refused and (replica.is_write_refused(keys) or self._routes.any_warming(keys)):
             refused = FailureCode.WARMING
         if refused:
-            return ReplicaWriteReply(message.request_id, context.settings.boot, [], refused)
+            return ReplicaWriteReply(message.request_id, self._settings.boot, [], refused)
         return replica.write_checked(message.request_id, keys, records)
 
     def report_missed(self, message: DirectMissed, *, same_ring: bool) -> None:
@@ -125,15 +144,16 @@ class DirectOwner:
 
         Coordinators that own no copy ask for this, too.
         """
-        context = self._context
         if not same_ring or self._bad_keys(message.keys):
             return
-        for key, record in zip(message.keys, context.table.get_many(message.keys), strict=True):
+        for key, record in zip(
+            message.keys, self._copies.table.get_many(message.keys), strict=True
+        ):
             if record is not None:
-                owners = context.routes.of_key(key).owners
+                owners = self._routes.of_key(key).owners
                 for node in owners:
-                    if node in message.nodes and node != context.settings.node_id:
-                        context.missed(node, [key], [record])
+                    if node in message.nodes and node != self._settings.node_id:
+                        self._output.missed(node, [key], [record])
 
     # ------------------------------------------------------------------ what is refused
 
@@ -145,7 +165,7 @@ class DirectOwner:
             are_valid = _are_valid(keys)
         if not are_valid:  # the coordinator that the client asks next says why
             return FailureCode.INVALID
-        routes = self._context.routes
+        routes = self._routes
         for group in routes.groups_of(keys):
             if not routes.route(group).local:
                 return FailureCode.NOT_OWNER
@@ -153,15 +173,14 @@ class DirectOwner:
 
     def _bad_records(self, session_id: int, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
         """The `FailureCode` for records of a client that may not be merged, or 0."""
-        context = self._context
         if len(records) != len(keys):
             return FailureCode.INVALID
         try:
-            lowest, highest = rec.check_many(records, context.settings.value_max)
+            lowest, highest = rec.check_many(records, self._settings.value_max)
         except CoreError:
             return FailureCode.INVALID
-        boot, wall_ms = client_boot_bytes(session_id), context.wall_ms
-        latest_ms = wall_ms + context.clock.offset_max_ms // 2
+        boot, wall_ms = client_boot_bytes(session_id), self._time.wall_ms
+        latest_ms = wall_ms + self._clock.offset_max_ms // 2
         for each in sorted(_stamps_of(records, lowest, highest)):
             if each[READING_BYTES:] != boot or is_ballot(each):
                 return FailureCode.INVALID
@@ -172,18 +191,18 @@ class DirectOwner:
             has_marker = rec.EXPIRES in flags
             if has_marker or max(map(rec.expiry_of, records)) > latest_ms + TTL_MS_MAX:
                 return FailureCode.INVALID
-        context.clock.observe(hlc_of(highest), wall_ms)  # not too far ahead, as checked above
+        self._clock.observe(hlc_of(highest), wall_ms)  # not too far ahead, as checked above
         return self._no_room(keys, records)
 
     def _no_room(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
         """`FULL` if client writes would have to wait for memory here, else 0."""
-        memory_limit = self._context.memory_limit
+        memory_limit = self._copies.memory_limit
         if memory_limit is None or not memory_limit.evicts:
             return 0
         most = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
         if (
             memory_limit.taken_bytes + most <= memory_limit.begins_max
-            or self._context.table.growth(keys, records) <= 0
+            or self._copies.table.growth(keys, records) <= 0
         ):
             return 0
         return FailureCode.FULL
@@ -203,19 +222,19 @@ def _stamps_of(records: Sequence[bytes], lowest: bytes, highest: bytes) -> set[S
     return {stamp} if is_shared else set(map(rec.stamp_of, records))
 
 
-def may_continue(context: CoordinatorContext, session_id: int, tried: Stamp) -> bool:
+def may_continue(clock: HybridClock, wall_ms: int, session_id: int, tried: Stamp) -> bool:
     """Whether a coordinator can continue a write under the last stamp that its client has tried.
 
     If not, the outcome is unknown. An owner with another clock may have taken that stamp, so a new
     one could make the write take effect twice.
     """
-    reading, offset_max_ms = hlc_of(tried), context.clock.offset_max_ms
-    ahead_ms = (reading >> COUNTER_BITS) - context.wall_ms
+    reading, offset_max_ms = hlc_of(tried), clock.offset_max_ms
+    ahead_ms = (reading >> COUNTER_BITS) - wall_ms
     is_recent = -BEGUN_MAX_MS <= ahead_ms <= offset_max_ms + offset_max_ms // 2
-    set_back_ms = (context.clock.last >> COUNTER_BITS) - context.wall_ms
+    set_back_ms = (clock.last >> COUNTER_BITS) - wall_ms
     if set_back_ms > offset_max_ms:  # the client counts on from the last reading of the nodes
         is_recent = -BEGUN_MAX_MS <= ahead_ms <= set_back_ms + BEGUN_MAX_MS
     if boot_of(tried) != client_boot(session_id) or not is_recent:
         return False
-    context.clock.observe_client(reading, context.wall_ms)
+    clock.observe_client(reading, wall_ms)
     return True

@@ -15,8 +15,11 @@ from cluster.core.messages.paxos import (
     RegisterReply,
     RegisterRequest,
 )
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.acceptor import Acceptor
-from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.replicator.requests.replica import Replica
 from cluster.core.storage import record as rec
 from cluster.core.values import ITEM_BYTES
@@ -25,22 +28,30 @@ from cluster.core.values import ITEM_BYTES
 class PaxosReplica:
     """Serves the registers of one node to other nodes."""
 
-    def __init__(self, context: CoordinatorContext, acceptor: Acceptor, replica: Replica) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        time: BatchTime,
+        copies: OwnCopies,
+        counters: Counters,
+        acceptor: Acceptor,
+        replica: Replica,
+    ) -> None:
         """Serve the registers of this node.
 
-        Args:
-            context: the context of this node.
-            acceptor: the acceptor that this node's coordinator uses, too.
-            replica: checks the records that other nodes send.
+        Its coordinator uses the same `acceptor`. `replica` checks the records of other nodes.
         """
-        self._context: Final = context
-        self._boot: Final = context.settings.boot
+        self._settings: Final = settings
+        self._time: Final = time
+        self._copies: Final = copies
+        self._counters: Final = counters
+        self._boot: Final = self._settings.boot
         self._acceptor: Final = acceptor
         self._replica: Final = replica
 
     def serve(self, message: RegisterRequest, *, same_ring: bool) -> RegisterReply | None:
         """Answer a prepare or an accept; None for the same reasons as in `Replica.write`."""
-        if message.deadline <= self._context.now:
+        if message.deadline <= self._time.now:
             self._replica.counters.replica_expired += 1
             return None
         if isinstance(message, RegisterAccept):
@@ -56,11 +67,11 @@ class PaxosReplica:
         )
         if refused:
             return RegisterAccepted(message.round_id, self._boot, [], refused)
-        if replica.is_write_refused(keys) or self._context.is_above_ceiling(records):
+        if replica.is_write_refused(keys) or self._copies.is_above_ceiling(records):
             return None
         uncounted = replica.non_voting_in(keys)
         if uncounted and not replica.answers(keys):
-            self._context.table.apply_many(keys, records)
+            self._copies.table.apply_many(keys, records)
             return RegisterAccepted(message.round_id, self._boot, [], warming=uncounted)
         higher = self._acceptor.accept_many(keys, records, message.ancestries)
         return RegisterAccepted(message.round_id, self._boot, higher, warming=uncounted)
@@ -87,16 +98,16 @@ class PaxosReplica:
                 else acceptor.promise_and_record(key)
             )
             if told is None:
-                self._context.counters.register_prepares_refused += 1
+                self._counters.register_prepares_refused += 1
                 reply.refused = 0 if reply.records else FailureCode.OVERLOADED
                 break
             promised, held = told
             is_known = version == (rec.version(held) if held else b"")
             if version and not held:  # compare with the retired register, if any
-                is_known = rec.stamp_of(version) == self._context.table.retired_registers.of(key)
+                is_known = rec.stamp_of(version) == self._copies.table.retired_registers.of(key)
             ancestry = acceptor.ancestry_of(key, held)
             size += ITEM_BYTES + len(ancestry) + (0 if is_known else len(held))
-            if size > self._context.settings.reply_bytes_max and reply.records:
+            if size > self._settings.reply_bytes_max and reply.records:
                 break
             reply.promised.append(promised)
             reply.records.append(None if is_known else held)

@@ -18,11 +18,16 @@ from cluster.core.messages.operations import (
     ReplicaWrite,
     ReplicaWriteReply,
 )
+from cluster.core.owners.release_0_2 import OldPeers
+from cluster.core.owners.routes import Routes
 from cluster.core.owners.voting_copies import VotingCopies
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import (
     STAMP_BYTES,
+    HybridClock,
     highest_reading,
     hlc_of,
     is_ballot,
@@ -92,14 +97,24 @@ class Replica:
 
     def __init__(
         self,
-        context: CoordinatorContext,
+        settings: Settings,
+        time: BatchTime,
+        clock: HybridClock,
+        routes: Routes,
+        copies: OwnCopies,
+        old_peers: OldPeers,
         voting: VotingCopies | None = None,
         *,
         tombstone_ttl_ms: int = TOMBSTONE_TTL_MS_DEFAULT,
     ) -> None:
-        self._context: Final = context
+        self._settings: Final = settings
+        self._time: Final = time
+        self._clock: Final = clock
+        self._routes: Final = routes
+        self._copies: Final = copies
+        self._old_peers: Final = old_peers
         self._voting: Final = voting
-        self._boot: Final = context.settings.boot
+        self._boot: Final = self._settings.boot
         self.age_max_ms: Final = tombstone_ttl_ms // 2
         """Greatest age of a client's write, in milliseconds: an older one might undo a purged
         delete."""
@@ -122,7 +137,7 @@ class Replica:
         """
         counters = self.counters
         counters.replica_writes += 1
-        if message.deadline <= self._context.now:
+        if message.deadline <= self._time.now:
             counters.replica_expired += 1
             return None
         refused = self.refusal(same_ring=same_ring) or self.bad(
@@ -146,16 +161,15 @@ class Replica:
         refused = refused or self.no_room(keys, records, message.origin)
         if refused:
             return ReplicaWriteReply(message.round_id, self._boot, [], refused)
-        context = self._context
         if message.left_out:
-            context.old_peers.note_write(message, context.now)
+            self._old_peers.note_write(message, self._time.now)
         reply = self._merge(
             message.round_id, keys, records, message.origin, is_recount=message.is_recount
         )
         if len(keys) < len(message.keys):
             reply.higher = [(fresh[at], newer) for at, newer in reply.higher]
         if reply.warming or message.origin:
-            context.old_peers.note_ack(message, reply, context.now)
+            self._old_peers.note_ack(message, reply, self._time.now)
         return reply
 
     def _fresh(self, keys: Sequence[bytes], records: Sequence[bytes], sender: NodeId) -> list[int]:
@@ -166,9 +180,9 @@ class Replica:
         with the other copies before any purge. Older releases also replay records that a
         coordinator without a copy once wrote, however old they are.
         """
-        view = self._context.routes.view
+        view = self._routes.view
         assert view is not None, "nobody has the same ring as a node without one"
-        oldest = max(0, self._context.wall_ms - self.age_max_ms) << COUNTER_BITS
+        oldest = max(0, self._time.wall_ms - self.age_max_ms) << COUNTER_BITS
         return [
             at
             for at, (key, record) in enumerate(zip(keys, records, strict=True))
@@ -194,20 +208,20 @@ class Replica:
         is_recount: bool = False,
     ) -> ReplicaWriteReply:
         """Merge records that have passed the checks, and make the reply."""
-        context, counters = self._context, self.counters
+        counters = self.counters
         if origin != Origin.CLIENT:
-            context.registers.check_replaced(keys, records)
+            self._copies.check_replaced(keys, records)
         if is_recount:
-            higher = context.promises.recount(keys, records)
+            higher = self._copies.promises.recount(keys, records)
         else:
-            higher = context.promises.apply(keys, records, origin)
-        if higher and origin != Origin.CLIENT and isinstance(context.table, EvictingTable):
-            context.table.queue_markers(keys, records, higher)
+            higher = self._copies.promises.apply(keys, records, origin)
+        if higher and origin != Origin.CLIENT and isinstance(self._copies.table, EvictingTable):
+            self._copies.table.queue_markers(keys, records, higher)
         counters.replica_records_merged += len(keys) - len(higher)
         counters.replica_records_behind += len(higher)
         forgotten = b""
         if higher and origin in AWAITED:
-            higher, forgotten = context.table.overwritten.refused_among(keys, records, higher)
+            higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
         uncounted = self.non_voting_in(keys)
         counters.replica_acks_warming += uncounted != 0
         return ReplicaWriteReply(round_id, self._boot, higher, 0, uncounted, [], forgotten)
@@ -229,19 +243,18 @@ class Replica:
             check_key(key)
         if (
             records
-            and self._context.clock.observe(highest_reading(records), self._context.wall_ms)
-            is not None
+            and self._clock.observe(highest_reading(records), self._time.wall_ms) is not None
         ):
             self.counters.replica_refused_skewed += 1
             raise InvalidRecordError("a stamp too far ahead of this node's clock")
-        memory_limit, table = self._context.memory_limit, self._context.table
+        memory_limit, table = self._copies.memory_limit, self._copies.table
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.REPAIR):
             self.counters.replica_refused_full += 1
             for key, record in zip(keys, records, strict=True):
                 if key.startswith(PREFIX) or table.growth([key], [record]) <= 0:
                     table.apply(key, record)
-            raise NoRoomError(f"{self._context.settings.node_id} {memory_limit.why_full()}")
-        self._context.registers.check_replaced(keys, records)
+            raise NoRoomError(f"{self._settings.node_id} {memory_limit.why_full()}")
+        self._copies.check_replaced(keys, records)
         held = table.get_many(keys)
         lost = table.apply_many(keys, records)
         if isinstance(table, EvictingTable):
@@ -291,9 +304,9 @@ class Replica:
         Returns:
             The reply; None if the deadline has passed.
         """
-        context, counters = self._context, self.counters
+        counters = self.counters
         counters.replica_reads += 1
-        if deadline <= context.now:
+        if deadline <= self._time.now:
             counters.replica_expired += 1
             return None
         uncounted = 0 if refused else self.non_voting_in(keys)
@@ -306,9 +319,11 @@ class Replica:
             self._highest(keys) if stamps_only else self._unlike(keys, versions)
         )
         promised = (
-            context.promises.with_open_promise(keys[:covered]) if context.promises.open else []
+            self._copies.promises.with_open_promise(keys[:covered])
+            if self._copies.promises.open
+            else []
         )
-        left_out = context.old_peers.left_out(keys, context.now)
+        left_out = self._old_peers.left_out(keys, self._time.now)
         return ReplicaReadReply(
             round_id, self._boot, covered, indices, records, 0, after, [], promised, uncounted,
             left_out, self._room_bytes() if stamps_only else 0,
@@ -316,14 +331,14 @@ class Replica:
 
     def _room_bytes(self) -> int:
         """By how many bytes a client's write may make the local copies larger."""
-        memory_limit = self._context.memory_limit
+        memory_limit = self._copies.memory_limit
         if memory_limit is None or memory_limit.has_victims:
             return ROOM_BYTES_MAX
         return min(max(memory_limit.bytes_max - memory_limit.held_bytes, 0), ROOM_BYTES_MAX)
 
     def _highest(self, keys: Sequence[bytes]) -> tuple[int, list[int], list[bytes | None]]:
         """Answer for all keys with their highest clock reading, in the form of `_unlike`."""
-        copies = zip(keys, RecordTable.get_many(self._context.table, keys), strict=True)
+        copies = zip(keys, RecordTable.get_many(self._copies.table, keys), strict=True)
         held = [record for key, copy in copies if (record := copy or self._evicted(key))]
         if not held:
             return len(keys), [], []
@@ -337,8 +352,8 @@ class Replica:
         Returns:
             The number of keys that were compared, then the positions and the records that differ.
         """
-        held = self._context.table.read_many(keys)
-        bytes_max = self._context.settings.reply_bytes_max
+        held = self._copies.table.read_many(keys)
+        bytes_max = self._settings.reply_bytes_max
         if not versions and len(held) == 1:  # the first record always fits
             return 1, [0], held
         if not versions and sum(map(len, filter(None, held))) + ITEM_BYTES * len(held) <= bytes_max:
@@ -357,7 +372,7 @@ class Replica:
         return len(keys), indices, records
 
     def _evicted(self, key: bytes) -> bytes:
-        table = self._context.table
+        table = self._copies.table
         return table.watermarks.marker_for(key) if isinstance(table, EvictingTable) else b""
 
     def non_voting_in(self, keys: Sequence[bytes]) -> int:
@@ -384,7 +399,7 @@ class Replica:
 
         Only nodes with the same ring agree on what this node owns.
         """
-        if same_ring and self._context.routes.view is not None:
+        if same_ring and self._routes.view is not None:
             return 0
         self.counters.replica_refused_not_owner += 1
         return FailureCode.NOT_OWNER
@@ -408,13 +423,13 @@ class Replica:
             return 0
         is_mixed = is_ballot(highest) and not is_ballot(lowest)
         reading = highest_reading(records if is_mixed else (highest,))
-        if self._context.clock.observe(reading, self._context.wall_ms) is not None:
+        if self._clock.observe(reading, self._time.wall_ms) is not None:
             self.counters.replica_refused_skewed += 1
             return FailureCode.CLOCK_SKEW
         # A client's write is no older than its deadline allows. The age of a record that an owner
         # holds now does not matter: its copy was compared before any owner purged.
-        oldest = max(0, self._context.wall_ms - self.age_max_ms) << COUNTER_BITS
-        oldest = max(oldest, self._context.table.purge_cutoffs.latest_reading + 1)
+        oldest = max(0, self._time.wall_ms - self.age_max_ms) << COUNTER_BITS
+        oldest = max(oldest, self._copies.table.purge_cutoffs.latest_reading + 1)
         if origin == Origin.CLIENT and hlc_of(lowest) < oldest:
             self.counters.replica_refused_too_old += 1
             return FailureCode.TOO_OLD
@@ -427,8 +442,7 @@ class Replica:
             return FailureCode.INVALID
         if (
             ballots
-            and self._context.clock.observe(highest_reading(ballots), self._context.wall_ms)
-            is not None
+            and self._clock.observe(highest_reading(ballots), self._time.wall_ms) is not None
         ):
             self.counters.replica_refused_skewed += 1
             return FailureCode.CLOCK_SKEW
@@ -436,7 +450,7 @@ class Replica:
 
     def no_room(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> int:
         """`FULL` if there is no memory for these records, else 0."""
-        if self._context.memory_limit is None or self._context.memory_limit.has_room_for(
+        if self._copies.memory_limit is None or self._copies.memory_limit.has_room_for(
             keys, records, origin
         ):
             return 0

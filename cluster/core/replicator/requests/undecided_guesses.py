@@ -8,13 +8,15 @@ client saw before the write began. If the guess was never read, the write has it
 that record. If it was read, it has a place already. In both cases it is done.
 """
 
+from collections.abc import Callable
 from typing import Final
 
+from cluster.core.owners.routes import Routes
 from cluster.core.rare_branches import Rare, reach
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.request import GET, PendingRequest, Stage
 from cluster.core.replicator.replication.quorum import WriteRound, locate
 from cluster.core.replicator.replication.reads import ReadCoordinator
-from cluster.core.replicator.replication.request import GET, PendingRequest
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.storage.clock import hlc_of, is_ballot, just_below
 from cluster.core.values import Level
@@ -27,35 +29,51 @@ class UndecidedGuesses:
     """The reads that one node makes for its undecided guesses."""
 
     def __init__(
-        self, context: CoordinatorContext, reads: ReadCoordinator, writes: WriteCoordinator
+        self,
+        time: BatchTime,
+        routes: Routes,
+        reads: ReadCoordinator,
+        writes: WriteCoordinator,
+        new_id: Callable[[], int],
     ) -> None:
-        self._context: Final = context
+        self._time: Final = time
+        self._routes: Final = routes
         self._reads: Final = reads
         self._writes: Final = writes
+        self._new_id: Final = new_id
         self.reading: Final[dict[PendingRequest, tuple[WriteRound, dict[int, int]]]] = {}
         """The reads under way: the round of each, and by position the reading to exceed."""
 
     def read(self, round_: WriteRound) -> None:
         """Read the keys of a round that a quorum has answered without a decision."""
-        context, readings = self._context, round_.undecided_readings()
+        readings = round_.undecided_readings()
         if not readings:
             return
         reach(Rare.GUESS_UNDECIDED)
         keys = [round_.keys[position] for position in readings]
         read = PendingRequest(
-            GET, 0, context.new_id(), Level.QUORUM, round_.deadline, context.now, keys
+            GET,
+            0,
+            self._new_id(),
+            Level.QUORUM,
+            round_.deadline,
+            self._time.now,
+            keys,
+            Stage.CHECKING_GUESSES,
         )
-        self._reads.submit(read, context.routes.groups_of(keys))
+        self._reads.submit(read, self._routes.groups_of(keys))
         if read.open_parts:
             self.reading[read] = round_, readings
 
     def on_read(self, read: PendingRequest) -> None:
         """Complete the guesses that a read shows to be overtaken."""
+        read.stage = Stage.DONE
         round_, readings = self.reading.pop(read)
         overtaken = []
         for at, (position, reading) in enumerate(readings.items()):
-            found, (part, index) = read.records[at], locate(round_, position)
-            if found is None or at in (read.failures or ()) or is_ballot(found):
+            found = read.records[at]
+            part, index = locate(round_, position)
+            if found is None or read.has_failed(at) or is_ballot(found):
                 continue
             # A new expiry keeps the reading of its value, and so overtakes nothing.
             if hlc_of(found) > reading and part.open and round_.is_open_at(position):

@@ -40,7 +40,8 @@ class ClientFrames:
         self._dispatcher: Final = dispatcher
         self._direct: Final = dispatcher.direct
         self._coordinator: Final = dispatcher.coordinator
-        self._context: Final = dispatcher.coordinator.context
+        self._time: Final = dispatcher.coordinator.time
+        self._output: Final = dispatcher.coordinator.output
         self._mail: Final = mail
         self._reply_routes: Final = reply_routes
         self._metrics: Final = metrics
@@ -75,7 +76,7 @@ class ClientFrames:
             else:
                 to_coordinate.append(request)
         if self._spans is not None:
-            self._spans.received(session_id, to_coordinate, self._context.now)
+            self._spans.received(session_id, to_coordinate, self._time.now)
         if to_coordinate:
             unanswered += self._submit(ctx, batch, to_coordinate)
         if unanswered:
@@ -97,8 +98,8 @@ class ClientFrames:
         if reply is None:
             return False
         if isinstance(reply, ReplicaReadReply):
-            self._metrics.read(reply.records, self._context.wall_ms)
-        self._context.answer(session_id, reply)
+            self._metrics.read(reply.records, self._time.wall_ms)
+        self._output.answer(session_id, reply)
         return True
 
     def _submit(
@@ -123,4 +124,4 @@ class ClientFrames:
         if self._reply_routes.gone(message.session_id, message.connection):
             self._coordinator.client_gone(message.session_id)
             if self._spans is not None:
-                self._spans.client_gone(message.session_id, self._context.now)
+                self._spans.client_gone(message.session_id, self._time.now)

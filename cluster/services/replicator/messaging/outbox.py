@@ -7,12 +7,8 @@ may have to wait for the disk (`held_replies`); requests never do.
 from typing import Any, Final
 
 from actors import Context
-from cluster.core.replicator.replication.context import (
-    CoordinatorContext,
-    Effects,
-    NodeReply,
-    NodeRequest,
-)
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest, Output
 from cluster.core.replicator.requests.reply_cache import without_values
 from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
@@ -40,7 +36,8 @@ class ReplicatorOutbox:
     def __init__(
         self,
         node: NodeContext,
-        context: CoordinatorContext,
+        time: BatchTime,
+        output: Output,
         *,
         mail: PeerMail,
         reply_routes: ReplyRoutes,
@@ -50,13 +47,14 @@ class ReplicatorOutbox:
         held: HeldReplies | None,
         reserved: ReservedReplies | None,
     ) -> None:
-        """Send the output that gathers in `context` and `mail`.
+        """Send the output that gathers in `output` and `mail`.
 
         A node with a disk has `held`. All its replies wait there, unless `reserved` picks some.
         """
         assert reserved is None or held is not None, "replies wait only for a disk"
         self._node: Final = node
-        self._context: Final = context
+        self._time: Final = time
+        self._output: Final = output
         self._mail: Final = mail
         self._reply_routes: Final = reply_routes
         self._pushes: Final = pushes
@@ -73,26 +71,25 @@ class ReplicatorOutbox:
     def answer_peer(self, node: str, request: NodeRequest, answer: NodeReply) -> None:
         """Queue the answer to a peer for `flush`, unless it waits for a reserved key's save."""
         reserved = self._reserved
-        if reserved is None or not reserved.hold_answer(node, request, answer, self._context.now):
+        if reserved is None or not reserved.hold_answer(node, request, answer, self._time.now):
             self._mail.answer(node, answer)
 
     def flush(self, ctx: Context[Any]) -> None:
         """Send all output that has gathered, except for that which has to wait for the disk."""
-        context = self._context
         mail = self._mail
-        output = context.take_output()
+        output = self._output.take_effects()
         answers = mail.answers
-        replies = context.replies
+        replies = self._output.replies
         if output is None and not answers and not replies:
             return
         mail.answers = {}
-        context.replies = {}
+        self._output.replies = {}
         if output is None and self._pushes.untold:
             output = Effects()  # so that reports which met a full mailbox are tried again
         if self._reserved is not None:
             if self._reserved.sessions:
-                self._reserved.hold_own(output, replies, context.now)
-        elif self._held is not None and self._held.hold_all(answers, replies, context.now):
+                self._reserved.hold_own(output, replies, self._time.now)
+        elif self._held is not None and self._held.hold_all(answers, replies, self._time.now):
             answers = {}
             replies = {}
         header = mail.header()
@@ -109,7 +106,7 @@ class ReplicatorOutbox:
     def send_released(self, ctx: Context[Any], batch: ReplyBatch, disk_s: float) -> None:
         """Send answers and replies that have waited for the disk, and trace that wait."""
         header = self._mail.header()
-        waited_s = self._context.now - batch.at
+        waited_s = self._time.now - batch.at
         batch.trace_wait(self._node.trace, ctx.path, waited_s, disk_s)
         for node, answers in batch.answers.items():
             self._mail.send(node, Outgoing(header, answers))
@@ -129,7 +126,7 @@ class ReplicatorOutbox:
                 "wait", ctx.path, "contention", chain=chain, cause=chain, took=took_s
             )
         if self._spans is not None:
-            self._spans.sent(output.sends, self._context.now)
+            self._spans.sent(output.sends, self._time.now)
         for node, requests in output.sends.items():
             for sent in requests:
                 name = type(sent).__name__
@@ -149,7 +146,7 @@ class ReplicatorOutbox:
                 if not session.hand_over(Replies(header, refusals)):
                     session.tell_control(CloseSlowClient())
             if self._spans is not None:
-                self._spans.answered(session_id, replies, self._context.now)
+                self._spans.answered(session_id, replies, self._time.now)
 
     def _report(self, ctx: Context[Any], output: Effects) -> None:
         """Report missed writes and finished requests."""
@@ -160,7 +157,7 @@ class ReplicatorOutbox:
             chain = done.chain
             outcome = done.outcome
             keys = len(done.keys)
-            self._metrics.finished(done, outcome, self._context.wall_ms)
+            self._metrics.finished(done, outcome, self._time.wall_ms)
             ctx.note(
                 done.op, chain=chain, cause=chain, outcome=outcome, took=done.took_s, bytes=keys
             )

@@ -13,8 +13,8 @@ from cluster.core.messages.paxos import (
     RegisterPromise,
 )
 from cluster.core.messages.popularity import PopularKeys
+from cluster.core.replicator.common.output import NodeRequest
 from cluster.core.replicator.dispatch import Dispatcher
-from cluster.core.replicator.replication.context import NodeRequest
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import (
     PeerBatch,
@@ -105,7 +105,7 @@ class PeerFrames:
         keys = len(request.keys)
         ctx.notes(name, request.chains, cause=request.round_id, outcome=outcome, bytes=keys)
         if self._spans is not None and request.traces:
-            self._spans.served(request, sender, self._coordinator.context.now, ctx.now(), outcome)
+            self._spans.served(request, sender, self._coordinator.time.now, ctx.now(), outcome)
 
     def _serve_repair(
         self,

@@ -10,9 +10,10 @@ import attrs
 
 from actors import Context
 from cluster.core.messages.popularity import PopularKeys
+from cluster.core.owners.routes import Routes
 from cluster.core.replicator.eviction.reports import reports_for
-from cluster.core.replicator.replication.context import CoordinatorContext
 from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.table import RecordTable
 from cluster.services.messages.link import Outgoing
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
@@ -34,10 +35,11 @@ class _Report:
 class PopularityReports:
     """The reports of one node; one that does not evict sends none, and ignores those of others."""
 
-    def __init__(self, node: NodeContext, context: CoordinatorContext, mail: PeerMail) -> None:
-        table = context.table
+    def __init__(
+        self, node: NodeContext, table: RecordTable, routes: Routes, mail: PeerMail
+    ) -> None:
         self._popularity: Final = table.popularity if isinstance(table, EvictingTable) else None
-        self._routes: Final = context.routes
+        self._routes: Final = routes
         self._mail: Final = mail
         self._timer: Final = Timer(_Report())
         self._reported: Final = node.registry.counter(

@@ -23,7 +23,7 @@ class Readiness:
         if self._has_reported or self._voting.recovering_bits:
             return
         view = self._coordinator.view
-        if view is not None and self._coordinator.context.settings.node_id in view.void:
+        if view is not None and self._coordinator.settings.node_id in view.void:
             return
         if self._coordinator.serving:
             self._has_reported = True

@@ -48,5 +48,5 @@ class RingFollower:
         """Send the current ring to the ring keeper, which has lost its own in a restart."""
         view = self._coordinator.view
         if view is not None:
-            node_id = self._coordinator.context.settings.node_id
+            node_id = self._coordinator.settings.node_id
             message.to.tell_control(RingHeard(node_id, list(view.as_wire())), cause=ctx.message_id)

@@ -51,8 +51,8 @@ class ReplicatorTimers:
         self._memory: Final = memory
         self._popular: Final = popular
         self._recovering: Final = recovering
-        self._context: Final = coordinator.context
-        self._table: Final = coordinator.context.table
+        self._time: Final = coordinator.time
+        self._table: Final = coordinator.copies.table
         self._tick: Final = Timer(_Tick(), self._late_s)
         self._sweep: Final = Timer(_Expire())
 
@@ -87,7 +87,7 @@ class ReplicatorTimers:
             # A clock that is ahead would remove values that are still valid.
             self._sweep.set_after(ctx, EXPIRE_INTERVAL_S)
             return
-        wall_ms = self._context.wall_ms
+        wall_ms = self._time.wall_ms
         removed = self._table.expire(wall_ms, EXPIRE_SLICE)
         self._memory.expired(removed)
         due_ms = self._table.next_sweep_ms()

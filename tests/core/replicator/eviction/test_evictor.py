@@ -108,9 +108,9 @@ def limited(cluster, limit, *, evicts=True, only=()):
         node = cluster.nodes[name]
         table = make_table(cluster.view.virtual_nodes, limit, evicts=evicts)
         memory_limit = make_memory_limit(table, limit, evicts=evicts)
-        node.table = node.coordinator._context.table = table
-        node.coordinator._context.promises._table = node.coordinator.acceptor._table = table
-        node.coordinator._context.memory_limit = memory_limit
+        node.table = node.coordinator.copies.table = table
+        node.coordinator.copies.promises._table = node.coordinator.acceptor._table = table
+        node.coordinator.copies.memory_limit = memory_limit
         if evicts:
             popularity = table.popularity
             evictors[name] = node.coordinator.evictor(memory_limit, popularity, random.Random(5))
@@ -146,10 +146,10 @@ def fill(cluster, node, numbers, size=100):
 
 def overfill(cluster, node, numbers, size=100):
     """Like `fill`, through a coordinator whose writes do not wait for free memory."""
-    exchange = cluster.nodes[node].coordinator._context
-    memory_limit, exchange.memory_limit = exchange.memory_limit, None
+    copies = cluster.nodes[node].coordinator.copies
+    memory_limit, copies.memory_limit = copies.memory_limit, None
     fill(cluster, node, numbers, size)
-    exchange.memory_limit = memory_limit
+    copies.memory_limit = memory_limit
 
 
 def forget(cluster):
@@ -312,7 +312,7 @@ def test_a_node_that_needs_room_drops_markers_instead_of_values_unless_they_are_
 def test_only_following_the_memory_ends_a_lack_of_victims():
     cluster = Cluster(1)
     (evictor,) = limited(cluster, LIMIT).values()
-    memory_limit = cluster.nodes["n1"].coordinator.context.memory_limit
+    memory_limit = cluster.nodes["n1"].coordinator.copies.memory_limit
     memory_limit.has_victims = False
     assert not evictor.is_due()
     assert not memory_limit.has_victims
@@ -357,7 +357,7 @@ def test_the_write_of_a_register_does_not_wait_for_the_turn_of_its_node():
     table.apply_many(values, [record(1, value=bytes(100))] * len(values))
     assert 0.95 * LIMIT < table.held_bytes < 0.97 * LIMIT
     assert evictor.step() == 0
-    cluster.nodes["n1"].coordinator.context.memory_limit.wanted = 26
+    cluster.nodes["n1"].coordinator.copies.memory_limit.wanted = 26
     assert evictor.step() > 0
 
 
@@ -390,7 +390,7 @@ def full_cluster(full=("n1", "n2", "n3")):
     for name in full:
         node = cluster.nodes[name]
         memory_limit = MemoryLimit(node.table, node.table.held_bytes, evicts=False)
-        node.coordinator._context.memory_limit = memory_limit
+        node.coordinator.copies.memory_limit = memory_limit
     return cluster
 
 
@@ -460,7 +460,7 @@ def test_a_delete_never_shares_the_fate_of_a_set(first):
     delete = Delete(902, Level.QUORUM, deadline, [b"key 1"])
     requests = (write, delete) if first == "set" else (delete, write)
     node = cluster.nodes["n1"]
-    node.coordinator._context.memory_limit = MemoryLimit(node.table, 1 << 30, evicts=False)
+    node.coordinator.copies.memory_limit = MemoryLimit(node.table, 1 << 30, evicts=False)
     node.coordinator.submit(CLIENT, requests)
     node.coordinator.flush()
     cluster.pump(node)

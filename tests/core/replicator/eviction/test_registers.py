@@ -6,19 +6,22 @@ from collections import Counter
 import pytest
 
 from cluster.core.messages.operations import Atomic, AtomicKind
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.eviction.registers import MARKER_BYTES, UNDER_WAY_MAX
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
-from cluster.core.replicator.replication.context import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
-from cluster.core.replicator.requests.paxos_replica import PaxosReplica
-from cluster.core.replicator.requests.replica import Replica
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, ballot, is_ballot, stamp
 from cluster.core.storage.integers import body_of_integer, integer_of_body
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
 from cluster.core.values import Level
 from tests.core.replicator.eviction.test_evictor import is_due
-from tests.core.replicator.replication.coordination import Cluster, Node
+from tests.core.replicator.replication.coordination import (
+    Cluster,
+    Node,
+    paxos_replica_of,
+    replica_of,
+)
 
 LIMIT = 40_000
 STRICT = Level.LINEARIZABLE
@@ -33,8 +36,8 @@ class FullCluster(Cluster):
         settings = Settings(node_id=node_id, boot=boot, value_max=1000, memory_max=LIMIT)
         clock = HybridClock()
         coordinator = Coordinator(settings, clock, table, lambda: next(self._ids), memory_limit)
-        replica = Replica(coordinator.context)
-        registers = PaxosReplica(coordinator.context, coordinator.acceptor, replica)
+        replica = replica_of(coordinator)
+        registers = paxos_replica_of(coordinator, replica)
         node = Node(node_id, boot, skew_ms, clock, table, coordinator, replica, registers)
         coordinator.set_view(self.view)
         self.tell_time(node)
@@ -45,7 +48,7 @@ class FullCluster(Cluster):
         super().__init__(*arguments, **options)
         self.evictors = {
             name: node.coordinator.evictor(
-                node.coordinator.context.memory_limit, node.table.popularity, random.Random(5)
+                node.coordinator.copies.memory_limit, node.table.popularity, random.Random(5)
             )
             for name, node in self.nodes.items()
         }
@@ -134,7 +137,7 @@ def test_counters_that_are_there_go_on_in_a_node_without_room():
     cluster = FullCluster()
     cluster.count(range(5))
     node = cluster.nodes["n1"]
-    memory_limit = node.coordinator.context.memory_limit
+    memory_limit = node.coordinator.copies.memory_limit
     while memory_limit.held_bytes <= memory_limit.begins_max:
         node.table.apply(
             b"%d" % memory_limit.held_bytes, rec.make(stamp(1 << 40, 1), b"\x01" + bytes(300))

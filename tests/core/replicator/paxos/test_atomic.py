@@ -3,8 +3,8 @@
 import pytest
 
 from cluster.core.messages.operations import NO_LOCK
+from cluster.core.replicator.common.request import ATOMIC, PendingRequest, Stage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, below, execute_steps
-from cluster.core.replicator.replication.request import ATOMIC, PendingRequest
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
@@ -23,7 +23,7 @@ ABSENT = [None, EXPIRED, DELETED, rec.expiry_marker(EXPIRED)]
 
 
 def step(act, body=b"", condition=b"", ttl_ms=0):
-    request = PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [b"k"])
+    request = PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [b"k"], Stage.PROPOSING)
     return AtomicStep(request, 0, act, body, condition, WALL_MS + ttl_ms if ttl_ms else 0)
 
 

@@ -130,7 +130,7 @@ def test_nothing_is_done_where_too_few_owners_can_be_reached():
 def full(cluster, node):
     table = cluster.nodes[node].table
     memory_limit = make_memory_limit(table, table.held_bytes + 1, evicts=False)
-    cluster.nodes[node].coordinator.context.memory_limit = memory_limit
+    cluster.nodes[node].coordinator.copies.memory_limit = memory_limit
 
 
 def test_an_owner_without_room_leaves_it_to_the_others():
@@ -173,7 +173,7 @@ def test_an_unanswered_round_times_out_and_frees_its_keys():
 
 def test_keys_beyond_the_limit_of_proposals_wait():
     cluster = written()
-    queues = cluster.nodes["n1"].coordinator._key_queues
+    queues = cluster.nodes["n1"].coordinator._parts.key_queues
     queues._under_way = PROPOSALS_MAX - len(KEYS) + 1
     write(cluster, b"1")
     assert len(queues.ready) == 1

@@ -3,11 +3,11 @@
 import pytest
 
 from cluster.core.owners.tally import QuorumAnswer
+from cluster.core.replicator.common.request import ATOMIC, PendingRequest, Stage
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.ancestry import ancestry_after
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
 from cluster.core.replicator.paxos.proposal import LOOKS_MAX, Next, OwnerAnswer, Proposal
-from cluster.core.replicator.replication.request import ATOMIC, PendingRequest
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.integers import body_of_integer, integer_of_body
@@ -30,7 +30,7 @@ ORDINARY = rec.make(stamp(5, 5), body_of_integer(5))
 
 
 def step(act):
-    request = PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [b"k"])
+    request = PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [b"k"], Stage.PROPOSING)
     return AtomicStep(request, 0, act, body_of_integer(1))
 
 

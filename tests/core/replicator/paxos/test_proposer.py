@@ -2,7 +2,6 @@
 
 import itertools
 
-import attrs
 import pytest
 
 from cluster.core.messages.operations import AtomicKind, AtomicReply, FailureCode, Refused
@@ -15,7 +14,7 @@ from cluster.core.storage.integers import body_of_integer, integer_of_body
 from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Level
 from tests.core.replicator.paxos.world import RegisterCluster
-from tests.core.replicator.replication.coordination import START_MS
+from tests.core.replicator.replication.coordination import START_MS, change_settings
 
 KEY = b"key"
 ONE = body_of_integer(1)
@@ -185,8 +184,7 @@ def test_keys_of_one_request_that_have_other_owners():
 def test_answers_that_are_cut_at_different_places_leave_no_key_out():
     cluster = RegisterCluster(5)
     for name in ("n2", "n3", "n4", "n5"):
-        context = cluster.nodes[name].coordinator.context
-        context.settings = attrs.evolve(context.settings, reply_bytes_max=300)
+        change_settings(cluster.nodes[name].coordinator, reply_bytes_max=300)
     keys = [k for k in (b"k%d" % n for n in range(200)) if "n1" not in cluster.view.owners_of(k)]
     groups = cluster.nodes["n1"].coordinator.routes.groups_of(keys)
     keys = [keys[at] for at in max(groups.values(), key=len)]
@@ -285,7 +283,7 @@ def test_owners_without_memory_are_named():
     for name in ("n2", "n3"):
         node = cluster.nodes[name]
         node.table.apply(b"other", rec.make(stamp(START_MS << 16, 1), b"\x01" + b"x" * 900))
-        node.coordinator.context.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
+        node.coordinator.copies.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
     request = increment(cluster, "n1", timeout_s=1.0)
     cluster.run(2.0)
     reply = cluster.reply(request)
@@ -296,7 +294,7 @@ def test_owners_without_memory_are_named():
 def test_a_full_coordinator_says_so_if_a_second_owner_is_full():
     cluster = RegisterCluster()
     for node in (cluster.nodes["n1"], cluster.nodes["n2"]):
-        node.coordinator._context.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
+        node.coordinator.copies.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
     written = cluster.write("n1", {b"k": b"v" * 900}, LINEARIZABLE)
     cluster.run(0.01)
     reply = cluster.reply(written)
@@ -421,7 +419,7 @@ def test_completed_steps_hold_few_values(monkeypatch):
         body = [b"\x01" + bytes(900)]
         cluster.atomic("n1", AtomicKind.ADD, [others[number % 2]], body, timeout_s=60.0)
         cluster.run(0.01)
-    deadlines = cluster.nodes["n1"].coordinator._proposer._open_steps._deadlines
+    deadlines = cluster.nodes["n1"].coordinator._parts.open_steps._deadlines
     assert sum(len(step.body) for _, _, steps in deadlines for step in steps) < 10_000
 
 
@@ -435,14 +433,14 @@ def test_nothing_is_left_behind():
         increment(cluster, "n1", [others[number % len(others)]], timeout_s=60.0)
         cluster.run(0.003)
     coordinator = cluster.nodes["n1"].coordinator
-    queues = coordinator._key_queues
-    steps = coordinator._proposer._open_steps
+    queues = coordinator._parts.key_queues
+    steps = coordinator._parts.open_steps
     assert len(queues.by_key) == len(steps) == 1
     assert len(steps._deadlines) <= 1_003
     cluster.run(50.0)
     assert len(queues.by_key) == len(steps) == queues._under_way == 0
     assert coordinator.gauges()["rounds_register"] == 0
-    assert coordinator._proposer.wake_at is None
+    assert coordinator._parts.proposer.wake_at is None
 
 
 # --------------------------------------------------------------------------- clients that meet

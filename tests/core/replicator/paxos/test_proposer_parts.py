@@ -1,29 +1,31 @@
 """The queues, the open steps and the ballots of a proposer, each by itself."""
 
-from itertools import count
-
 import pytest
 
 from cluster.core.messages.operations import FailureCode
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.request import SET, PendingRequest, Stage
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos import open_steps, sealing_places
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
 from cluster.core.replicator.paxos.ballots import Ballots
+from cluster.core.replicator.paxos.follow_ups import StepDone
 from cluster.core.replicator.paxos.key_queues import KeyPhase, KeyQueues
 from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.paxos.proposal import Proposal
-from cluster.core.replicator.replication.context import CoordinatorContext, Settings
-from cluster.core.replicator.replication.request import SET, PendingRequest
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock
-from cluster.core.storage.table import RecordTable
 from cluster.core.values import SUCCESSOR_MAX_MS, Level
 
 BODY = b"\x01value"
 
 
 def steps_on(*keys, deadline=1.0):
-    request = PendingRequest(SET, 0, 1, Level.LINEARIZABLE, deadline, 0.0, list(keys))
+    request = PendingRequest(
+        SET, 0, 1, Level.LINEARIZABLE, deadline, 0.0, list(keys), Stage.PROPOSING
+    )
     return [AtomicStep(request, index, Act.SET, BODY) for index in range(len(keys))]
 
 
@@ -83,17 +85,18 @@ def test_a_place_for_a_seal_goes_to_the_oldest_key_that_still_needs_it(monkeypat
     assert queues.by_key[b"youngest"].phase is KeyPhase.AWAITS_PLACE
 
 
-def test_a_request_completes_with_its_last_step():
-    settled = []
-    steps = OpenSteps(settled.append)
+def test_the_end_of_each_step_is_reported_and_only_open_steps_become_overdue():
+    agenda = []
+    steps = OpenSteps(agenda)
     first, last = steps_on(b"a", b"b")
     steps.open([first, last])
     steps.open(steps_on(b"c", deadline=2.0))
+    assert first.request.open_parts == 2
     steps.close(first)
-    assert not settled
+    assert agenda == [StepDone(first.request)]
     assert list(steps.take_overdue(1.0)) == [last]
     steps.close(last)
-    assert settled == [last.request]
+    assert agenda == [StepDone(first.request)] * 2
     assert steps.next_deadline() == 2.0
 
 
@@ -103,7 +106,7 @@ def test_a_request_completes_with_its_last_step():
 def test_failed_upkeep_is_reported_and_makes_room(monkeypatch, code, written):
     monkeypatch.setattr(open_steps, "UPKEEP_MAX", 1)
     told = []
-    steps = OpenSteps(lambda _: None)
+    steps = OpenSteps([])
     (step,) = steps_on(b"a")
     steps.open_upkeep(step, told.append)
     assert not steps.has_room_for_upkeep
@@ -119,9 +122,8 @@ def test_a_successor_ballot_ends(event):
         return Proposal(b"a", ("n1",), 1, steps_on(b"a"))
 
     settings = Settings(node_id="n1", boot=1)
-    context = CoordinatorContext(settings, HybridClock(500), RecordTable(256), count().__next__)
-    context.wall_ms = 1_000_000
-    ballots = Ballots(context)
+    time = BatchTime(wall_ms=1_000_000)
+    ballots = Ballots(settings, time, HybridClock(500), Counters())
     chosen = proposal()
     ballots.prepare(chosen)
     ballots.note_chosen(chosen)
@@ -134,5 +136,5 @@ def test_a_successor_ballot_ends(event):
         case "ring":
             ballots.ring_changed()
         case "time":
-            context.wall_ms += SUCCESSOR_MAX_MS + 1
+            time.wall_ms += SUCCESSOR_MAX_MS + 1
     assert not ballots.try_successor(proposal(), held)

@@ -224,10 +224,10 @@ def test_a_changed_ring_leaves_nothing_to_wait_for():
     write(cluster, b"1")
     cluster.run(0.005)
     node = cluster.nodes["n1"].coordinator
-    node._proposer.late_accepts.ring_changed()
-    ((told, missed),) = node.context.effects.missed.items()
+    node._parts.late_accepts.ring_changed()
+    ((told, missed),) = node.output.effects.missed.items()
     assert (told, sorted(missed.keys)) == ("n3", KEYS)
-    assert not node._proposer.late_accepts.behind
+    assert not node._parts.late_accepts.behind
     cluster.run(1.0)
     assert node.wake_at is None
 
@@ -236,7 +236,7 @@ def test_keys_the_coordinator_lacks_become_doubtful_when_the_ring_changes():
     cluster = written()
     node = cluster.nodes["n1"].coordinator
     records = [cluster.held(key)["n2"] for key in KEYS]
-    node._proposer.late_accepts.note("n1", KEYS, records)
-    node._proposer.late_accepts.ring_changed()
-    assert not node.context.effects.missed, "nobody keeps hints for himself"
-    assert sorted(node.context.effects.doubtful) == KEYS
+    node._parts.late_accepts.note("n1", KEYS, records)
+    node._parts.late_accepts.ring_changed()
+    assert not node.output.effects.missed, "nobody keeps hints for himself"
+    assert sorted(node.output.effects.doubtful) == KEYS

@@ -17,8 +17,13 @@ from cluster.core.rebalancer.pulls import Pulls
 from cluster.core.rebalancer.wanted import Pulled
 from cluster.core.replicator.recovery.recovery import Recovery
 from cluster.core.replicator.requests.paxos_replica import PaxosReplica
-from cluster.core.replicator.requests.replica import Replica
-from tests.core.replicator.replication.coordination import BOOTS_APART, Cluster, Node
+from tests.core.replicator.replication.coordination import (
+    BOOTS_APART,
+    Cluster,
+    Node,
+    paxos_replica_of,
+    replica_of,
+)
 
 NEWER = 100
 """The difference between the boot ids of two successive boots of a node."""
@@ -54,9 +59,9 @@ class RegisterCluster(Cluster):
         plain = super().start(node_id, boot, skew_ms)
         clock, table, coordinator = plain.clock, plain.table, plain.coordinator
         voting = VotingCopies(node_id, self.view.virtual_nodes)
-        replica = Replica(coordinator.context, voting)
+        replica = replica_of(coordinator, voting)
         recovery = Recovery(voting, coordinator)
-        registers = PaxosReplica(coordinator.context, coordinator.acceptor, replica)
+        registers = paxos_replica_of(coordinator, replica)
         pulls = Pulls(node_id, lambda: next(self._ids), page_bytes=self.page_bytes)
         node = Store(
             node_id,

@@ -11,9 +11,9 @@ from cluster.core.messages.operations import Origin
 from cluster.core.messages.transfer import TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.owners import voting_copies
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.recovery import page_receiver
 from cluster.core.replicator.recovery.recovery import Recovery
-from cluster.core.replicator.replication.context import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
@@ -44,7 +44,7 @@ class World:
         table = RecordTable(PARTITIONS) if table is None else table
         self.coordinator = Coordinator(settings, clock, table, lambda: next(ids))
         self.coordinator.set_view(view_of(nodes))
-        self.coordinator.context.wall_ms = WALL_MS
+        self.coordinator.time.wall_ms = WALL_MS
         self.routes = self.coordinator.routes
         voting = VotingCopies("n1", PARTITIONS)
         ledger = JournalLedger(Unsaved(PARTITIONS), found=Replay(PARTITIONS))
@@ -194,7 +194,7 @@ def test_the_boot_of_a_node_is_news_from_when_it_is_a_member():
     assert told.boots == []
     assert world.tell() == []
 
-    world.coordinator.context.now = 1.0
+    world.coordinator.time.now = 1.0
     world.coordinator.set_view(view_of(4))
     world.recovery.enter_ring(view_of(4), {})
     assert world.recovery.announcer.unheard_boots("n2") == [("n4", REAL)]
@@ -215,7 +215,7 @@ def test_a_sync_report_for_one_ring_does_not_count_for_the_next():
     world.recovery.enter_ring(changing, {})
     ((_, early),) = world.recovery.announcer.due()
     assert (early.unsynced, early.epoch) == (b"", 0)
-    world.coordinator.context.now = 1.0
+    world.coordinator.time.now = 1.0
     ((_, told),) = world.tell()
     assert (int.from_bytes(told.unsynced, "little").bit_count(), told.epoch) == (PARTITIONS, 2)
 
@@ -253,7 +253,7 @@ def test_pulled_promises_and_retired_registers_block_older_writes():
     )
     assert world.recovery.receiver.merge("n2", page) == ""
     written = [b"\x00" * 7 + b"\x01" + b"\x00" * 8 + b"\x01v"] * 3
-    lost = world.coordinator.context.promises.apply([b"k", b"old", b"free"], written, Origin.CLIENT)
+    lost = world.coordinator.copies.promises.apply([b"k", b"old", b"free"], written, Origin.CLIENT)
     assert lost == [(0, AT), (1, AT)]
 
 
@@ -305,7 +305,7 @@ def test_digests_of_copies_from_a_disk_are_looked_up_before_others_are_asked():
 
 def test_records_on_a_disk_of_partitions_that_the_ring_gives_to_others_are_dropped():
     world = World()
-    table, view = world.coordinator.context.table, view_of(5)
+    table, view = world.coordinator.copies.table, view_of(5)
     keys = [b"%d" % number for number in range(200)]
     table.apply_many(keys, [make(bytes(15) + b"\x01", b"\x01value")] * len(keys))
     world.recovery.enter_ring(view, {})

@@ -6,13 +6,13 @@ import pytest
 
 from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.recovery.announcer import Announcer
 from cluster.core.replicator.recovery.copy_judge import CopyJudge, CopyVerdict
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.page_giver import PageGiver
 from cluster.core.replicator.recovery.page_receiver import PageReceiver
 from cluster.core.replicator.recovery.peer_news import HeardNews, PeerNews
-from cluster.core.replicator.replication.context import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock, stamp
 from cluster.core.storage.record import make
@@ -29,7 +29,7 @@ def coordinator():
     table = RecordTable(PARTITIONS)
     coordinator = Coordinator(settings, HybridClock(500), table, itertools.count(1).__next__)
     coordinator.set_view(VIEW)
-    coordinator.context.wall_ms = 1_700_000_000_000
+    coordinator.time.wall_ms = 1_700_000_000_000
     coordinator.learn_boot("n2", 1)
     return coordinator
 
@@ -84,9 +84,9 @@ def test_a_page_of_an_earlier_epoch_is_not_merged(coordinator):
     record = make(stamp(1, 1), b"\x01value")
     page = TransferReply(1, 1, 1, b"", [b"key"], [record], b"", [])
     assert receiver.merge("n2", page, epoch=1) == "it was asked for at epoch 1"
-    assert coordinator.context.table.get(b"key") is None
+    assert coordinator.copies.table.get(b"key") is None
     assert receiver.merge("n2", page, epoch=2) == ""
-    assert coordinator.context.table.get(b"key") == record
+    assert coordinator.copies.table.get(b"key") == record
 
 
 def test_pages_and_refusals_are_counted_apart(voting, coordinator):

@@ -25,8 +25,9 @@ from cluster.core.messages.operations import (
     Write,
 )
 from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
-from cluster.core.replicator.replication.context import Settings
-from cluster.core.replicator.replication.request import PendingRequest
+from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.replicator.common.request import PendingRequest
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.replicator.requests.paxos_replica import PaxosReplica
 from cluster.core.replicator.requests.replica import Replica
@@ -60,6 +61,24 @@ class Node:
     coordinator: Coordinator
     replica: Replica
     registers: PaxosReplica
+
+
+def replica_of(coordinator: Coordinator, voting: VotingCopies | None = None, **options) -> Replica:
+    """Return a replica over the copies of a coordinator."""
+    c = coordinator
+    return Replica(c.settings, c.time, c.clock, c.routes, c.copies, c.old_peers, voting, **options)
+
+
+def paxos_replica_of(coordinator: Coordinator, replica: Replica) -> PaxosReplica:
+    """Return the part that serves the registers of a coordinator."""
+    c = coordinator
+    return PaxosReplica(c.settings, c.time, c.copies, c.counters, c.acceptor, replica)
+
+
+def change_settings(coordinator: Coordinator, **changes) -> None:
+    """Change the frozen settings that all parts of a coordinator share."""
+    for name, value in changes.items():
+        object.__setattr__(coordinator.settings, name, value)
 
 
 class Cluster:
@@ -103,8 +122,8 @@ class Cluster:
         limits = {"value_max": 1000, "reply_bytes_max": 10_000}
         settings = Settings(node_id=node_id, boot=boot, **(limits | dict(self.settings)))
         coordinator = Coordinator(settings, clock, table, lambda: next(self._ids))
-        replica = Replica(coordinator.context)
-        registers = PaxosReplica(coordinator.context, coordinator.acceptor, replica)
+        replica = replica_of(coordinator)
+        registers = paxos_replica_of(coordinator, replica)
         node = Node(node_id, boot, skew_ms, clock, table, coordinator, replica, registers)
         coordinator.set_view(self.view)
         self.tell_time(node)
@@ -131,8 +150,8 @@ class Cluster:
 
     def tell_time(self, node: Node) -> None:
         """Set the times of a node, as its actor does before it handles messages."""
-        context = node.coordinator.context
-        context.now, context.wall_ms = self.now, self.wall_ms(node)
+        node.coordinator.time.now = self.now
+        node.coordinator.time.wall_ms = self.wall_ms(node)
 
     def wall_ms(self, node: Node) -> int:
         return START_MS + int(self.now * 1000) + node.skew_ms
@@ -197,6 +216,7 @@ class Cluster:
         """Send the messages and replies that the core has produced, and schedule its next timer."""
         while node.coordinator.flush():
             self.let_out(node)
+        node.coordinator.check_invariants()
         self.let_out(node)
         wake_at = self.wake_at(node)
         if wake_at is not None and wake_at < self._wakes.get(node, inf):
@@ -204,8 +224,8 @@ class Cluster:
             self.at(wake_at, lambda: self.wake(node, wake_at))
 
     def let_out(self, node: Node) -> None:
-        context = node.coordinator.context
-        output, by_session, context.replies = context.take_output(), context.replies, {}
+        gathered = node.coordinator.output
+        output, by_session, gathered.replies = gathered.take_effects(), gathered.replies, {}
         for replies in by_session.values():
             for reply in replies:
                 self.replies.append((self.now, reply))

@@ -4,8 +4,9 @@ import attrs
 import pytest
 
 from cluster.core.messages.operations import ReplicaWrite
-from cluster.core.replicator.replication.context import HELD_S
-from cluster.core.replicator.replication.writes import RACE_S, SMALL_KEYS_MAX
+from cluster.core.owners.quickest import RACE_S
+from cluster.core.replicator.common.output import HELD_S
+from cluster.core.replicator.replication.writes import SMALL_KEYS_MAX
 from cluster.core.values import Level
 from tests.core.replicator.replication.coordination import Cluster
 

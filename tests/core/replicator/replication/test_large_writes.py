@@ -20,7 +20,7 @@ def test_others_are_asked_first_and_the_own_copies_follow():
     node = cluster.nodes["n1"]
     large = submit(cluster, 1, LARGE_KEYS)
     assert node.coordinator.flush(), "there is more to do"
-    output = node.coordinator.context.take_output()
+    output = node.coordinator.output.take_effects()
     assert [(to, len(sent.keys)) for to, [sent] in output.sends.items()] == [
         ("n2", LARGE_KEYS),
         ("n3", LARGE_KEYS),
@@ -28,7 +28,7 @@ def test_others_are_asked_first_and_the_own_copies_follow():
     assert node.table.get(large[0]) is None
     assert not node.coordinator.flush()
     assert None not in node.table.get_many(large)
-    assert node.coordinator.context.take_output() is None, "nothing is sent twice"
+    assert node.coordinator.output.take_effects() is None, "nothing is sent twice"
 
 
 def test_small_ones_that_came_with_it_are_not_left_behind():

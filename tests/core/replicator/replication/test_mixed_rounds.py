@@ -2,7 +2,6 @@
 
 from collections import Counter
 
-import attrs
 import pytest
 
 from cluster.core.messages.operations import (
@@ -19,7 +18,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.integers import body_of_integer
 from cluster.core.values import Level
-from tests.core.replicator.replication.coordination import Cluster
+from tests.core.replicator.replication.coordination import Cluster, change_settings
 
 KEYS = [b"key%d" % number for number in range(100)]
 ITEMS = {key: key + b"!" for key in KEYS}
@@ -227,8 +226,7 @@ def test_answers_that_do_not_fit_into_one_reply_come_in_pieces():
     items = {key: key * 190 for key in KEYS}
     cluster.write("n1", items)
     cluster.run()
-    context = cluster.nodes["n1"].coordinator.context
-    context.settings = attrs.evolve(context.settings, client_reply_bytes_max=1 << 20)
+    change_settings(cluster.nodes["n1"].coordinator, client_reply_bytes_max=1 << 20)
     request = cluster.read("n1", KEYS)
     cluster.run(0.02)
     assert values(cluster.reply(request)) == list(items.values())

@@ -7,9 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.messages.operations import Origin, ReadReply, ReplicaWrite
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.replication import read_repair
-from cluster.core.replicator.replication.context import CoordinatorContext, Settings
 from cluster.core.replicator.replication.read_repair import BATCHES_MAX, FLUSH_S, ReadRepair
+from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, stamp
 from cluster.core.storage.memory.limit import MemoryLimit
@@ -59,8 +60,10 @@ def test_repairs_from_many_reads_are_sent_in_one_batch():
 def test_the_own_copy_is_not_repaired_beyond_the_memory_there_is():
     table, clock = RecordTable(256), HybridClock()
     memory_limit = MemoryLimit(table, 10_000, evicts=True)
-    x = CoordinatorContext(Settings(node_id="n1", boot=1), clock, table, lambda: 1, memory_limit)
-    repair = ReadRepair(x, lambda *_: 1, lambda _: False)
+    x = Coordinator(Settings(node_id="n1", boot=1), clock, table, lambda: 1, memory_limit)
+    repair = ReadRepair(
+        x.settings, x.time, x.routes, x.copies, x.counters, lambda *_: 1, lambda _: False
+    )
     for number in range(200):
         repair.note(["n1"], b"k%d" % number, record_at(1, bytes(100)))
     assert table.held_bytes <= memory_limit.hard_max
@@ -74,7 +77,7 @@ def test_waiting_repairs_are_dropped_when_the_ring_changes():
     cluster.read("n1", [b"k0", b"k1", b"k2"], Level.ALL)
     cluster.run(FLUSH_S / 2)
     assert coordinator.gauges()["read_repairs_waiting"] == 3
-    coordinator._write_back.repairs.ring_changed()
+    coordinator._parts.repairs.ring_changed()
     cluster.run()
     assert (repairs(cluster), coordinator.counters.read_repairs_dropped) == ([], 3)
     assert coordinator.gauges()["read_repairs_waiting"] == 0
@@ -168,16 +171,26 @@ class Bench:
 
     def __init__(self, batch_keys, round_bytes):
         settings = Settings("n1", 1, repair_keys=batch_keys, round_bytes_max=round_bytes)
-        self.x = CoordinatorContext(settings, HybridClock(), RecordTable(256), lambda: 1)
+        self.x = Coordinator(settings, HybridClock(), RecordTable(256), lambda: 1)
         for boot, peer in enumerate(PEERS):
             self.x.routes.peer_up(peer, boot + 2)
         self.under_way = {}
         self.brought = []
-        self.repairs = ReadRepair(self.x, self.bring, lambda n: n in self.under_way.values())
+        x = self.x
+        self.repairs = ReadRepair(
+            x.settings,
+            x.time,
+            x.routes,
+            x.copies,
+            x.counters,
+            self.bring,
+            lambda n: n in self.under_way.values(),
+        )
 
-    def bring(self, node, keys, records):
+    def bring(self, push):
+        (node,) = push.owners
         assert node not in self.under_way, "one batch at a time"
-        self.brought.append((node, keys, records))
+        self.brought.append((node, push.keys, push.records))
         self.under_way[node] = len(self.brought)
         return len(self.brought)
 
@@ -193,7 +206,7 @@ def test_repairs_are_bounded_and_every_note_is_brought_or_counted(events, batch_
             bench.repairs.note(sorted(nodes), key, record_at(clock, b"x" * size))
             noted += len(nodes)
         elif name == "time":
-            bench.x.now += arguments[0]
+            bench.x.time.now += arguments[0]
             bench.repairs.tick()
         elif name == "acked":
             bench.under_way.pop(arguments[0], None)
@@ -206,7 +219,7 @@ def test_repairs_are_bounded_and_every_note_is_brought_or_counted(events, batch_
         assert (bench.repairs.wake_at is not None) >= bool(len(bench.repairs))
     while len(bench.repairs):
         bench.under_way.clear()
-        bench.x.now += FLUSH_S
+        bench.x.time.now += FLUSH_S
         bench.repairs.tick()
     assert bench.repairs.size_bytes == 0
     counters = bench.x.counters
@@ -222,11 +235,11 @@ def test_of_what_is_noted_for_a_key_the_newest_is_brought(clocks):
     bench = Bench(10, 1 << 20)
     for clock in clocks:
         bench.repairs.note(["n2"], b"k", record_at(clock))
-    bench.x.now += FLUSH_S
+    bench.x.time.now += FLUSH_S
     bench.repairs.tick()
     assert bench.brought == [("n2", [b"k"], [record_at(max(clocks))])]
     bench.under_way.clear()
-    bench.x.now += FLUSH_S
+    bench.x.time.now += FLUSH_S
     bench.repairs.tick()
     assert bench.repairs.wake_at is None, "nobody wakes for nothing"
 

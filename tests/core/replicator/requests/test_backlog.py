@@ -96,8 +96,7 @@ def test_a_client_with_many_waiting_writes_does_not_delay_another():
     node.coordinator.submit(CLIENT + 1, [modest])
     cluster.pump(node)
     assert node.coordinator.gauges()["writes_waiting"] > 15
-    backlog = node.coordinator._backlog
-    with patch.object(backlog, "_begin", wraps=backlog._begin) as begin:
+    with patch.object(node.coordinator, "_begin", wraps=node.coordinator._begin) as begin:
         make_room(cluster, evictors)
     begun = [call.args[1].request_id for call in begin.call_args_list]
     assert begun[:4] == [greedy[0], 902, greedy[1], greedy[2]]

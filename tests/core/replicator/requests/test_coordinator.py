@@ -217,19 +217,19 @@ def test_acks_of_the_older_stamp_are_void_after_a_restamp():
     write = Write(1, Level.QUORUM, deadline, [b"k"], [b"\x01mine"])
     node.coordinator.submit(CLIENT, [write])
     node.coordinator.flush()
-    first = node.coordinator.context.take_output().sends["n3"][0]
+    first = node.coordinator.output.take_effects().sends["n3"][0]
     for other in ("n2", "n3"):
         higher = cluster.nodes[other].replica.write(first, same_ring=True)
         node.coordinator.on_reply(other, higher)
     node.coordinator.flush()
-    again = node.coordinator.context.take_output().sends["n3"][0]
+    again = node.coordinator.output.take_effects().sends["n3"][0]
     assert again.round_id != first.round_id
     late = ReplicaWriteReply(first.round_id, cluster.nodes["n3"].boot, [])
     node.coordinator.on_reply("n3", late)
-    assert not node.coordinator.context.replies, "an ack of the older stamp completed the write"
+    assert not node.coordinator.output.replies, "an ack of the older stamp completed the write"
     acked = ReplicaWriteReply(again.round_id, cluster.nodes["n3"].boot, [])
     node.coordinator.on_reply("n3", acked)
-    assert isinstance(node.coordinator.context.replies[CLIENT][0], WriteReply)
+    assert isinstance(node.coordinator.output.replies[CLIENT][0], WriteReply)
 
 
 def test_an_owner_with_a_stamp_too_far_ahead_counts_for_nothing_and_the_others_suffice():
@@ -446,7 +446,7 @@ def test_different_failures_are_told_key_by_key():
     keys = [b"k%d" % i for i in range(200)]
     for other in ("n4", "n5"):
         down(cluster, "n1", other)
-    route = n1.coordinator._context.routes.route
+    route = n1.coordinator.routes.route
     group = {key: cluster.view.group_of(cluster.view.partition_of(key)) for key in keys}
     few = next(key for key in keys if route(group[key]).reachable < 2)
     enough = next(key for key in keys if route(group[key]).reachable >= 2)

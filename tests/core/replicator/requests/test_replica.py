@@ -3,15 +3,15 @@
 import pytest
 
 from cluster.core.messages.operations import FailureCode, Origin, ReplicaRead, ReplicaWrite
-from cluster.core.replicator.replication.context import Settings
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
-from cluster.core.replicator.requests.replica import TOMBSTONE_TTL_MS_DEFAULT, Replica
+from cluster.core.replicator.requests.replica import TOMBSTONE_TTL_MS_DEFAULT
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, stamp
 from cluster.core.storage.memory.limit import MemoryLimit, NoRoomError
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import VALUE_BYTES_MAX
-from tests.core.replicator.replication.coordination import START_MS, view_of
+from tests.core.replicator.replication.coordination import START_MS, replica_of, view_of
 
 BOOT, OTHER_BOOT = 50, 60
 NOW = 10.0
@@ -21,10 +21,10 @@ class World:
     def __init__(self, boot=BOOT, *, tombstone_ttl_ms=TOMBSTONE_TTL_MS_DEFAULT, **settings):
         self.clock, self.table = HybridClock(500), RecordTable(256)
         settings = Settings("n1", boot, **settings)
-        self.context = Coordinator(settings, self.clock, self.table, lambda: 1).context
-        self.context.now, self.context.wall_ms = NOW, START_MS
-        self.context.routes.set_view(view_of(3))
-        self.replica = Replica(self.context, tombstone_ttl_ms=tombstone_ttl_ms)
+        self.coordinator = Coordinator(settings, self.clock, self.table, lambda: 1)
+        self.coordinator.time.now, self.coordinator.time.wall_ms = NOW, START_MS
+        self.coordinator.routes.set_view(view_of(3))
+        self.replica = replica_of(self.coordinator, tombstone_ttl_ms=tombstone_ttl_ms)
 
     def write(self, items, *, deadline=NOW + 1, same_ring=True, round_id=1):
         message = ReplicaWrite(round_id, deadline, list(items), list(items.values()), [])
@@ -54,7 +54,7 @@ def test_a_write_is_merged_and_acked_in_this_boot():
 def test_requested_records_are_refused_beyond_the_hard_memory_limit():
     world = World()
     replica, memory_limit = world.replica, MemoryLimit(world.table, 10_000, evicts=False)
-    world.context.memory_limit = memory_limit
+    world.coordinator.copies.memory_limit = memory_limit
     refused = 0
     for number in range(100):
         try:
@@ -70,7 +70,7 @@ def test_a_full_node_merges_only_the_records_that_need_no_more_memory():
     world = World()
     large = value(1, b"\x01" + bytes(500))
     world.write({b"k": large})
-    world.context.memory_limit = MemoryLimit(world.table, 1, evicts=True)
+    world.coordinator.copies.memory_limit = MemoryLimit(world.table, 1, evicts=True)
     with pytest.raises(NoRoomError, match="n1 holds"):
         world.replica.merge_requested([b"new", b"k"], [large, rec.tombstone(at(2))])
     assert world.table.get(b"k") == rec.tombstone(at(2))
@@ -151,7 +151,7 @@ def test_an_expired_request_is_neither_executed_nor_answered(deadline):
 
 def test_without_a_ring_everything_is_refused():
     world = World()
-    world.context.routes.view = None
+    world.coordinator.routes.view = None
     for same_ring in (True, False):
         answer = world.write({b"k": value(1)}, same_ring=same_ring)
         assert answer.refused == FailureCode.NOT_OWNER

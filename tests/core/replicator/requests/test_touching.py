@@ -292,7 +292,7 @@ def test_an_expire_at_one_that_meets_a_register_late_ends_the_value_that_it_mean
     cluster.write("n1", {b"same": b"v", b"newer": b"v"})
     cluster.run(0.5)
     cluster.cut = {("n1", "n3"), ("n2", "n3"), ("n3", "n1"), ("n3", "n2")}
-    cluster.nodes["n1"].coordinator.context.registers.clear_promise(b"same")
+    cluster.nodes["n1"].coordinator._parts.upkeep.clear_promise(b"same")
     cluster.write("n1", {b"newer": b"w"}, Level.LINEARIZABLE)
     cluster.run(0.1)
     asked_ms = cluster.wall_ms(cluster.nodes["n3"])

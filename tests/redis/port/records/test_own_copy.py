@@ -25,7 +25,10 @@ async def is_own(cluster, link, line="GET k"):
 
 def miss_writes(cluster, monkeypatch):
     """Let the copy of n1 keep its records, whatever it acknowledges to others."""
-    own, merge = cluster["n1"].node._wiring.copy_reader._context.table, RecordTable._merge_many
+    own, merge = (
+        cluster["n1"].node._wiring.copy_reader._coordinator.copies.table,
+        RecordTable._merge_many,
+    )
     monkeypatch.setattr(
         RecordTable, "_merge_many", lambda table, *rest: [] if table is own else merge(table, *rest)
     )
@@ -108,7 +111,7 @@ async def test_a_node_without_a_copy_that_votes_asks_a_quorum():
         await say(link, f"MSET {far} 1 {near} 2", "READONLY")
         assert [await say(link, f"GET {far}"), await say(link, f"GET {near}")] == ["1", "2"]
         assert (own_reads(cluster, "no_copy"), own_reads(cluster)) == (1, 1)
-        routes = cluster["n1"].node._wiring.copy_reader._context.routes
+        routes = cluster["n1"].node._wiring.copy_reader._coordinator.routes
         routes.set_warming("n1", (1 << len(routes.view.table.rows)) - 1)
         assert await say(link, f"GET {near}") == "2"
         assert own_reads(cluster, "no_copy") == 2

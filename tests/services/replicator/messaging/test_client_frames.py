@@ -60,7 +60,7 @@ def test_direct_requests_are_answered_at_once_and_the_others_are_submitted_toget
     door = Door()
     door.send(DELETE, WRITE, MISSED, Settled(3))
     assert door.coordinator.mock_calls == [
-        call.context.answer(SESSION, REPLY),
+        call.output.answer(SESSION, REPLY),
         call.submit(SESSION, [DELETE, Settled(3)], wants_early=False, is_ordered=False),
     ]
     assert not door.unanswered
@@ -93,7 +93,7 @@ def test_the_connection_learns_how_many_requests_will_get_no_reply():
     door.coordinator.submit.return_value = 1
     door.send(READ, WRITE, DELETE)
     assert door.unanswered == [3]
-    door.coordinator.context.answer.assert_not_called()
+    door.coordinator.output.answer.assert_not_called()
 
 
 def test_a_frame_of_a_connection_that_has_ended_is_taken_but_not_executed():

@@ -3,7 +3,8 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.replicator.replication.context import CoordinatorContext, Settings
+from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Unsaved
@@ -19,13 +20,14 @@ def flush_request_and_answer(held):
     """Return the outbox, and the messages of each frame that the peer gets."""
     frames = []
     settings = Settings(node_id="n1", boot=1)
-    context = CoordinatorContext(settings, HybridClock(500), RecordTable(256), count().__next__)
-    mail = PeerMail(context)
+    coordinator = Coordinator(settings, HybridClock(500), RecordTable(256), count().__next__)
+    mail = PeerMail(coordinator)
     link = SimpleNamespace(hand_over=lambda frame: frames.append(frame.messages))
     mail.peers.add(PeerUp("n2", 1, link))
     outbox = ReplicatorOutbox(
         Mock(),
-        context,
+        coordinator.time,
+        coordinator.output,
         mail=mail,
         reply_routes=ReplyRoutes(),
         pushes=SimpleNamespace(untold={}),
@@ -34,7 +36,7 @@ def flush_request_and_answer(held):
         held=held,
         reserved=None,
     )
-    context.effects.sends["n2"] = [REQUEST]
+    coordinator.output.effects.sends["n2"] = [REQUEST]
     outbox.answer_peer("n2", REQUEST, "answer")
     outbox.flush(Mock())
     return outbox, frames

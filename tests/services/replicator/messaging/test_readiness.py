@@ -5,7 +5,7 @@ from cluster.services.replicator.messaging.readiness import Readiness
 
 def test_a_node_reports_once_that_it_has_quorums_and_copies():
     settings = SimpleNamespace(node_id="n1")
-    coordinator = SimpleNamespace(context=SimpleNamespace(settings=settings))
+    coordinator = SimpleNamespace(settings=settings)
     voting = SimpleNamespace()
     reports = []
     readiness = Readiness(coordinator, voting, lambda: reports.append("serving"))

@@ -39,7 +39,7 @@ def test_all_parts_have_a_new_ring_before_readiness_is_checked(has_disk, confirm
 def test_a_restarted_ring_keeper_gets_the_current_ring_back():
     parts, keeper = Mock(), Mock()
     parts.coordinator.view = RING
-    parts.coordinator.context.settings.node_id = "n1"
+    parts.coordinator.settings.node_id = "n1"
     follower_of(parts).republish(CTX, Republish(keeper))
     assert keeper.mock_calls == [call.tell_control(RingHeard("n1", list(RING.as_wire())), cause=4)]
 

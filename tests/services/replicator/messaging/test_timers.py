@@ -10,8 +10,9 @@ class World:
         self.expiring = expiring
         self.waits = []
         self.due = {}
-        context = SimpleNamespace(table=self, now=0.0, wall_ms=0)
-        self.coordinator = SimpleNamespace(context=context, wake_at=None)
+        time = SimpleNamespace(now=0.0, wall_ms=0)
+        copies = SimpleNamespace(table=self)
+        self.coordinator = SimpleNamespace(time=time, copies=copies, wake_at=None)
         self.recovering = SimpleNamespace(is_clock_trusted=False)
         node = SimpleNamespace(environment=SimpleNamespace(buggify=lambda _: False))
         memory = SimpleNamespace(evictor=None, expired=lambda _: None)

@@ -21,11 +21,11 @@ from typing import Any, NamedTuple, TypeAlias
 
 from cluster.core.messages.operations import Origin
 from cluster.core.owners.tally import QuorumAnswer
+from cluster.core.replicator.common.request import ATOMIC, PendingRequest, Stage
 from cluster.core.replicator.paxos.acceptor import STRIDE, Acceptor, successor
 from cluster.core.replicator.paxos.ancestry import ancestry_after
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
 from cluster.core.replicator.paxos.proposal import Next, OwnerAnswer, Proposal
-from cluster.core.replicator.replication.request import ATOMIC, PendingRequest
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, ballot, boot_of, is_ballot
 from cluster.core.storage.integers import integer_of_body
@@ -131,7 +131,10 @@ State: TypeAlias = tuple[int, int, int, int, int]
 
 def step_of(act: Act, body: bytes = b"") -> AtomicStep:
     return AtomicStep(
-        PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [KEY]), 0, act, body
+        PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [KEY], Stage.PROPOSING),
+        0,
+        act,
+        body,
     )
 
 

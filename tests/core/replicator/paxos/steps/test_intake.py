@@ -6,12 +6,11 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.core.messages.operations import FailureCode, Write
+from cluster.core.replicator.common.request import EXPIRE, SET, TOUCH, PendingRequest, Stage
+from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos import open_steps
 from cluster.core.replicator.paxos.atomic import Act
-from cluster.core.replicator.paxos.intake import StepIntake
-from cluster.core.replicator.paxos.key_queues import KeyQueues
-from cluster.core.replicator.replication.context import CoordinatorContext, Settings
-from cluster.core.replicator.replication.request import EXPIRE, SET, TOUCH, PendingRequest
+from cluster.core.replicator.requests.parts import CoordinatorParts
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, ballot, reading_of, stamp
 from cluster.core.storage.table import RecordTable
@@ -31,21 +30,20 @@ class Entrance:
 
     def __init__(self, peers=("n2",)):
         settings, clock = Settings(node_id="n1", boot=1), HybridClock(OFFSET_MAX_MS)
-        self.context = CoordinatorContext(settings, clock, RecordTable(256), count(1).__next__)
-        self.context.wall_ms = WALL_MS
-        self.context.routes.set_view(ring_of("n1", "n2", "n3"))
+        parts = CoordinatorParts(settings, clock, RecordTable(256), count(1).__next__, None, None)
+        parts.time.wall_ms = WALL_MS
+        parts.routes.set_view(ring_of("n1", "n2", "n3"))
         for peer in peers:
-            self.context.routes.peer_up(peer, 1)
-        self.queues = KeyQueues()
-        self.open = open_steps.OpenSteps(lambda _: None)
-        self.without_room = []
-        self.intake = StepIntake(self.context, self.queues, self.open, self.seek_room)
-
-    def seek_room(self, _request, _route, indices, _size, go_on):
-        self.without_room.append((indices, go_on))
+            parts.routes.peer_up(peer, 1)
+        self.copies, self.counters = parts.copies, parts.counters
+        self.queues, self.open = parts.key_queues, parts.open_steps
+        self.intake, self.upkeep = parts.intake, parts.upkeep
+        self.rounds = parts.rounds
 
     def write(self, *keys):
-        request = PendingRequest(SET, 0, 1, Level.LINEARIZABLE, 1.0, 0.0, list(keys))
+        request = PendingRequest(
+            SET, 0, 1, Level.LINEARIZABLE, 1.0, 0.0, list(keys), Stage.PROPOSING
+        )
         asked = Write(1, Level.LINEARIZABLE, 1.0, list(keys), [BODY] * len(keys))
         self.intake.submit(request, {0: range(len(keys))}, asked)
         return request
@@ -62,21 +60,24 @@ def test_without_a_quorum_a_write_fails_at_once_and_is_never_proposed():
 @pytest.mark.parametrize(("tried", "outcome"), [((), "unavailable"), ((STAMP,), "ok")])
 def test_a_write_that_an_owner_may_hold_is_not_refused_as_not_done(tried, outcome):
     entrance = Entrance(peers=())
-    request = PendingRequest(SET, 0, 1, Level.QUORUM, 1.0, 0.0, [b"k"])
+    request = PendingRequest(SET, 0, 1, Level.QUORUM, 1.0, 0.0, [b"k"], Stage.WRITING)
     entrance.intake.continue_as_register(request, 0, rec.make(STAMP, BODY), tried)
     assert (request.outcome, request.open_parts) == (outcome, len(tried))
 
 
 def test_a_key_without_room_waits_for_it_while_the_others_go_on():
     entrance = Entrance()
-    entrance.context.memory_limit = SimpleNamespace(has_room_for=lambda keys, *_: keys == [b"fits"])
+    entrance.copies.memory_limit = SimpleNamespace(
+        evicts=False, has_room_for=lambda keys, *_: keys == [b"fits"]
+    )
     request = entrance.write(b"fits", b"waits")
     assert list(entrance.queues.by_key) == [b"fits"]
-    ((indices, go_on),) = entrance.without_room
-    assert indices == [1]
-    go_on()
-    assert list(entrance.queues.by_key) == [b"fits", b"waits"]
+    (seeking,) = entrance.rounds.take_gathered()
+    assert seeking.keys == [b"waits"]
     assert request.open_parts == 2
+    entrance.intake.queue(seeking.write.steps)
+    assert list(entrance.queues.by_key) == [b"fits", b"waits"]
+    assert request.open_parts == 3, "the round that has sought room is not closed here"
 
 
 @pytest.mark.parametrize(
@@ -86,7 +87,7 @@ def test_a_key_without_room_waits_for_it_while_the_others_go_on():
 )
 def test_a_late_write_replaces_only_records_that_are_certainly_older(record, body, expiry_ms):
     entrance = Entrance()
-    entrance.intake.propose_late_write(b"k", record)
+    entrance.upkeep.propose_late_write(b"k", record)
     (step,) = entrance.queues.waiting(b"k")
     assert (step.act, step.body, step.expiry_ms) == (Act.ADOPT, body, expiry_ms)
     assert step.condition == reading_of(stamp(READING - BEHIND_MAX, 1))
@@ -96,7 +97,7 @@ def test_a_late_write_replaces_only_records_that_are_certainly_older(record, bod
 @pytest.mark.parametrize(("op", "act"), [(TOUCH, Act.TOUCH), (EXPIRE, Act.EXPIRE)])
 def test_a_late_expiry_applies_only_to_the_value_that_it_was_meant_for(op, act):
     entrance = Entrance()
-    entrance.intake.propose_late_write(b"k", rec.make(STAMP, BODY, WALL_MS + 9), op)
+    entrance.upkeep.propose_late_write(b"k", rec.make(STAMP, BODY, WALL_MS + 9), op)
     (step,) = entrance.queues.waiting(b"k")
     assert (step.act, step.condition, step.expiry_ms) == (act, STAMP, WALL_MS + 9)
 
@@ -113,15 +114,15 @@ def test_a_late_expiry_applies_only_to_the_value_that_it_was_meant_for(op, act):
 )
 def test_a_record_that_an_older_register_replaces_is_not_lost(held, behind, is_adopted):
     entrance = Entrance()
-    entrance.intake.keep_replaced(b"k", held, rec.make(ballot(READING - behind, 1), BODY))
-    assert len(entrance.open) == entrance.context.counters.register_adoptions == is_adopted
+    entrance.upkeep.keep_replaced(b"k", held, rec.make(ballot(READING - behind, 1), BODY))
+    assert len(entrance.open) == entrance.counters.register_adoptions == is_adopted
 
 
 def test_upkeep_beyond_its_limit_is_dropped_and_clients_are_still_served(monkeypatch):
     monkeypatch.setattr(open_steps, "UPKEEP_MAX", 1)
     entrance = Entrance()
-    assert entrance.intake.clear_promise(b"first")
-    assert not entrance.intake.evict(b"second", STAMP, lambda _: None)
+    assert entrance.upkeep.clear_promise(b"first")
+    assert not entrance.upkeep.evict(b"second", STAMP, lambda _: None)
     entrance.write(b"of a client")
     assert list(entrance.queues.by_key) == [b"first", b"of a client"]
-    assert entrance.context.counters.register_upkeep_dropped == 1
+    assert entrance.counters.register_upkeep_dropped == 1

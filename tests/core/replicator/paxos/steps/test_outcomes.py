@@ -1,21 +1,19 @@
 """What clients are told about their steps, without a proposer."""
 
-from itertools import count
-from unittest.mock import Mock
-
 import pytest
 
 from cluster.core.messages.operations import FailureCode, WriteReply
 from cluster.core.owners.tally import QuorumAnswer
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.request import GET, SET, PendingRequest, Stage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, StepResult
+from cluster.core.replicator.paxos.follow_ups import StepDone
 from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.paxos.outcomes import StepOutcomes
 from cluster.core.replicator.paxos.proposal import Proposal
-from cluster.core.replicator.replication.context import CoordinatorContext, Settings
-from cluster.core.replicator.replication.request import GET, SET, PendingRequest
+from cluster.core.replicator.replication.follow_ups import ReadAgain
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, ballot, stamp
-from cluster.core.storage.table import RecordTable
 from cluster.core.values import Level
 
 BODY = b"\x01value"
@@ -29,20 +27,21 @@ class Proposed:
     """One step in a proposal that some owners have accepted. `replies` go to its client."""
 
     def __init__(self, act=Act.SET, level=Level.LINEARIZABLE, accepted=OWNERS[:2], tried=()):
-        settings = Settings(node_id="n1", boot=1)
-        context = CoordinatorContext(settings, HybridClock(500), RecordTable(256), count().__next__)
         op = GET if act is Act.GET else SET
-        request = PendingRequest(op, 0, 1, level, 1.0, 0.0, [b"k"], records=[None])
+        request = PendingRequest(op, 0, 1, level, 1.0, 0.0, [b"k"], Stage.PROPOSING, records=[None])
         self.step = AtomicStep(request, 0, act, BODY if op == SET else b"", tried=tried)
-        self.replies = []
-        steps = OpenSteps(lambda done: self.replies.append(done.reply(0, 1000)))
+        self.agenda = []
+        steps = OpenSteps(self.agenda)
         steps.open([self.step])
         self.proposal = Proposal(b"k", OWNERS, 2, [self.step])
         self.proposal.record = RECORD
         for node in accepted:
             self.proposal.accepted.add(QuorumAnswer(node, 1, 0, None))
-        self.reads, self.writes = Mock(), Mock()
-        self.outcomes = StepOutcomes(context, steps, self.reads, self.writes)
+        self.outcomes = StepOutcomes(HybridClock(500), Counters(), steps, self.agenda)
+
+    @property
+    def replies(self):
+        return [each.request.reply(0, 1000) for each in self.agenda if isinstance(each, StepDone)]
 
     def report(self, result):
         self.proposal.results = [(self.step, result)]
@@ -66,9 +65,9 @@ def test_a_write_at_all_waits_until_the_last_owner_has_it():
     assert Proposed(level=Level.ALL, accepted=OWNERS).report(StepResult(BALLOT, RECORD))
     write = Proposed(level=Level.ALL)
     assert not write.report(StepResult(BALLOT, RECORD))
-    (push,) = write.writes.push.call_args_list
-    assert push.args == (OWNERS, [b"k"], [RECORD], 1.0)
-    assert (push.kwargs["need"], [each.node for each in push.kwargs["acked"]]) == (3, ["n1", "n2"])
+    (push,) = write.agenda
+    assert (push.owners, push.keys, push.records, push.deadline) == (OWNERS, [b"k"], [RECORD], 1.0)
+    assert (push.need, [each.node for each in push.acked]) == (3, ["n1", "n2"])
 
 
 @pytest.mark.parametrize(
@@ -115,12 +114,7 @@ def test_a_timeout_names_the_missing_owners_and_a_later_result_is_not_reported()
 
 def test_a_read_of_a_key_that_is_no_register_goes_on_before_it_is_answered():
     read = Proposed(Act.GET)
-
-    def add(request, _index):
-        request.open_parts += 1
-
-    read.reads.add.side_effect = add
     read.outcomes.read_normally(read.proposal)
-    read.reads.add.assert_called_once_with(read.step.request, 0)
+    request = read.step.request
+    assert read.agenda == [ReadAgain(request, 0, ()), StepDone(request)]
     assert not read.step.open
-    assert not read.replies

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
-from cluster.core.replicator.paxos.abandoned_promises import (
+from cluster.core.replicator.upkeep.abandoned_promises import (
     AT_ONCE,
     LOOK_S,
     MESSAGE_LIFETIME_MS,
@@ -132,7 +132,7 @@ def test_a_promise_that_cannot_be_settled_does_not_block_others():
     cluster.run(SETTLE_S + 2 * TURN_S + LOOK_S)
     assert free
     for node in cluster.nodes.values():
-        assert not free & node.coordinator.context.promises.open.keys()
+        assert not free & node.coordinator.copies.promises.open.keys()
 
 
 def test_owners_that_are_full_of_promises_for_different_keys_come_free(monkeypatch):

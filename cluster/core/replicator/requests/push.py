@@ -10,8 +10,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.core.messages.operations import FailureCode, Origin
-from cluster.core.replicator.replication.context import CoordinatorContext, pieces, size_of
-from cluster.core.replicator.replication.request import DELIVER, PendingRequest, RequestPart
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.output import Output
+from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.request import DELIVER, PendingRequest, RequestPart, Stage
+from cluster.core.replicator.common.settings import Settings
+from cluster.core.replicator.common.sizes import pieces, size_of
+from cluster.core.replicator.replication.follow_ups import Push
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.values import Level, NodeId
 
@@ -19,8 +25,20 @@ from cluster.core.values import Level, NodeId
 class Pusher:
     """Background deliveries of one node."""
 
-    def __init__(self, context: CoordinatorContext, writes: WriteCoordinator) -> None:
-        self._context: Final = context
+    def __init__(
+        self,
+        settings: Settings,
+        time: BatchTime,
+        routes: Routes,
+        copies: OwnCopies,
+        output: Output,
+        writes: WriteCoordinator,
+    ) -> None:
+        self._settings: Final = settings
+        self._time: Final = time
+        self._routes: Final = routes
+        self._copies: Final = copies
+        self._output: Final = output
         self._writes: Final = writes
 
     def deliver(
@@ -48,27 +66,40 @@ class Pusher:
             deadline: seconds on the node's clock.
             ring: digest of the ring by which the receiver owns the keys; None: any ring will do.
         """
-        context = self._context
-        if ring is not None and (context.routes.view is None or context.routes.view.digest != ring):
-            request = PendingRequest(
-                DELIVER, 0, delivery_id, Level.ONE, deadline, context.now, list(keys)
-            )
-            text = f"the ring has changed: compute again what {node} owns"
-            request.fail(range(len(keys)), FailureCode.UNAVAILABLE, text)
-            context.delivered(request)
-            return
-        copies = context.table.get_many(keys) if records is None else records
-        held = [(key, copy) for key, copy in zip(keys, copies, strict=True) if copy is not None]
         request = PendingRequest(
-            DELIVER, 0, delivery_id, Level.ONE, deadline, context.now, [k for k, _ in held]
+            DELIVER,
+            0,
+            delivery_id,
+            Level.ONE,
+            deadline,
+            self._time.now,
+            list(keys),
+            Stage.DELIVERING,
         )
-        if held and not context.routes.is_reachable(node):
-            text = f"{node} cannot be reached: deliver again later"
-            request.fail(range(len(held)), FailureCode.UNAVAILABLE, text)
-        elif held:
+        view = self._routes.view
+        if ring is not None and (view is None or view.digest != ring):
+            self._fail(request, f"the ring has changed: compute again what {node} owns")
+            return
+        copies = self._copies.table.get_many(keys) if records is None else records
+        held = [(key, copy) for key, copy in zip(keys, copies, strict=True) if copy is not None]
+        request.keys = [key for key, _ in held]
+        if not held:
+            self.report(request)
+        elif self._routes.is_reachable(node):
             self._start(request, node, [record for _, record in held], origin)
-        if not request.open_parts:
-            context.delivered(request)
+        else:
+            self._fail(request, f"{node} cannot be reached: deliver again later")
+
+    def report(self, request: PendingRequest) -> None:
+        """Report a delivery that has ended."""
+        request.stage = Stage.DONE
+        request.took_s = self._time.now - request.started
+        self._output.effects.delivered.append(request)
+
+    def _fail(self, request: PendingRequest, text: str) -> None:
+        """End a delivery that cannot begin."""
+        request.fail(range(len(request.keys)), FailureCode.UNAVAILABLE, text)
+        self.report(request)
 
     def _start(
         self, request: PendingRequest, node: NodeId, records: Sequence[bytes], origin: Origin
@@ -76,10 +107,10 @@ class Pusher:
         """Write the records of a request in pieces that fit into one round each."""
         keys = request.keys
         request.size_bytes = size_of(keys, records)
-        runs = pieces(range(len(keys)), keys, records, self._context.settings.round_bytes_max)
+        runs = pieces(range(len(keys)), keys, records, self._settings.round_bytes_max)
         request.open_parts = len(runs)
         for some, _ in runs:
-            self._writes.push(
+            push = Push(
                 (node,),
                 [keys[index] for index in some],
                 [records[index] for index in some],
@@ -88,3 +119,4 @@ class Pusher:
                 origin=origin,
                 parts=[RequestPart(request, 0, some)],
             )
+            self._writes.push(push)

@@ -2,10 +2,11 @@
 
 A request may travel in several rounds, because it is large, or some of its keys need special
 treatment. Each of these rounds has a `RequestPart` of the request. The request is complete when no
-part is open, and is then answered once.
+part is open. Then it goes on to its next `Stage`, or is answered.
 """
 
 from collections.abc import Sequence
+from enum import Enum, auto
 from typing import Final
 
 import attrs
@@ -33,9 +34,8 @@ TOUCH: Final = "touch"
 EXPIRE: Final = "expire"
 ATOMIC: Final = "atomic"
 DELIVER: Final = "deliver"
-"""Not a client's request: records on their way to one peer."""
 UPKEEP: Final = "upkeep"
-"""Not a client's request either: work that a node does on a register by itself."""
+"""The names of operations in errors, metrics and traces. No client asks for the last two."""
 
 OK: Final = "ok"
 LEVEL_NAMES: Final = ("", *(level.name for level in Level))
@@ -47,9 +47,38 @@ REPLY_ITEM_BYTES: Final = 8
 """Added to the size of each record of a reply, for its encoding."""
 
 
+class Stage(Enum):
+    """What a request waits for. That decides what follows when its last part is closed.
+
+    In each stage single keys may take a detour: they are read or written again, or go on as
+    registers.
+    """
+
+    WRITING = auto()
+    """A set or delete waits for the acks of owners."""
+    ASKING_FIRST = auto()
+    """The same, but some of its keys are written only after owners have told their stamps."""
+    READING = auto()
+    """A get waits for the records, and then for the seals of expired registers among them."""
+    READING_VALUES = auto()
+    """A touch or expire reads the values that are to get a new expiry."""
+    WRITING_EXPIRIES = auto()
+    """It writes them with that expiry."""
+    PROPOSING = auto()
+    """An operation of level LINEARIZABLE, other than a get, waits for the results of its steps."""
+    CHECKING_GUESSES = auto()
+    """The node reads keys whose owners cannot decide a guess; see `undecided_guesses`."""
+    DELIVERING = auto()
+    """The node sends existing records to one peer; see `push`."""
+    MAINTAINING = auto()
+    """The node changes a register by itself; see `upkeep`."""
+    DONE = auto()
+    """The request has ended. Rounds may still bring its records to stragglers."""
+
+
 @attrs.define(eq=False)
 class PendingRequest:
-    """A client request that is not answered yet.
+    """A request of a client, or of the node itself, from its start to its end.
 
     `deadline` and `started` are seconds on the node's clock.
     """
@@ -61,6 +90,7 @@ class PendingRequest:
     deadline: float
     started: float
     keys: list[bytes]
+    stage: Stage
     size_bytes: int = 0
     """Size of the records that it writes; for a delivery, with their keys."""
     expiry_ms: int = 0
@@ -69,14 +99,14 @@ class PendingRequest:
     """The operation of an `atomic` request."""
     stamp: bytes = b""
     open_parts: int = 0
+    """How many rounds, and steps on registers, it waits for."""
     asked: int = 0
     answered: int = 0
-    writing: bool = False
-    """For touch and expire: whether the second stage, writing the new expiry, has begun."""
+    """How many owners a key has, and how many of them have answered; for the reply."""
     refusers: tuple[str, ...] = ()
     """For a read that begins again: the owners that have a newer record than it had found."""
     unsent: Sequence[bytes] = ()
-    """For a set or delete that asks owners first: its records by index, to be stamped then."""
+    """In the stage ASKING_FIRST: its records by index, to be stamped after the answers."""
     took_s: float = 0.0
     """From reading the request to answering it; set when it is answered."""
     records: list[bytes | None] = attrs.field(factory=list)
@@ -114,6 +144,10 @@ class PendingRequest:
         for index in indices:
             if index not in self.failures:
                 self.failures[index] = Failure(index, code, message)
+
+    def has_failed(self, index: int) -> bool:
+        """Whether a key has failed."""
+        return self.failures is not None and index in self.failures
 
     def tried(self, index: int, stamp: bytes) -> None:
         """Note the earlier stamp of a key that is written again: some owner may have taken it."""
@@ -161,15 +195,7 @@ class PendingRequest:
                 self.request_id, stamps, failures, self.asked, self.answered, self.contended
             )
         if self.op == ATOMIC:
-            stamps = [(self.restamped or {}).get(at, b"") for at in range(len(self.keys))]
-            told = zip(self.records, stamps, strict=True)
-            # A key that was written did exist, even if it has expired since.
-            seen = [_if_visible(record, 0 if written else wall_ms) for record, written in told]
-            if self.kind is AtomicKind.CLAIM:
-                for at, record in enumerate(self.records):
-                    if claims.is_open(record, wall_ms):
-                        seen[at] = record
-            return AtomicReply(self.request_id, stamps, seen, failures, self.asked, self.answered)
+            return self._atomic_reply(failures, wall_ms)
         restamped: list[tuple[int, bytes]] = []
         if self.restamped:  # at LINEARIZABLE all keys are, and `stamp` is that of the last one
             restamped = [each for each in self.restamped.items() if each[1] != self.stamp]
@@ -182,6 +208,20 @@ class PendingRequest:
             self.answered,
             self.contended,
         )
+
+    def _atomic_reply(self, failures: list[Failure], wall_ms: int) -> AtomicReply:
+        """The stamps that an atomic operation has written, and the records that it has seen."""
+        written = self.restamped or {}
+        stamps = [written.get(index, b"") for index in range(len(self.keys))]
+        seen: list[bytes | None] = []
+        for record, stamp in zip(self.records, stamps, strict=True):
+            if self.kind is AtomicKind.CLAIM and claims.is_open(record, wall_ms):
+                seen.append(record)
+            elif stamp:  # a key that was written did exist, even if it has expired since
+                seen.append(_if_visible(record, 0))
+            else:
+                seen.append(_if_visible(record, wall_ms))
+        return AtomicReply(self.request_id, stamps, seen, failures, self.asked, self.answered)
 
     def _version_found(self, index: int, wall_ms: int) -> bytes:
         """The version of a key that existed when it got a new expiry; empty: it did not exist.

@@ -5,7 +5,7 @@ from cluster.core.storage.clock import stamp
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.record import make, stamp_of
 from cluster.core.values import Level
-from tests.core.replicator.replication.coordination import START_MS, Cluster
+from tests.core.replicator.replication.coordination import START_MS, Cluster, change_settings
 
 KEYS = [b"a", b"b"]
 
@@ -58,7 +58,7 @@ def test_without_records_the_own_copies_are_sent_as_far_as_there_are_any():
 def test_a_delivery_to_a_full_peer_fails_before_the_deadline():
     cluster = Cluster(3)
     node = cluster.nodes["n2"]
-    node.coordinator.context.memory_limit = MemoryLimit(node.table, 1, evicts=False)
+    node.coordinator.copies.memory_limit = MemoryLimit(node.table, 1, evicts=False)
     deliver(cluster, "n1", "n2", KEYS, [record(1), record(2)], timeout_s=60.0)
     cluster.run(1.0)
     failures = only(cluster).failures
@@ -120,8 +120,7 @@ def test_it_ends_at_once_for_a_peer_that_cannot_be_reached():
 
 def test_a_large_delivery_travels_in_pieces_and_ends_once():
     cluster = Cluster(3)
-    x = cluster.nodes["n1"].coordinator._context
-    x.settings = type(x.settings)("n1", 1, value_max=1000, round_bytes_max=500)
+    change_settings(cluster.nodes["n1"].coordinator, round_bytes_max=500)
     keys = [b"key-%d" % n for n in range(20)]
     deliver(cluster, "n1", "n2", keys, [record(n, b"x" * 100) for n in range(20)])
     cluster.run(0.1)

@@ -13,7 +13,11 @@ as old.
 from itertools import islice
 from typing import Final
 
-from cluster.core.replicator.replication.context import CoordinatorContext
+from cluster.core.owners.routes import Routes
+from cluster.core.replicator.common.batch_time import BatchTime
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.upkeep.registers import RegisterUpkeep
 from cluster.core.storage.clock import ballot, hlc_of
 from cluster.core.values import COUNTER_BITS
 
@@ -33,36 +37,43 @@ PAUSE_S: Final = 0.1
 class PromiseCleaner:
     """Clears the abandoned promises of one owner. Times are seconds on the node's clock."""
 
-    def __init__(self, context: CoordinatorContext) -> None:
-        self._context: Final = context
+    def __init__(
+        self,
+        time: BatchTime,
+        routes: Routes,
+        copies: OwnCopies,
+        counters: Counters,
+        upkeep: RegisterUpkeep,
+    ) -> None:
+        self._time: Final = time
+        self._routes: Final = routes
+        self._copies: Final = copies
+        self._counters: Final = counters
+        self._upkeep: Final = upkeep
         self.look_at = LOOK_S
         """When to check the open promises next."""
 
     def tick(self) -> None:
         """Clear abandoned promises, a limited number at a time."""
-        context = self._context
-        if context.now < self.look_at:
+        if self._time.now < self.look_at:
             return
-        promises = context.promises
-        latest = ballot(max(0, context.wall_ms - MESSAGE_LIFETIME_MS) << COUNTER_BITS, 0)
+        promises = self._copies.promises
+        latest = ballot(max(0, self._time.wall_ms - MESSAGE_LIFETIME_MS) << COUNTER_BITS, 0)
         found = (key for key, promised in promises.open.items() if promised < latest)
         old = list(islice(found, AT_ONCE + 1))
         promises.drop_overtaken(old[:AT_ONCE])
         for key in old[:AT_ONCE]:
             if key not in promises.open:
                 continue
-            if self._has_its_turn(key):
-                context.counters.register_promises_settled += context.registers.clear_promise(key)
+            if self._has_its_turn(key) and self._upkeep.clear_promise(key):
+                self._counters.register_promises_settled += 1
             promises.recover(key, promises.open[key])  # moves it to the end, behind the others
-        self.look_at = context.now + (PAUSE_S if len(old) > AT_ONCE else LOOK_S)
+        self.look_at = self._time.now + (PAUSE_S if len(old) > AT_ONCE else LOOK_S)
 
     def _has_its_turn(self, key: bytes) -> bool:
-        context = self._context
-        since_ms = (
-            context.wall_ms
-            - MESSAGE_LIFETIME_MS
-            - (hlc_of(context.promises.open[key]) >> COUNTER_BITS)
-        )
-        route = context.routes.of_key(key)
-        before = sum(node < context.settings.node_id for node in route.others)
-        return route.votes and since_ms >= before * TURN_MS
+        """Whether the owners with lower ids have had their time to clear a promise."""
+        promised_ms = hlc_of(self._copies.promises.open[key]) >> COUNTER_BITS
+        abandoned_for_ms = self._time.wall_ms - MESSAGE_LIFETIME_MS - promised_ms
+        route = self._routes.of_key(key)
+        before = [node for node in route.others if node < self._routes.node_id]
+        return route.votes and abandoned_for_ms >= len(before) * TURN_MS

@@ -5,18 +5,18 @@ first asks the other owners for their highest stamp, and how much room they have
 make room instead (`backlog`).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 import attrs
 
 from cluster.core.messages.operations import FailureCode, ReplicaRead, ReplicaReadReply
 from cluster.core.owners.routes import Route
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally
-from cluster.core.replicator.replication.admission import fail_as_full
-from cluster.core.replicator.replication.context import CoordinatorContext, NodeReply
+from cluster.core.replicator.common.output import NodeReply, Output
+from cluster.core.replicator.common.request import PendingRequest, RequestPart
+from cluster.core.replicator.replication.follow_ups import FollowUp
 from cluster.core.replicator.replication.quorum import RequestRound
-from cluster.core.replicator.replication.request import PendingRequest, RequestPart
-from cluster.core.replicator.replication.rounds import RequestHandler, Rounds
+from cluster.core.replicator.replication.rounds import RequestHandler
 from cluster.core.reserved_keys import any_reserved
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import BootId, NodeId
@@ -26,8 +26,8 @@ from cluster.core.values import BootId, NodeId
 class RoomRound(RequestRound):
     """The question whether other owners have `size_bytes` left for some keys of one request."""
 
-    write: Callable[[], None]
-    """Begins the write."""
+    write: FollowUp
+    """Begins the write, if they have."""
     answers: QuorumTally[None] = attrs.field(factory=QuorumTally)
     """The owners that have room."""
 
@@ -49,14 +49,11 @@ class RoomRound(RequestRound):
         return self.answers.void(node, boot)
 
 
+@attrs.define(eq=False, repr=False, kw_only=True)
 class RoomElsewhere(RequestHandler[RoomRound]):
     """The writes of one coordinator for which its own copies have no room."""
 
-    def __init__(
-        self, context: CoordinatorContext, rounds: Rounds, settled: Callable[[PendingRequest], None]
-    ) -> None:
-        super().__init__(context, rounds, settled)
-        rounds.handle(RoomRound, self)
+    _output: Output
 
     def seek(
         self,
@@ -64,7 +61,7 @@ class RoomElsewhere(RequestHandler[RoomRound]):
         route: Route,
         indices: Sequence[int],
         record_bytes: int,
-        write: Callable[[], None],
+        write: FollowUp,
     ) -> None:
         """Begin a write once enough other owners have room, or else fail its keys as `FULL`.
 
@@ -75,13 +72,11 @@ class RoomElsewhere(RequestHandler[RoomRound]):
             record_bytes: the size of all their records.
             write: begins the write. By then the clock has observed the stamps of those owners.
         """
-        context = self._context
         keys = [request.keys[index] for index in indices]
-        assert context.memory_limit is not None, "only a node with a limit is full"
-        if context.memory_limit.evicts or any_reserved(keys):
-            fail_as_full(context, request, indices)
+        if self._copies.evicts or any_reserved(keys):
+            self._fail_as_full(request, indices)
             return
-        round_ = RoomRound(context.new_id(), route.owners, route.needed[request.level], write)
+        round_ = RoomRound(self._rounds.new_id(), route.owners, route.needed[request.level], write)
         round_.joint = route.joints[request.level]
         size = record_bytes + sum(map(len, keys)) + RECORD_OVERHEAD_BYTES * len(keys)
         round_.join(request, indices, size)
@@ -89,12 +84,11 @@ class RoomElsewhere(RequestHandler[RoomRound]):
 
     def start(self, round_: RoomRound) -> None:
         """Ask the other owners, behind the writes that may take their last room."""
-        context = self._context
-        context.counters.rounds += 1
+        self._counters.rounds += 1
         self._rounds.open(round_)
         if self._can_succeed(round_):
-            context.send_held()
-            self._rounds.send(round_, context.routes.reached(round_.owners))
+            self._output.send_held()
+            self._rounds.send(round_, self._routes.reached(round_.owners))
         else:
             self._give_up(round_)
 
@@ -108,7 +102,7 @@ class RoomElsewhere(RequestHandler[RoomRound]):
             round_.answers.add(QuorumAnswer(sender, reply.boot, reply.warming, None))
         if round_.answers.is_quorum(round_.need, round_.joint):
             self._end(round_)
-            round_.write()
+            self._agenda.append(round_.write)
             self._settle(round_)
         else:
             self.refused(round_)
@@ -129,7 +123,7 @@ class RoomElsewhere(RequestHandler[RoomRound]):
         self._give_up(round_)
 
     def _can_succeed(self, round_: RoomRound) -> bool:
-        awaited = filter(round_.awaits, self._context.routes.reached(round_.owners))
+        awaited = filter(round_.awaits, self._routes.reached(round_.owners))
         return round_.answers.is_quorum(round_.need, round_.joint, [*round_.answers, *awaited])
 
     def _give_up(self, round_: RoomRound) -> None:
@@ -137,7 +131,14 @@ class RoomElsewhere(RequestHandler[RoomRound]):
         self._settle(round_, self._time_out)
 
     def _time_out(self, _round: RoomRound, part: RequestPart) -> None:
-        fail_as_full(self._context, part.request, part.indices)
+        self._fail_as_full(part.request, part.indices)
+
+    def _fail_as_full(self, request: PendingRequest, indices: Sequence[int]) -> None:
+        """Fail keys of a write for which this node has no memory."""
+        memory_limit = self._copies.memory_limit
+        assert memory_limit is not None, "only a node with a limit is full"
+        why = f"{self._settings.node_id} {memory_limit.why_full()}"
+        request.fail(indices, FailureCode.FULL, f"{request.verb}: nothing was done, as {why}")
 
     def _end(self, round_: RoomRound) -> None:
         self._rounds.close(round_)

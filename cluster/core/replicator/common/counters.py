@@ -1,0 +1,121 @@
+"""The counters of a coordinator."""
+
+import attrs
+
+
+@attrs.define
+class Counters:
+    """Events since the start; the names are those of the statistics.
+
+    Attributes:
+        requests: requests received.
+        requests_repeated: retries of a write that the node already knew.
+        requests_expired: requests that did not begin, since their deadline had passed.
+        requests_overloaded: requests that did not begin, since too many were pending at the node or
+            in flight for the client.
+        requests_unavailable: requests that ended as `Unavailable`.
+        requests_timed_out: requests that ended as `Timeout`.
+        requests_refused: requests that did not begin, since their arguments were invalid.
+        rounds: rounds started.
+        restamps: keys written again with a higher stamp.
+        writes_asked_first: keys whose write began by asking owners for their stamps, since an owner
+            was away, recovering, refusing or being replaced.
+        rereads: keys that were read again, since newer writes had replaced the record found.
+        resends: messages sent again.
+        writes_held: messages of small writes that waited for others to the same owner.
+        write_backs: keys that a read wrote to a majority before it answered.
+        read_repairs: keys that a read sent to other owners after it had answered.
+        read_repairs_coalesced: read repairs that were merged with a waiting one.
+        read_repairs_dropped: read repairs dropped because the peer was away or too many were
+            waiting.
+        read_hedges: additional owners asked because others were slow.
+        read_hedges_won: hedges that answered first.
+        read_hedges_refused: hedges that were not sent, since there had been too many.
+        reads_timing: slow owners asked in addition, to see whether they are still slow.
+        reads_apart: keys of mixed rounds that were read again, since their copies differed or an
+            owner failed.
+        acks_warming: acknowledgements without a vote, from copies that are being recovered.
+        answers_late: answers of owners that came after the end, or twice.
+        answers_void: answers that came from an earlier boot.
+        answers_refused: answers that were refusals.
+        answers_invalid: answers that made no sense.
+        stamps_skewed: stamps of owners that were too far ahead.
+        boots_refused: boots of other nodes, as named by a peer, that were too far ahead or one too
+            many. The answers with them did not count.
+        rounds_let_go: completed writes that were dropped while an owner was still behind, because
+            it was unreachable or too many such writes were waiting.
+        direct_writes: writes on the direct path.
+        direct_reads: reads on the direct path that several owners get.
+        direct_reads_at_one: those that only this owner gets.
+        direct_refused: requests on the direct path that were refused.
+        direct_taken_over: writes that a client had begun on the direct path, and this node
+            continued.
+        outcomes_forgotten: outcomes dropped from the reply cache before their client confirmed
+            them.
+        register_prepares: proposals that took two rounds of messages.
+        register_prepares_refused: promises that this node refused because it has too many.
+        register_promises_settled: attempts to clear promises that had been open for 65 s.
+        register_successors: proposals that took one round.
+        register_contended: proposals that took two rounds because another node had written the key
+            in the last 10 s.
+        register_accepts_late: keys that an owner received after the write, since the thrifty round
+            had left it out.
+        register_duels: proposals blocked by another node.
+        register_unknown: proposals with an unknown outcome.
+        register_upgrades: reads and writes of other levels that continued at `LINEARIZABLE`,
+            because an owner holds a register's record or has promised one.
+        register_adoptions: writes at `ONE` that met a register after their answer, and were then
+            proposed to it.
+        register_upkeep_dropped: background proposals that were dropped because there were too many.
+        locks_above_ceiling: how often a lock was not accepted, because its token was above the
+            ceiling on the disk.
+    """
+
+    requests: int = 0
+    requests_repeated: int = 0
+    requests_expired: int = 0
+    requests_overloaded: int = 0
+    requests_unavailable: int = 0
+    requests_timed_out: int = 0
+    requests_refused: int = 0
+    rounds: int = 0
+    restamps: int = 0
+    writes_asked_first: int = 0
+    rereads: int = 0
+    resends: int = 0
+    writes_held: int = 0
+    write_backs: int = 0
+    read_repairs: int = 0
+    read_repairs_coalesced: int = 0
+    read_repairs_dropped: int = 0
+    read_hedges: int = 0
+    read_hedges_won: int = 0
+    read_hedges_refused: int = 0
+    reads_timing: int = 0
+    reads_apart: int = 0
+    acks_warming: int = 0
+    answers_late: int = 0
+    answers_void: int = 0
+    answers_refused: int = 0
+    answers_invalid: int = 0
+    stamps_skewed: int = 0
+    boots_refused: int = 0
+    rounds_let_go: int = 0
+    direct_writes: int = 0
+    direct_reads: int = 0
+    direct_reads_at_one: int = 0
+    direct_refused: int = 0
+    direct_taken_over: int = 0
+    outcomes_forgotten: int = 0
+    register_prepares: int = 0
+    register_prepares_refused: int = 0
+    register_promises_settled: int = 0
+    register_successors: int = 0
+    register_contended: int = 0
+    register_accepts_late: int = 0
+    register_duels: int = 0
+    register_unknown: int = 0
+    register_upgrades: int = 0
+    register_adoptions: int = 0
+    register_upkeep_dropped: int = 0
+    locks_above_ceiling: int = 0

@@ -1,0 +1,90 @@
+"""The copies that a node holds itself: their records and promises, their room, and their votes."""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, TypeAlias
+
+import attrs
+
+from cluster.core.messages.operations import Uncounted
+from cluster.core.owners.routes import Route, Routes
+from cluster.core.replicator.common.counters import Counters
+from cluster.core.reserved_keys import PREFIX
+from cluster.core.storage.clock import hlc_of, is_ballot
+from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.promises import Promises
+from cluster.core.storage.record import is_lease, value_stamp_of
+from cluster.core.storage.table import RecordTable
+
+KeepReplaced: TypeAlias = Callable[[bytes, bytes, bytes], None]
+"""Takes a key, its ordinary record, and the record of a register that is about to replace that."""
+
+
+class OwnCopies:
+    """The local copies of one node."""
+
+    def __init__(
+        self,
+        table: RecordTable,
+        memory_limit: MemoryLimit | None,
+        routes: Routes,
+        counters: Counters,
+        keep_replaced: KeepReplaced,
+    ) -> None:
+        self.table: Final = table
+        self.promises: Final = Promises(table)
+        self.memory_limit = memory_limit
+        """A node without a limit gets one when the memory of its container runs short."""
+        self.ceiling: int | None = None
+        """The ceiling on this node's disk: a clock reading that the tokens of locks must stay
+        below. None if the disk needs none, or there is no disk."""
+        self.is_disk_stuck = False
+        """Whether the disk fails or hangs. Then no local copy of a reserved key votes in the rounds
+        of this node, whose replies thus need not wait for that disk."""
+        self._routes: Final = routes
+        self._counters: Final = counters
+        self._keep_replaced: Final = keep_replaced
+
+    @property
+    def evicts(self) -> bool:
+        """Whether this node makes room by evicting records."""
+        return self.memory_limit is not None and self.memory_limit.evicts
+
+    def route_for(self, key: bytes, route: Route) -> Route:
+        """The route of a key, without the vote of the local copy if that abstains."""
+        if self.is_disk_stuck and key.startswith(PREFIX):
+            return attrs.evolve(route, votes=False, mixes=False)
+        return route
+
+    def votes_on(self, key: bytes) -> bool:
+        """Whether the local copy of a key votes, if this node is an owner."""
+        return self.route_for(key, self._routes.of_key(key)).votes
+
+    def uncounted(self, keys: Sequence[bytes]) -> int:
+        """Where an answer of the local copies would not count now: a set of `Uncounted`."""
+        routes = self._routes
+        own = routes.node_id
+        if routes.confirmed and not (routes.warming_of(own) or self.is_disk_stuck):
+            return 0
+        if not all(map(self.votes_on, keys)):
+            return Uncounted.CURRENT | Uncounted.TARGET
+        return Uncounted.CURRENT if any(own in routes.of_key(key).warming for key in keys) else 0
+
+    def is_above_ceiling(self, records: Iterable[bytes]) -> bool:
+        """Whether one of these records is a lock whose token could be forgotten in a power cut."""
+        ceiling = self.ceiling
+        if ceiling is None:
+            return False
+        for record in records:
+            if is_lease(record) and hlc_of(value_stamp_of(record)) > ceiling:
+                self._counters.locks_above_ceiling += 1
+                return True
+        return False
+
+    def check_replaced(self, keys: Sequence[bytes], records: Sequence[bytes]) -> None:
+        """Report the ordinary records that registers among these are about to replace here."""
+        if not records or not is_ballot(max(records)):
+            return
+        copies = RecordTable.get_many(self.table, keys)
+        for key, record, held in zip(keys, records, copies, strict=True):
+            if held is not None and is_ballot(record) and not is_ballot(held):
+                self._keep_replaced(key, held, record)

@@ -1,0 +1,49 @@
+"""The size of keys and records in a round, and how larger amounts are split."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from cluster.core.values import ITEM_BYTES
+
+VERSION_BYTES: Final = 32
+"""Size assumed for the version that is sent with each key of a read."""
+
+
+def size_of(keys: Sequence[bytes], records: Sequence[bytes | None] | None) -> int:
+    """Bytes that keys count for in a round: all with their records, or all read if that is None."""
+    size = sum(map(len, keys)) + ITEM_BYTES * len(keys)
+    if records is None:
+        return size + VERSION_BYTES * len(keys)
+    return size + sum(map(len, filter(None, records)))
+
+
+def pieces(
+    indices: Sequence[int],
+    keys: Sequence[bytes],
+    records: Sequence[bytes | None] | None,
+    bytes_max: int,
+) -> list[tuple[Sequence[int], int]]:
+    """Split indices, in their order, into pieces of limited size; a single index may exceed it.
+
+    Args:
+        indices: of some of the keys.
+        keys: the keys of a request or round.
+        records: one for each of the keys at `indices`; None: the keys are only read.
+        bytes_max: most bytes of keys and records in a piece.
+
+    Returns:
+        The pieces, each with its size in bytes.
+    """
+    if len(indices) == len(keys) and (total := size_of(keys, records)) <= bytes_max:
+        return [(indices, total)]
+    found: list[tuple[Sequence[int], int]] = []
+    start = size = 0
+    for at, index in enumerate(indices):
+        record_bytes = VERSION_BYTES if records is None else len(records[index] or b"")
+        more = len(keys[index]) + record_bytes + ITEM_BYTES
+        if at > start and size + more > bytes_max:
+            found.append((indices[start:at], size))
+            start, size = at, 0
+        size += more
+    found.append((indices[start:], size))
+    return found

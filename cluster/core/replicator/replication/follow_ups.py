@@ -1,0 +1,164 @@
+"""What comes next after reads and writes have done their part.
+
+A part of the coordinator never calls the coordinator, and reads, writes and Paxos never call each
+other. A part appends a follow-up to the agenda instead. When it has returned, the coordinator
+carries the follow-ups out in their order. Those of Paxos are in `paxos.follow_ups`.
+
+The order matters: a key that moves on gets its new part before its old part is done. Otherwise its
+request would end in between.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, TypeAlias
+
+import attrs
+
+from cluster.core.messages.operations import Origin
+from cluster.core.owners.joint_quorum import JointQuorum
+from cluster.core.owners.release_0_2 import LeftOut
+from cluster.core.owners.tally import QuorumAnswer
+from cluster.core.replicator.common.request import PendingRequest, RequestPart
+from cluster.core.replicator.replication.quorum import WriteRound
+from cluster.core.replicator.replication.verdict import WriteKind
+from cluster.core.values import NodeId, Stamp
+
+
+class FollowUp:
+    """Something that the coordinator has to do next. Indices are those of keys in a request."""
+
+    __slots__ = ()
+
+
+Agenda: TypeAlias = list[FollowUp]
+"""The follow-ups that are not carried out yet. All parts of a coordinator append to one list."""
+
+
+@attrs.define
+class PartDone(FollowUp):
+    """A request no longer waits for a round, in which so many owners were asked and answered."""
+
+    request: PendingRequest
+    asked: int
+    answered: int
+
+
+@attrs.define
+class ReadAgain(FollowUp):
+    """Read a key once more. `refusers` are the owners that are known to have a newer record."""
+
+    request: PendingRequest
+    index: int
+    refusers: tuple[NodeId, ...]
+
+
+@attrs.define
+class ReadApart(FollowUp):
+    """Read keys that a mixed round has not settled, in rounds of their own owners."""
+
+    request: PendingRequest
+    indices: Sequence[int]
+
+
+@attrs.define
+class WriteFinal(FollowUp):
+    """Write keys that have asked first: the clock has observed the stamps of their owners."""
+
+    request: PendingRequest
+    indices: Sequence[int]
+
+
+@attrs.define
+class Restamp(FollowUp):
+    """Write records, by index, under a new and final stamp."""
+
+    request: PendingRequest
+    records: Mapping[int, bytes]
+
+
+@attrs.define
+class WriteAgain(FollowUp):
+    """Write records, by index, in new rounds and under the same stamps."""
+
+    request: PendingRequest
+    records: Mapping[int, bytes]
+    kind: WriteKind
+    origin: int
+    mixes: bool
+    """Whether keys with different owners may share a round."""
+
+
+@attrs.define
+class Push(FollowUp):
+    """Send owners existing records, or markers that evict their keys, at once. Stamps are kept.
+
+    Attributes:
+        owners: the owners of the keys, or a single one of them. The ack of a single owner counts
+            even if it is recovering its copy.
+        keys: about as many as a request may name.
+        records: one for each key.
+        deadline: seconds on the node's clock.
+        need: number of acks that `parts` wait for.
+        origin: why the records are sent.
+        acked: earlier answers of the owners that have the records already.
+        tells_missed: whether owners that have not acked in the end are reported.
+        parts: parts of requests that wait for the round. They are counted as open already.
+        joint: the joint quorum that is needed while the owners change; None at other times.
+        left_out: owners whose acks do not count yet; see `release_0_2`.
+    """
+
+    owners: tuple[NodeId, ...]
+    keys: list[bytes]
+    records: list[bytes]
+    deadline: float
+    need: int = 0
+    origin: Origin = Origin.REPAIR
+    acked: Iterable[QuorumAnswer[Any]] = ()
+    tells_missed: bool = False
+    parts: Sequence[RequestPart] = ()
+    joint: JointQuorum | None = None
+    left_out: LeftOut | None = None
+
+
+@attrs.define
+class RepairLater(FollowUp):
+    """Bring a record that is at a write quorum to the owners that lack it, in the background."""
+
+    nodes: Sequence[NodeId]
+    key: bytes
+    record: bytes
+
+
+@attrs.define
+class GoOnAsRegister(FollowUp):
+    """Continue a key at level LINEARIZABLE, since an owner reports that it is a register."""
+
+    request: PendingRequest
+    index: int
+    record: bytes = b""
+    """The record to write, or that a read has written back; else empty."""
+    tried: Sequence[Stamp] = ()
+    """The stamps under which some owner may have stored that record."""
+
+
+@attrs.define
+class AdoptLateWrite(FollowUp):
+    """Take a write at level ONE into the register that it met only after it was answered."""
+
+    key: bytes
+    record: bytes
+    op: str
+
+
+@attrs.define
+class CheckGuesses(FollowUp):
+    """Find out whether later writes have overtaken the refused guesses that wait in a round."""
+
+    round_: WriteRound
+
+
+@attrs.define
+class TellEarly(FollowUp):
+    """Report the keys of a set that a round has written, if the request still waits for others."""
+
+    round_: WriteRound
+    part: RequestPart
