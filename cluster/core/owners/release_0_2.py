@@ -4,7 +4,8 @@
 cannot reach, and name that owner in the write (`ReplicaWrite.left_out`). The owners that store the
 write report it to readers for `LEFT_OUT_MS`. For so long a reader does not count its copies of
 young guesses. These coordinators do not wait for a recovering owner either, so such an owner
-reports itself, in the partitions of their writes.
+reports itself, in the partitions of their writes. `OldPeers` is the owner's side of this, and
+`LeftOut` the reader's. `replicator.requests.left_out` has the write-backs of such reads.
 
 **Its owners do not say what they have forgotten.** A coordinator estimates that instead.
 

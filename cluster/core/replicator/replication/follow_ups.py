@@ -9,7 +9,7 @@ request would end in between.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, TypeVar
 
 import attrs
 
@@ -18,9 +18,12 @@ from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.release_0_2 import LeftOut
 from cluster.core.owners.tally import QuorumAnswer
 from cluster.core.replicator.common.request import PendingRequest, RequestPart
-from cluster.core.replicator.replication.quorum import WriteRound
+from cluster.core.replicator.common.sizes import size_of
+from cluster.core.replicator.replication.quorum import ACK, WriteRound
 from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.values import NodeId, Stamp
+
+WriteRoundT = TypeVar("WriteRoundT", bound=WriteRound)
 
 
 class FollowUp:
@@ -103,7 +106,6 @@ class Push(FollowUp):
         tells_missed: whether owners that have not acked in the end are reported.
         parts: parts of requests that wait for the round. They are counted as open already.
         joint: the joint quorum that is needed while the owners change; None at other times.
-        left_out: owners whose acks do not count yet; see `release_0_2`.
     """
 
     owners: tuple[NodeId, ...]
@@ -116,7 +118,35 @@ class Push(FollowUp):
     tells_missed: bool = False
     parts: Sequence[RequestPart] = ()
     joint: JointQuorum | None = None
-    left_out: LeftOut | None = None
+
+    def as_round(self, round_id: int, round_class: type[WriteRoundT]) -> WriteRoundT:
+        """Make the round that sends these records."""
+        round_ = round_class(
+            round_id,
+            self.owners,
+            self.need,
+            WriteKind.READ if self.origin == Origin.WRITE_BACK else WriteKind.COPY,
+            self.origin,
+            tells_missed=self.tells_missed,
+            records=self.records,
+            keys=self.keys,
+            parts=list(self.parts),
+            size_bytes=size_of(self.keys, self.records),
+            deadline=self.deadline,
+            done=not self.need,
+            joint=self.joint,
+        )
+        for answer in self.acked:
+            round_.answers.add(answer._replace(content=ACK))
+        return round_
+
+
+@attrs.define
+class PushLeavingOut(FollowUp):
+    """Write records back, and count some owners only later; see `requests.left_out`."""
+
+    push: Push
+    left_out: LeftOut
 
 
 @attrs.define

@@ -199,8 +199,6 @@ class WriteRound(RequestRound):
     answers: QuorumTally[Refusals] = attrs.field(factory=QuorumTally)
     done: bool = False
     """Whether no key waits any more. It stays True while the stragglers get the records."""
-    left_out: LeftOut | None = None
-    """For a write-back: the owners that do not count until `early_at`; see `release_0_2`."""
     contested: set[int] = attrs.field(factory=set, init=False)
     """Positions that an owner has refused, and whose verdict is to wait."""
     moved: set[int] = attrs.field(factory=set, init=False)
@@ -351,9 +349,8 @@ class WriteRound(RequestRound):
         """The message with the records that an owner gets."""
         keys, records = self.share(node, self.keys), self.share(node, self.records)
         chains = self.chains(None if self.shares is None else self.shares.positions[node])
-        left_out = list(self.left_out.items()) if self.left_out else []
         return ReplicaWrite(
-            self.round_id, self.deadline, keys, records, chains, self.origin, [], left_out,
+            self.round_id, self.deadline, keys, records, chains, self.origin, [], [],
             may_reread=True, is_strict=True, is_recount=self.kind is WriteKind.RECOUNT,
         )  # fmt: skip
 
@@ -416,6 +413,7 @@ class ReadRound(RequestRound):
     found: list[bytes | None] = attrs.field(factory=list)
     """The newest record of each key, once enough owners have answered."""
     left_out: LeftOut = attrs.field(factory=LeftOut)
+    """Empty unless a coordinator of release 0.2.0 is in the cluster; see `release_0_2`."""
 
     def may_answer(self, node: NodeId) -> bool:
         """Whether this owner can answer: it is not known to be recovering its copies."""

@@ -23,7 +23,12 @@ from cluster.core.replicator.common.output import NodeReply, Output
 from cluster.core.replicator.common.request import PendingRequest, RequestPart, Stage
 from cluster.core.replicator.common.sizes import pieces
 from cluster.core.replicator.replication.admission import fail_as_unavailable, why_unavailable
-from cluster.core.replicator.replication.follow_ups import GoOnAsRegister, RepairLater, WriteFinal
+from cluster.core.replicator.replication.follow_ups import (
+    GoOnAsRegister,
+    PushLeavingOut,
+    RepairLater,
+    WriteFinal,
+)
 from cluster.core.replicator.replication.hedging import Hedging
 from cluster.core.replicator.replication.mixed_reads import MixedReads
 from cluster.core.replicator.replication.quorum import ReadOutcome, ReadRound, locate
@@ -268,7 +273,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         outcome = round_.resolve()
         for push in write_backs(round_, outcome, self._settings.round_bytes_max):
             self._counters.write_backs += len(push.keys)
-            self._agenda.append(push)
+            left_out = round_.left_out
+            self._agenda.append(PushLeavingOut(push, left_out) if left_out else push)
         for behind, positions in outcome.repair.items():
             for position in positions:
                 record = outcome.records[position]

@@ -29,7 +29,6 @@ def write_backs(read: ReadRound, outcome: ReadOutcome, bytes_max: int) -> list[P
                 acked=acked,
                 parts=[_wait_for(read, position, start) for start, position in enumerate(some)],
                 joint=None if read.joint is None else read.joint.at_level(Level.QUORUM),
-                left_out=read.left_out or None,
             )
             pushes.append(push)
     return pushes

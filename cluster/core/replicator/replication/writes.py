@@ -36,7 +36,7 @@ from cluster.core.replicator.common.request import (
     RequestPart,
     Stage,
 )
-from cluster.core.replicator.common.sizes import pieces, size_of
+from cluster.core.replicator.common.sizes import pieces
 from cluster.core.replicator.replication.admission import fail_as_unavailable, with_room
 from cluster.core.replicator.replication.follow_ups import (
     AdoptLateWrite,
@@ -256,26 +256,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def push(self, push: Push) -> int:
         """Start a round that sends existing records, and return its id."""
-        round_ = WriteRound(
-            self._rounds.new_id(),
-            push.owners,
-            push.need,
-            WriteKind.READ if push.origin == Origin.WRITE_BACK else WriteKind.COPY,
-            push.origin,
-            tells_missed=push.tells_missed,
-            records=push.records,
-            keys=push.keys,
-            parts=list(push.parts),
-            size_bytes=size_of(push.keys, push.records),
-            deadline=push.deadline,
-            done=not push.need,
-            joint=push.joint,
-            left_out=push.left_out,
-        )
-        for each in push.acked:
-            round_.answers.add(each._replace(content=ACK))
-        if push.left_out:
-            round_.early_at = self._time.now + push.left_out.lasts_s
+        round_ = push.as_round(self._rounds.new_id(), WriteRound)
         self.start(round_)
         return round_.round_id
 
@@ -434,9 +415,6 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._output.send_held()  # the round may need the slower owners now
             if not self._check_stamps(round_, answer):
                 return
-        if round_.left_out and not round_.done and answer.node in round_.left_out:
-            return  # it is asked again in `early`
-        if not is_plain_ack:
             self._note_objections(round_, answer)
         was_done = round_.done
         if leaving := round_.take(answer):
@@ -681,17 +659,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._agenda.append(CheckGuesses(round_))
 
     def early(self, round_: WriteRound) -> None:
-        """Stop waiting: for all keys of a mixed round, or to ask owners that were left out."""
-        left_out = round_.left_out
-        round_.left_out = None
+        """Let the requests of a mixed round wait no longer for each other."""
         round_.early_at = inf
         round_.is_late = True
-        if round_.done:
-            return
-        if left_out:
-            self._rounds.ask_again(round_, self._routes.reached(left_out))
-            self.apply_own(round_)
-        else:
+        if not round_.done:
             self._answer_complete(round_)
 
     def restart(self, round_: WriteRound) -> None:

@@ -69,6 +69,7 @@ from cluster.core.replicator.replication.follow_ups import (
     GoOnAsRegister,
     PartDone,
     Push,
+    PushLeavingOut,
     ReadAgain,
     ReadApart,
     RepairLater,
@@ -498,6 +499,8 @@ class Coordinator:
                 parts.writes.submit_some(request, records, kind, origin, mixes=mixes)
             case Push():
                 parts.writes.push(follow_up)
+            case PushLeavingOut(push, left_out):
+                parts.writes.start(parts.left_out_writes.new_round(push, left_out))
             case TellEarly(round_, part):
                 parts.writes.tell_early(round_, part)
             case CheckGuesses(round_):

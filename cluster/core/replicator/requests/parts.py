@@ -33,6 +33,7 @@ from cluster.core.replicator.replication.stragglers import Stragglers
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.replicator.requests.backlog import Backlog
 from cluster.core.replicator.requests.expiries import Expiries
+from cluster.core.replicator.requests.left_out import LeftOutRound, LeftOutWrites
 from cluster.core.replicator.requests.push import Pusher
 from cluster.core.replicator.requests.undecided_guesses import UndecidedGuesses
 from cluster.core.replicator.upkeep.abandoned_promises import PromiseCleaner
@@ -102,6 +103,9 @@ class CoordinatorParts:
         writes = self.writes = WriteCoordinator(
             **shared, output=output, old_peers=old_peers, room=room, stragglers=self.stragglers
         )
+        self.left_out_writes: Final = LeftOutWrites(
+            **shared, output=output, old_peers=old_peers, room=room, stragglers=self.stragglers
+        )
         hedging = Hedging(settings.hedge_max_s, enabled=settings.hedging)
         mixed = MixedReads(**shared, output=output, old_peers=old_peers, hedging=hedging)
         reads = self.reads = ReadCoordinator(
@@ -150,6 +154,7 @@ class CoordinatorParts:
 
         self.handlers: Final[dict[type[Round], RoundHandler[Any]]] = {
             WriteRound: writes,
+            LeftOutRound: self.left_out_writes,
             ReadRound: reads,
             MixedReadRound: mixed,
             RoomRound: room,
