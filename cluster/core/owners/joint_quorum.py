@@ -40,8 +40,9 @@ class JointQuorum:
 
     def is_met(self, nodes: Collection[NodeId], late: Collection[NodeId] = ()) -> bool:
         """Whether these nodes are enough; the late ones count in the target only."""
-        have = sum(node in nodes and node not in late for node in self.current)
-        return have >= self.need and sum(node in nodes for node in self.target) >= self.need_target
+        current = [node for node in self.current if node in nodes and node not in late]
+        target = [node for node in self.target if node in nodes]
+        return len(current) >= self.need and len(target) >= self.need_target
 
     @property
     def is_partial(self) -> bool:
@@ -61,14 +62,16 @@ class JointQuorum:
             own: this node if it has answered already, else None.
             late: late owners, see the module.
         """
-        missing = self.need - (own in self.current and own not in late)
-        missing_target = self.need_target - (own in self.target)
-        counted = [(n, n in self.current and n not in late, n in self.target) for n in nodes]
+        current = {node for node in self.current if node not in late}
+        target = set(self.target)
+        in_both = current & target
+        answering = set() if own is None else {own}
         chosen: list[NodeId] = []
-        for node, in_current, in_target in sorted(counted, key=_one_table_only):
-            if (in_current and missing > 0) or (in_target and missing_target > 0):
-                missing -= in_current
-                missing_target -= in_target
+        for node in sorted(nodes, key=lambda each: each not in in_both):
+            helps_current = node in current and len(answering & current) < self.need
+            helps_target = node in target and len(answering & target) < self.need_target
+            if helps_current or helps_target:
+                answering.add(node)
                 chosen.append(node)
         return chosen
 
@@ -78,7 +81,3 @@ class JointQuorum:
             f"{self.need} of {len(self.current)} owners and, as the ring is changing, "
             f"{self.need_target} of the {len(self.target)} that are to take over"
         )
-
-
-def _one_table_only(counted: tuple[NodeId, bool, bool]) -> bool:
-    return not (counted[1] and counted[2])

@@ -107,7 +107,8 @@ class Routes:
 
     def set_view(self, view: RingView) -> None:
         """Route by this ring from now on."""
-        self.view, self._boots, self._boots_sum = view, None, None
+        self.view = view
+        self._forget_boots()
         self._regroup()
 
     def peer_up(self, node: NodeId, boot: BootId) -> None:
@@ -143,13 +144,14 @@ class Routes:
         known = self._known_boot.get(node, 0)
         if boot <= known or node == self.node_id:
             return False
-        self._known_boot[node], self._boots, self._boots_sum = boot, None, None
+        self._known_boot[node] = boot
+        self._forget_boots()
         self.fences.pop(node, None)
         if is_fence(boot):
             self.fences[node] = boot
         self.known_boots.note(node, boot)
         self.boots_learned += 1
-        if known != 0 and self.view is not None:
+        if known != 0 and self.view is not None:  # it has restarted, and may have lost all copies
             self.set_warming(node, (1 << len(self.view.table.rows)) - 1)
         return known != 0
 
@@ -226,34 +228,36 @@ class Routes:
             self._refine(p for p in bits_of(bits ^ before) if node in rows[p])
 
     def _regroup(self) -> None:
-        self._refined, self._numbers = [], {}
+        """Begin again with the groups of the ring, and refine them if an owner is recovering."""
+        self._refined = []
+        self._numbers = {}
         view = self.view
         if view is not None:
-            self.groups, self.group_count = view.groups, len(view.owner_sets)
+            self.groups = view.groups
+            self.group_count = len(view.owner_sets)
             if self._warming:
                 self._refine(range(len(view.groups)))
         self._forget()
 
     def _refine(self, partitions: Iterable[int]) -> None:
-        assert self.view is not None, "groups are of a ring"
-        view, first = self.view, len(self.view.owner_sets)
+        """Put each of these partitions into the group with its owners and recovering owners."""
+        view = self.view
+        assert view is not None, "groups are of a ring"
         groups = list(self.groups)
         size = (len(groups) + 7) // 8
+        # A bit of bytes is found at once; shifting a large integer would copy it each time.
         bitmaps = {node: bits.to_bytes(size, "little") for node, bits in self._warming.items()}
         for partition in partitions:
             base = view.groups[partition]
-            found = tuple(
-                node
-                for node in view.owner_sets[base][0]
-                if node in bitmaps and bitmaps[node][partition // 8] >> partition % 8 & 1
-            )
-            number = base
-            if found:
-                number = self._numbers.setdefault((base, found), first + len(self._refined))
-                if number == first + len(self._refined):
-                    self._refined.append((base, found))
-            groups[partition] = number
-        self.groups, self.group_count = groups, first + len(self._refined)
+            owners, _ = view.owner_sets[base]
+            byte, bit = divmod(partition, 8)
+            warming = tuple(n for n in owners if n in bitmaps and bitmaps[n][byte] >> bit & 1)
+            if warming and (base, warming) not in self._numbers:
+                self._numbers[base, warming] = len(view.owner_sets) + len(self._refined)
+                self._refined.append((base, warming))
+            groups[partition] = self._numbers[base, warming] if warming else base
+        self.groups = groups
+        self.group_count = len(view.owner_sets) + len(self._refined)
 
     def is_current(self, node: NodeId, boot: BootId) -> bool:
         """Whether an answer given in this boot still counts."""
@@ -331,9 +335,13 @@ class Routes:
         return route
 
     def _make(self, owners: tuple[NodeId, ...], warming: tuple[NodeId, ...] = ()) -> Route:
+        """Compute the route to these owners, of which those in `warming` are recovering."""
         others = tuple(self.reached(owners))
-        local, votes = self.node_id in owners, self._confirmed and self.node_id not in warming
-        reachable = sum(node not in warming for node in others) + (local and votes)
+        local = self.node_id in owners
+        votes = self._confirmed and self.node_id not in warming
+        reachable = len([node for node in others if node not in warming])
+        if local and votes:
+            reachable += 1
         needed = (0, *(level.needed(len(owners)) for level in Level))
         return Route(
             owners=owners,
@@ -352,7 +360,9 @@ class Routes:
     def _make_joint(
         self, current: tuple[NodeId, ...], target: tuple[NodeId, ...], warming: tuple[NodeId, ...]
     ) -> Route:
-        current_only, own = self._make(current, warming), self.node_id
+        """Compute the route to the owners of both tables, while the ring is changing."""
+        own = self.node_id
+        current_only = self._make(current, warming)
         every = self._make((*current, *(node for node in target if node not in current)))
         votes = self._confirmed and (own in target or own not in warming)
         joints = [JointQuorum.of(current, target, level) for level in Level]
@@ -370,7 +380,13 @@ class Routes:
             mixes=False,
         )
 
+    def _forget_boots(self) -> None:
+        """Drop what was computed from the boots of the members."""
+        self._boots = None
+        self._boots_sum = None
+
     def _forget(self) -> None:
+        """Drop the routes that were computed."""
         self._cache.clear()
         self._by_owners.clear()
 

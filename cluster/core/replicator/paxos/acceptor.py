@@ -164,29 +164,27 @@ class Acceptor:
             Positions at which nothing was accepted, with the ballot that blocks the record.
         """
         against: list[tuple[int, Stamp]] = []
-        left_out: set[int] = set()
-        known, from_bytes, is_plain = self._ancestries, int.from_bytes, self._are_unpromised(keys)
+        skipped: set[int] = set()
+        are_unpromised = self._are_unpromised(keys)
         held_records = RecordTable.get_many(self._table, keys)
         for at, (key, record, held) in enumerate(zip(keys, records, held_records, strict=True)):
-            is_next = held is None
-            if held is not None:  # it has promised its successor ballot
-                ahead = from_bytes(record[:8], "big") - from_bytes(held[:8], "big")
-                is_next = ahead > STRIDE or (ahead == STRIDE and record[8:16] >= held[8:16])
-            if not (is_next and is_plain):
+            # Usually nothing is promised but the successor of the held record.
+            if not (are_unpromised and (held is None or record >= successor(held))):
                 bar = self._blocking_ballot(key, record)
                 if bar is not None:
                     if bar:
                         against.append((at, bar))
                     else:  # the record came before as a copy, without its ancestry
-                        known[key] = (record[:STAMP_BYTES], ancestries[at])
-                    left_out.add(at)
+                        self._ancestries[key] = (record[:STAMP_BYTES], ancestries[at])
+                    skipped.add(at)
                     continue
                 self._all.drop(key)
             if held is not None and held < LOWEST_BALLOT:
                 self._keep_replaced(key, held, record)
-        if left_out:
-            taken = [at for at in range(len(keys)) if at not in left_out]
-            keys, records = [keys[at] for at in taken], [records[at] for at in taken]
+        if skipped:
+            taken = [at for at in range(len(keys)) if at not in skipped]
+            keys = [keys[at] for at in taken]
+            records = [records[at] for at in taken]
             ancestries = [ancestries[at] for at in taken]
         self._store_accepted(keys, records, ancestries)
         return against

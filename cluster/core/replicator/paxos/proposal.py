@@ -173,7 +173,9 @@ class Proposal:
             joint: the quorums that are also needed while the owners change; None if they do not
                 change.
         """
-        self.owners, self._need, self.joint = owners, quorum, joint
+        self.owners = owners
+        self._need = quorum
+        self.joint = joint
 
     def may_have_happened(self, step: AtomicStep) -> bool:
         """Whether an owner may have accepted what a step writes."""
@@ -233,7 +235,8 @@ class Proposal:
 
     def prepare(self, ballot: Stamp) -> None:
         """Start a new attempt that asks for promises."""
-        self.ballot, self.record = ballot, NOTHING
+        self.ballot = ballot
+        self.record = NOTHING
         self._ask()
 
     def look(self) -> None:
@@ -247,7 +250,10 @@ class Proposal:
         self._ask()
 
     def _ask(self) -> None:
-        self.told, self.accepted, self.refused = QuorumTally(), QuorumTally(), set()
+        """Forget the answers to the last attempt, and listen for new ones."""
+        self.told = QuorumTally()
+        self.accepted = QuorumTally()
+        self.refused = set()
         self.listens = True
 
     def propose(self, ballot: Stamp, held: bytes, ancestry: bytes, wall_ms: int) -> bool:
@@ -270,10 +276,13 @@ class Proposal:
         return True
 
     def _write(self, record: bytes, ancestry: bytes, results: Results) -> Next:
+        """Make this the record that the owners are asked to accept under the current ballot."""
         if self._from_elsewhere:
             adopted = [step.tried[-1] for step, to in results if step.act is Act.ADOPT and to.stamp]
             ancestry = adopting(ancestry, adopted) if adopted else ancestry
-        self.record, self.ancestry, self.results = record, ancestry, results
+        self.record = record
+        self.ancestry = ancestry
+        self.results = results
         self._tried[self.ballot] = results
         return Next.ACCEPT
 
@@ -339,6 +348,10 @@ class Proposal:
         return next((max(held.values()) for held in votes.values() if self._is_enough(held)), None)
 
     def _looked(self, newest: bytes, wall_ms: int, *, is_all: bool) -> Next:
+        """Decide after a quorum has answered a look, in which `newest` is the highest record.
+
+        The look is enough if a quorum votes for one record, on which the steps write nothing.
+        """
         if any(step.act in ENDINGS and step.tried for step in self.steps):
             return Next.PREPARE  # only the ancestry shows whether it was done before
         voted = self._voted(newest)
@@ -356,11 +369,17 @@ class Proposal:
             return Next.PREPARE
         if voted is not None or any(step.act is not Act.GET for step in self.steps):
             return Next.PREPARE
+        # Only reads are left, and the owners disagree.
         if any(told.promised for told in self.held.values()) or (newest and is_ballot(newest)):
             return Next.LOOK if self._looks < LOOKS_MAX else Next.PREPARE
         return Next.PREPARE if any(step.is_blocked for step in self.steps) else Next.READ
 
     def _prepared(self, newest: bytes, wall_ms: int) -> Next:
+        """Make the record to propose from `newest`, now that a quorum has promised the ballot.
+
+        If the ancestry shows that an earlier attempt took effect, the steps keep its results and
+        are not executed again.
+        """
         stamp = rec.stamp_of(newest)
         if newest and hlc_of(stamp) > hlc_of(self.ballot) - STRIDE:
             return Next.PREPARE  # the ballot has to be at least `STRIDE` later
@@ -377,7 +396,7 @@ class Proposal:
                 return self._write(
                     rec.rewritten_as(newest, self.ballot), ancestry, self._tried[happened]
                 )
-            if happened is not None:
+            if happened is not None:  # empty: the ancestry does not reach back far enough
                 return Next.UNKNOWN
         record, results = self._execute(newest, self.ballot, wall_ms, ancestry)
         if record is None:  # ends the open promises, for readers and other writers

@@ -57,9 +57,9 @@ class MixedReadRound(RequestRound):
 
     def message(self, node: NodeId = "") -> ReplicaRead:
         """The message for a node: the keys that it is asked for and has not answered."""
-        positions, copies = self.read.rest(node), self.copies
+        positions = self.read.rest(node)
         keys = [self.keys[position] for position in positions]
-        versions = [version(copy) if (copy := copies[at]) else b"" for at in positions]
+        versions = [version(copy) if (copy := self.copies[at]) else b"" for at in positions]
         after = self.read.covered.get(node, 0)
         return ReplicaRead(
             self.round_id, self.deadline, keys, versions, self.chains(positions), after, [],
@@ -117,6 +117,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._rounds.open(round_)
 
     def _read_own(self, round_: MixedReadRound) -> None:
+        """Count the local copies as the first answer, unless they have lost their vote."""
         read = round_.read
         own = self._settings.node_id
         keys = round_.share(own, round_.keys)

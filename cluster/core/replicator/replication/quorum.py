@@ -211,23 +211,27 @@ class WriteRound(RequestRound):
     def take(self, answer: QuorumAnswer[Refusals]) -> dict[WriteVerdict, list[int]]:
         """Count the answer of an owner; returns the positions that move now, by their verdict."""
         self.answers.add(answer)
-        leaving: dict[WriteVerdict, list[int]] = {}
         if self.done:
-            return leaving
-        if answer.content.higher or self.contested:
-            self.contested.update(filter(self.is_open_at, answer.content.higher))
-            for position in sorted(self.contested.intersection(self.positions_of(answer.node))):
-                found = self.verdict_at(position, self.need, self.joint)
-                if found is WriteVerdict.DONE:
-                    reach(Rare.DONE_DESPITE_REFUSAL)
-                    self.contested.remove(position)
-                    self.completed.add(position)
-                elif found is not WriteVerdict.WAIT:
-                    leaving.setdefault(found, []).append(position)
-            for positions in leaving.values():
-                self.move(positions)
+            return {}
+        leaving = self._judge_refused(answer) if answer.content.higher or self.contested else {}
         if not self.contested and self._is_answered():
             self.done = True
+        return leaving
+
+    def _judge_refused(self, answer: QuorumAnswer[Refusals]) -> dict[WriteVerdict, list[int]]:
+        """Decide about the keys in an owner's share that it, or an earlier owner, has refused."""
+        leaving: dict[WriteVerdict, list[int]] = {}
+        self.contested.update(filter(self.is_open_at, answer.content.higher))
+        for position in sorted(self.contested.intersection(self.positions_of(answer.node))):
+            found = self.verdict_at(position, self.need, self.joint)
+            if found is WriteVerdict.DONE:
+                reach(Rare.DONE_DESPITE_REFUSAL)
+                self.contested.remove(position)
+                self.completed.add(position)
+            elif found is not WriteVerdict.WAIT:
+                leaving.setdefault(found, []).append(position)
+        for positions in leaving.values():
+            self.move(positions)
         return leaving
 
     def move(self, positions: Collection[int]) -> None:
@@ -239,7 +243,9 @@ class WriteRound(RequestRound):
 
     def verdict_at(self, position: int, need: int, joint: JointQuorum | None) -> WriteVerdict:
         """The verdict on one record, at the level with these quorums."""
-        record, owners, said = self.records[position], self.owners_at(position), QuorumTally[Said]()
+        record = self.records[position]
+        owners = self.owners_at(position)
+        said = QuorumTally[Said]()
         for node, boot, uncounted, refusals in self.answers.values():
             if node in owners:
                 said.add(QuorumAnswer(node, boot, uncounted, refusals.about(position, record)))
@@ -273,6 +279,7 @@ class WriteRound(RequestRound):
         }
 
     def _is_answered(self) -> bool:
+        """Whether each open key has as many answers as the level needs."""
         if self.shares is None:
             return self.answers.is_quorum(self.need, self.joint)
         return not any(map(self.is_open_at, self._lacking()))
@@ -336,9 +343,11 @@ class WriteRound(RequestRound):
 
     def answered_at(self, position: int) -> int:
         """How many owners of a key have given an answer that counts."""
-        count, owners = 0, self.owners_at(position)
+        owners = self.owners_at(position)
+        count = 0
         for node, _, uncounted, _ in self.answers.values():
-            count += node in owners and (not uncounted or counts(node, uncounted, self.joint))
+            if node in owners and (not uncounted or counts(node, uncounted, self.joint)):
+                count += 1
         return count
 
     def awaits(self, node: NodeId) -> bool:
@@ -367,6 +376,15 @@ class _Copies(NamedTuple):
     covered: int
     differing: Mapping[int, bytes | None]
     promised: Collection[int]
+
+    def followed_by(self, more: "_Copies") -> "_Copies":
+        """This part of an answer together with the next, whose positions begin at 0 again."""
+        start = self.covered
+        differing = {start + at: record for at, record in more.differing.items()}
+        promised = [start + at for at in more.promised]
+        return _Copies(
+            start + more.covered, {**self.differing, **differing}, [*self.promised, *promised]
+        )
 
 
 @attrs.frozen
@@ -430,7 +448,8 @@ class ReadRound(RequestRound):
 
     def message(self, node: NodeId = "") -> ReplicaRead:
         """The message with the keys that an owner has not answered."""
-        keys, after = self.keys, self.covered(node)
+        keys = self.keys
+        after = self.covered(node)
         versions = [b"" if copy is None else version(copy) for copy in self.copies]
         if after:
             keys, versions = keys[after:], versions[after:]
@@ -450,20 +469,15 @@ class ReadRound(RequestRound):
         if reply.left_out:
             self.left_out.note(reply.left_out, wall_ms)
         differing = dict(zip(reply.indices, reply.records, strict=True)) if reply.indices else {}
-        told, uncounted = _Copies(reply.covered, differing, reply.promised), reply.warming
+        told = _Copies(reply.covered, differing, reply.promised)
+        uncounted = reply.warming
         if first := self.begun.pop(node, None):
             assert first.boot == reply.boot, "a newer boot voids the parts of an older one"
-            after, before, promised = first.content
-            told = _Copies(
-                after + reply.covered,
-                {**before, **{after + at: record for at, record in differing.items()}},
-                [*promised, *(after + at for at in reply.promised)],
-            )
+            told = first.content.followed_by(told)
             uncounted |= first.uncounted  # it counts only where all its parts do
         is_whole = told.covered >= len(self.keys)
-        (self.answers if is_whole else self.begun).add(
-            QuorumAnswer(node, reply.boot, uncounted, told)
-        )
+        tally = self.answers if is_whole else self.begun
+        tally.add(QuorumAnswer(node, reply.boot, uncounted, told))
         return is_whole
 
     def covered(self, node: NodeId) -> int:
@@ -502,55 +516,65 @@ class ReadRound(RequestRound):
     def resolve(self) -> ReadOutcome:
         """Compare the answers: find the newest record of each key and the owners that lack it."""
         assert self.complete, "fewer answers may miss a complete write"
-        total, told = len(self.keys), {node: each.content for node, each in self.answers.items()}
+        total = len(self.keys)
+        told = {node: each.content for node, each in self.answers.items()}
         answers = {node: each.differing for node, each in told.items()}
         promised = {node: set(each.promised) for node, each in told.items() if each.promised}
         outcome = ReadOutcome(list(self.copies) or [None] * total, {}, {}, [])
         if not (self.copies or promised or self.joint or self.left_out):
+            # Without a local copy the owners have sent all their records. Usually these are equal.
             first, *others = answers.values()
             if all(each == first for each in others) and are_plain(first.values()):
                 outcome.records[:] = map(first.get, range(total))
                 return outcome
+        # All other keys have the local copy at every owner that has answered.
         doubted = set[int]().union(*answers.values(), *promised.values())
         for position in range(total) if self.left_out else sorted(doubted):
-            void = {node for node, positions in promised.items() if position in positions}
+            voteless = {node for node, positions in promised.items() if position in positions}
             own = self.copies[position] if self.copies else None
             copies = {node: differing.get(position, own) for node, differing in answers.items()}
-            self._resolve_key(position, copies, void, outcome)
+            self._resolve_key(position, copies, voteless, outcome)
         return outcome
 
     def _resolve_key(
         self,
         position: int,
         copies: Mapping[NodeId, bytes | None],
-        void: Collection[NodeId],
+        voteless: Collection[NodeId],
         outcome: ReadOutcome,
     ) -> None:
+        """Note the newest record of one key in `outcome`, and what has to follow for it.
+
+        Args:
+            position: of the key.
+            copies: the record of each owner that has answered.
+            voteless: those of them that have an open promise for the key.
+            outcome: of the round so far.
+        """
         newest = max(copy or b"" for copy in copies.values())
-        if self.need >= self.write_quorum and (void or (newest and is_ballot(newest))):
-            outcome.records[position] = newest or None
-            same = version(newest) if newest else b""
-            votes = [
-                node
-                for node, copy in copies.items()
-                if node not in void and (version(copy) if copy else b"") == same
-            ]
-            if not self._is_at_quorum(votes):
+        outcome.records[position] = newest or None
+        wanted = _version_of(newest)
+        holders = tuple(node for node, copy in copies.items() if _version_of(copy) == wanted)
+        is_register = voteless or (newest and is_ballot(newest))
+        if is_register and self.need >= self.write_quorum:
+            voters = [node for node in holders if node not in voteless]
+            if not self._is_at_quorum(voters):
                 outcome.unsettled.append(position)
                 return
-        outcome.records[position] = newest or None
         if not newest or self.need < self.write_quorum:
             return
         if is_watermark(newest) and any(map(_has_value, copies.values())):
             outcome.evicted[position] = newest
-        wanted = version(newest)
-        holders = tuple(n for n, copy in copies.items() if copy and version(copy) == wanted)
         counted = self.left_out.counted(holders, newest) if self.left_out else holders
         if not self._is_at_quorum(counted):
             outcome.write_back.setdefault(counted, []).append(position)
         elif len(holders) < len(copies):
             behind = tuple(node for node in copies if node not in holders)
             outcome.repair.setdefault(behind, []).append(position)
+
+
+def _version_of(copy: bytes | None) -> bytes:
+    return version(copy) if copy else b""
 
 
 def _has_value(copy: bytes | None) -> bool:

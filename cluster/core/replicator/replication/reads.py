@@ -99,7 +99,9 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         return found
 
     def _new_round(self, route: Route, request: PendingRequest) -> ReadRound:
-        need, joint = route.needed[request.level], route.joints[request.level]
+        """Make a round for this route. Recovering owners count as having refused it."""
+        need = route.needed[request.level]
+        joint = route.joints[request.level]
         round_ = ReadRound(
             self._rounds.new_id(),
             route.owners,
@@ -167,6 +169,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
                 self._time_slow(round_, [node for node in others if node not in first])
 
     def _read_own(self, round_: ReadRound, own: NodeId) -> None:
+        """Count the local copies as the first answer, unless they have no vote."""
         keys = round_.keys
         uncounted = self._copies.uncounted(keys)
         if uncounted and not counts(own, uncounted, round_.joint):
@@ -244,6 +247,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         return True
 
     def _finish(self, round_: ReadRound) -> None:
+        """Give the requests of a complete round their records, or let their writes go on."""
         if not round_.asked.keys() <= round_.answers.keys():
             self._note_missing(round_)
         if round_.stamps_only:
@@ -261,7 +265,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def _tell(self, round_: ReadRound, part: RequestPart) -> None:
         """Give a request the records of its keys."""
-        request, found = part.request, round_.found
+        request = part.request
+        found = round_.found
         if len(part.indices) == len(found) == len(request.keys):
             request.records = found
         else:
@@ -320,6 +325,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._ask(round_, node)
 
     def _note_missed(self, round_: ReadRound) -> None:
+        """Register silent owners as slow, so that others are asked first from now on."""
         for node, asked_at in round_.asked.items():
             if node not in round_.answers and node not in round_.begun:
                 self._rounds.peer_latency.missed(node, self._time.now - asked_at)

@@ -68,7 +68,8 @@ class Shares:
             own: this node, which always answers.
             need: how many owners of each key have to answer.
         """
-        asked, spared = {own, *order}, []
+        asked = {own, *order}
+        spared = []
         for node in reversed(order):
             owners = (self.owners[position] for position in self.positions[node])
             if all(len(asked.intersection(each)) > need for each in owners):
@@ -99,8 +100,10 @@ class MixedRead:
         """How many answers each key has, up to `need`."""
         self._need: Final = need
         self._wanted = [need] * len(owners)
+        """How many more owners are to be asked for each key."""
         self._unasked: Final = dict(self.shares.positions)
         self._missing = need * len(owners)
+        """How many answers all keys together still lack."""
         self._doubted: Final[set[int]] = set()
         self._left_out: Final[set[NodeId]] = set()
 
@@ -111,7 +114,8 @@ class MixedRead:
 
     def choose(self, order: Iterable[NodeId]) -> list[NodeId]:
         """Give these nodes, in turn, the keys that need more owners; returns those that got any."""
-        wanted, chosen = self._wanted, []
+        wanted = self._wanted
+        chosen = []
         for node in order:
             unasked = self._unasked[node]
             taken = [position for position in unasked if wanted[position]]
@@ -126,12 +130,14 @@ class MixedRead:
 
     def choose_more(self, order: Iterable[NodeId]) -> list[NodeId]:
         """Choose one more owner for each key that lacks an answer; see `choose`."""
-        self._wanted = [int(votes < self._need) for votes in self.votes]
+        self._wanted = [1 if votes < self._need else 0 for votes in self.votes]
         return self.choose(order)
 
     def add(self, node: NodeId) -> None:
         """Ask a node that is not needed for one of its keys, to see how quickly it answers."""
-        self.asked[node], self._unasked[node] = self._unasked[node][:1], self._unasked[node][1:]
+        first, *others = self._unasked[node]
+        self.asked[node] = [first]
+        self._unasked[node] = others
 
     def rest(self, node: NodeId) -> list[int]:
         """The keys that a node is asked for and has not answered."""
@@ -152,7 +158,10 @@ class MixedRead:
             promised: the indices of those that do not vote, because of a promise.
             left_out: the owners that it reports as left out: see `release_0_2`.
         """
-        positions, found, votes, need = self.rest(node), self.found, self.votes, self._need
+        positions = self.rest(node)
+        found = self.found
+        votes = self.votes
+        need = self._need
         self.covered[node] = self.covered.get(node, 0) + len(records)
         self._doubted.update(positions[index] for index in promised)
         self._left_out.update(other for other, _ in left_out)

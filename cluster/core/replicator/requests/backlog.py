@@ -120,31 +120,45 @@ class Backlog:
             or request.keys[0].startswith(PREFIX)
         ):
             return False
-        is_strict = request.level == Level.LINEARIZABLE
-        begins_max = _begins_max(memory_limit, is_strict=is_strict)
         size = sum(map(len, request.bodies)) + sum(map(len, request.keys))
         most = size + (RECORD_OVERHEAD_BYTES + _HEAD_BYTES) * len(request.keys)
-        if not self.waiting and memory_limit.taken_bytes + self._begun + most <= begins_max:
-            self._begun += most
+        is_strict = request.level == Level.LINEARIZABLE
+        # An upper bound is usually enough, and needs no look at the table.
+        if not self.waiting and self._claim(most, memory_limit, is_strict=is_strict):
             return False
         grows = self._growth(request)
         if grows <= 0 or grows > memory_limit.begins_max // FILLS_SHARE:
             return False
-        if not self.waiting and memory_limit.taken_bytes + self._begun + grows <= begins_max:
-            self._begun += grows
+        if not self.waiting and self._claim(grows, memory_limit, is_strict=is_strict):
             return False
         bytes_max = max(BYTES_MAX, VALUES_MAX * self._settings.value_max)
         if len(self.waiting) >= COUNT_MAX or self._bytes + size > bytes_max:
             return False
+        self._add(WaitingWrite(session, request, self._time.now, grows, size), memory_limit)
+        return True
+
+    def _claim(self, grows: int, memory_limit: MemoryLimit, *, is_strict: bool) -> bool:
+        """Count so many bytes for a write that begins now; False if they are not free."""
+        begins_max = memory_limit.begins_max
+        if is_strict:
+            begins_max -= memory_limit.bytes_max // SPARED_SHARE
+        if memory_limit.taken_bytes + self._begun + grows > begins_max:
+            return False
+        self._begun += grows
+        return True
+
+    def _add(self, write: WaitingWrite, memory_limit: MemoryLimit) -> None:
+        """Let a write wait, and the evictor know how much memory it needs."""
+        request = write.request
+        is_strict = request.level == Level.LINEARIZABLE
         lead_s = min(LEAD_S, (request.deadline - self._time.now) / LEAD_SHARE)
         number = next(self._numbers)
-        self.waiting[number] = WaitingWrite(session, request, self._time.now, grows, size)
-        self._queues.setdefault((session.session_id, is_strict), deque()).append(number)
+        self.waiting[number] = write
+        self._queues.setdefault((write.session.session_id, is_strict), deque()).append(number)
         heapq.heappush(self._ends, (request.deadline - lead_s, number))
-        self._bytes += size
-        memory_limit.wanted += grows
+        self._bytes += write.size
+        memory_limit.wanted += write.grows
         self.delayed += 1
-        return True
 
     def take_fitting(self) -> Iterator[WaitingWrite]:
         """Yield the writes for which there is enough memory now. The caller has to begin each."""
@@ -155,17 +169,15 @@ class Backlog:
             first = self.waiting.get(queue[0])
             if first is not None:
                 _, is_strict = whose
-                begins_max = _begins_max(memory_limit, is_strict=is_strict)
-                if memory_limit.taken_bytes + self._begun + first.grows > begins_max:
+                if not self._claim(first.grows, memory_limit, is_strict=is_strict):
                     if not is_strict:
-                        break
-                    passed[whose] = self._queues.pop(whose)
+                        break  # the others wait with it
+                    passed[whose] = self._queues.pop(whose)  # it keeps its turn
                     continue
-                self._begun += first.grows
                 yield self._take(queue[0], memory_limit)
             queue.popleft()
             del self._queues[whose]
-            if queue:
+            if queue:  # it goes to the end of the line
                 self._queues[whose] = queue
         if passed:
             self._queues = passed | self._queues
@@ -226,18 +238,14 @@ class Backlog:
         """By how many bytes a write makes the local copies larger."""
         grows = 0
         head = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
-        counts = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
+        increments = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
         held = RecordTable.get_many(self._copies.table, request.keys)
         markers_count = self._copies.table.counted_marker_bytes > 0
         for key, body, before in zip(request.keys, request.bodies, held, strict=False):
             if before is None or not (before[FLAGS_AT] & ENCODING_MASK or markers_count):
+                # Nothing that counts for the limit is replaced.
                 if self._routes.of_key(key).local:
                     grows += RECORD_OVERHEAD_BYTES + len(key) + head + len(body)
-            elif not counts:  # an existing counter grows by a few bytes at most
+            elif not increments:  # an existing counter grows by a few bytes at most
                 grows += head + len(body) - len(before)
         return grows
-
-
-def _begins_max(memory_limit: MemoryLimit, *, is_strict: bool) -> int:
-    """Up to how many bytes in the table writes may begin."""
-    return memory_limit.begins_max - (memory_limit.bytes_max // SPARED_SHARE if is_strict else 0)

@@ -126,6 +126,7 @@ class DirectOwner:
     def _write(
         self, session_id: int, message: DirectWrite, refused: int
     ) -> ReplicaWriteReply | None:
+        """Check and merge the records of a client; `refused` is the result of earlier checks."""
         replica = self._replica
         keys, records = message.keys, message.records
         replica.counters.replica_writes += 1
@@ -146,9 +147,8 @@ class DirectOwner:
         """
         if not same_ring or self._bad_keys(message.keys):
             return
-        for key, record in zip(
-            message.keys, self._copies.table.get_many(message.keys), strict=True
-        ):
+        records = self._copies.table.get_many(message.keys)
+        for key, record in zip(message.keys, records, strict=True):
             if record is not None:
                 owners = self._routes.of_key(key).owners
                 for node in owners:
@@ -179,7 +179,8 @@ class DirectOwner:
             lowest, highest = rec.check_many(records, self._settings.value_max)
         except CoreError:
             return FailureCode.INVALID
-        boot, wall_ms = client_boot_bytes(session_id), self._time.wall_ms
+        boot = client_boot_bytes(session_id)
+        wall_ms = self._time.wall_ms
         latest_ms = wall_ms + self._clock.offset_max_ms // 2
         for each in sorted(_stamps_of(records, lowest, highest)):
             if each[READING_BYTES:] != boot or is_ballot(each):
@@ -228,12 +229,15 @@ def may_continue(clock: HybridClock, wall_ms: int, session_id: int, tried: Stamp
     If not, the outcome is unknown. An owner with another clock may have taken that stamp, so a new
     one could make the write take effect twice.
     """
-    reading, offset_max_ms = hlc_of(tried), clock.offset_max_ms
+    reading = hlc_of(tried)
+    offset_max_ms = clock.offset_max_ms
     ahead_ms = (reading >> COUNTER_BITS) - wall_ms
-    is_recent = -BEGUN_MAX_MS <= ahead_ms <= offset_max_ms + offset_max_ms // 2
     set_back_ms = (clock.last >> COUNTER_BITS) - wall_ms
     if set_back_ms > offset_max_ms:  # the client counts on from the last reading of the nodes
-        is_recent = -BEGUN_MAX_MS <= ahead_ms <= set_back_ms + BEGUN_MAX_MS
+        ahead_max_ms = set_back_ms + BEGUN_MAX_MS
+    else:
+        ahead_max_ms = offset_max_ms + offset_max_ms // 2
+    is_recent = -BEGUN_MAX_MS <= ahead_ms <= ahead_max_ms
     if boot_of(tried) != client_boot(session_id) or not is_recent:
         return False
     clock.observe_client(reading, wall_ms)

@@ -59,7 +59,9 @@ class PaxosReplica:
         return self._prepare(message, same_ring=same_ring)
 
     def _accept(self, message: RegisterAccept, *, same_ring: bool) -> RegisterAccepted | None:
-        replica, keys, records = self._replica, message.keys, message.records
+        """Accept the records that no higher ballot blocks; copies without a vote merge them."""
+        replica = self._replica
+        keys, records = message.keys, message.records
         refused = (
             replica.refusal(same_ring=same_ring)
             or replica.bad(keys, records, Origin.CLIENT)
@@ -77,7 +79,8 @@ class PaxosReplica:
         return RegisterAccepted(message.round_id, self._boot, higher, warming=uncounted)
 
     def _prepare(self, message: RegisterPrepare, *, same_ring: bool) -> RegisterPromise:
-        replica, acceptor = self._replica, self._acceptor
+        """Answer a prepare or a look, unless this owner has to refuse it."""
+        replica = self._replica
         ballots = [ballot for ballot in message.ballots if ballot]
         refused = replica.refusal(same_ring=same_ring) or replica.bad_ballots(ballots)
         uncounted = replica.non_voting_in(message.keys)
@@ -87,29 +90,35 @@ class PaxosReplica:
         reply = RegisterPromise(
             message.round_id, self._boot, [], [], [], refused, warming=uncounted
         )
-        if refused:
-            return reply
-        size, settles = 0, bool(message.settles)
+        if not refused:
+            self._promise_all(message, reply)
+        return reply
+
+    def _promise_all(self, message: RegisterPrepare, reply: RegisterPromise) -> None:
+        """Add the answer for each key to the reply, until that is full or a promise is refused."""
+        size = 0
         rows = zip(message.keys, message.ballots, message.versions, strict=True)
         for key, ballot, version in rows:
-            told = (
-                acceptor.prepare(key, ballot, settles=settles)
-                if ballot
-                else acceptor.promise_and_record(key)
-            )
+            if ballot:
+                told = self._acceptor.prepare(key, ballot, settles=bool(message.settles))
+            else:
+                told = self._acceptor.promise_and_record(key)
             if told is None:
                 self._counters.register_prepares_refused += 1
                 reply.refused = 0 if reply.records else FailureCode.OVERLOADED
-                break
+                return
             promised, held = told
-            is_known = version == (rec.version(held) if held else b"")
-            if version and not held:  # compare with the retired register, if any
-                is_known = rec.stamp_of(version) == self._copies.table.retired_registers.of(key)
-            ancestry = acceptor.ancestry_of(key, held)
-            size += ITEM_BYTES + len(ancestry) + (0 if is_known else len(held))
+            record = None if self._is_known(key, held, version) else held
+            ancestry = self._acceptor.ancestry_of(key, held)
+            size += ITEM_BYTES + len(ancestry) + len(record or b"")
             if size > self._settings.reply_bytes_max and reply.records:
-                break
+                return
             reply.promised.append(promised)
-            reply.records.append(None if is_known else held)
+            reply.records.append(record)
             reply.ancestries.append(ancestry)
-        return reply
+
+    def _is_known(self, key: bytes, held: bytes, version: bytes) -> bool:
+        """Whether a proposer with this version has the record that is held or was retired here."""
+        if held:
+            return version == rec.version(held)
+        return not version or rec.stamp_of(version) == self._copies.table.retired_registers.of(key)

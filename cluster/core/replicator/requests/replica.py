@@ -143,13 +143,7 @@ class Replica:
         refused = self.refusal(same_ring=same_ring) or self.bad(
             message.keys, message.records, message.origin
         )
-        voting = self._voting
-        if (
-            voting is not None
-            and voting.refusing_bits
-            and not refused
-            and self.is_write_refused(message.keys)
-        ):
+        if not refused and self.is_write_refused(message.keys):
             return None
         keys, records = message.keys, message.records
         fresh: Sequence[int] = ()
@@ -223,7 +217,8 @@ class Replica:
         if higher and origin in AWAITED:
             higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
         uncounted = self.non_voting_in(keys)
-        counters.replica_acks_warming += uncounted != 0
+        if uncounted:
+            counters.replica_acks_warming += 1
         return ReplicaWriteReply(round_id, self._boot, higher, 0, uncounted, [], forgotten)
 
     def merge_requested(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
@@ -241,10 +236,7 @@ class Replica:
         check_many(records)
         for key in keys:
             check_key(key)
-        if (
-            records
-            and self._clock.observe(highest_reading(records), self._time.wall_ms) is not None
-        ):
+        if records and self._is_too_far_ahead(records):
             self.counters.replica_refused_skewed += 1
             raise InvalidRecordError("a stamp too far ahead of this node's clock")
         memory_limit, table = self._copies.memory_limit, self._copies.table
@@ -318,11 +310,8 @@ class Replica:
         covered, indices, records = (
             self._highest(keys) if stamps_only else self._unlike(keys, versions)
         )
-        promised = (
-            self._copies.promises.with_open_promise(keys[:covered])
-            if self._copies.promises.open
-            else []
-        )
+        promises = self._copies.promises
+        promised = promises.with_open_promise(keys[:covered]) if promises.open else []
         left_out = self._old_peers.left_out(keys, self._time.now)
         return ReplicaReadReply(
             round_id, self._boot, covered, indices, records, 0, after, [], promised, uncounted,
@@ -387,9 +376,9 @@ class Replica:
     def is_write_refused(self, keys: Sequence[bytes]) -> bool:
         """Whether a key is in a partition for which this new owner takes no writes yet."""
         voting = self._voting
-        if voting is None or not (
-            voting.refusing_bits and voting.any_of(voting.refusing_bits, keys)
-        ):
+        if voting is None or not voting.refusing_bits:
+            return False
+        if not voting.any_of(voting.refusing_bits, keys):
             return False
         self.counters.replica_closed += 1
         return True
@@ -440,19 +429,19 @@ class Replica:
         if not all(len(each) == STAMP_BYTES and is_ballot(each) for each in ballots):
             self.counters.replica_refused_invalid += 1
             return FailureCode.INVALID
-        if (
-            ballots
-            and self._clock.observe(highest_reading(ballots), self._time.wall_ms) is not None
-        ):
+        if ballots and self._is_too_far_ahead(ballots):
             self.counters.replica_refused_skewed += 1
             return FailureCode.CLOCK_SKEW
         return 0
 
+    def _is_too_far_ahead(self, stamps: Sequence[bytes]) -> bool:
+        """Let the clock observe these stamps or records; True if it cannot follow one of them."""
+        return self._clock.observe(highest_reading(stamps), self._time.wall_ms) is not None
+
     def no_room(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> int:
         """`FULL` if there is no memory for these records, else 0."""
-        if self._copies.memory_limit is None or self._copies.memory_limit.has_room_for(
-            keys, records, origin
-        ):
+        memory_limit = self._copies.memory_limit
+        if memory_limit is None or memory_limit.has_room_for(keys, records, origin):
             return 0
         self.counters.replica_refused_full += 1
         return FailureCode.FULL

@@ -102,7 +102,8 @@ class ReplyCache:
         """Keep the outcome of a write, if its session still needs it."""
         session = self._sessions.get(session_id)
         if session is not None and request_id in session.outcomes:
-            session.under_way -= session.outcomes[request_id] is None
+            if session.outcomes[request_id] is None:
+                session.under_way -= 1
             session.outcomes[request_id] = reply
             if type(reply) is AtomicReply:
                 sizes = map(len, filter(None, reply.records))
@@ -121,7 +122,8 @@ class ReplyCache:
     def _drop(session: SessionReplies, request_ids: list[int]) -> None:
         """Drop outcomes at the front; one by one, each would look for the front again."""
         for request_id in request_ids:
-            session.under_way -= session.outcomes.pop(request_id) is None
+            if session.outcomes.pop(request_id) is None:
+                session.under_way -= 1
 
     def session_ended(self, session_id: int, now: float) -> None:
         """Note the end of a session's connection; forget sessions that ended `IDLE_S` ago."""
@@ -129,9 +131,8 @@ class ReplyCache:
             ended = self.get(session_id)
             self._gone[session_id] = now
             self._ended_outcomes += len(ended.outcomes)
-        for old in list(
-            itertools.takewhile(lambda one: self._gone[one] + IDLE_S <= now, self._gone)
-        ):
+        idle = itertools.takewhile(lambda one: self._gone[one] + IDLE_S <= now, self._gone)
+        for old in list(idle):
             self._forget(old)
         if self._ended_outcomes > ENDED_OUTCOMES_MAX:
             largest = max(self._gone, key=lambda one: len(self._sessions[one].outcomes))
@@ -162,7 +163,7 @@ def without_values(reply: ClientReply | ReplicaReply) -> ClientReply | ReplicaRe
         return reply
     sizes = [0 if record is None else len(record) for record in reply.records]
     if isinstance(reply, AtomicReply):
-        sizes = [0 if at else size for size, at in zip(sizes, reply.stamps, strict=True)]
+        sizes = [0 if written else size for size, written in zip(sizes, reply.stamps, strict=True)]
     if max(sizes, default=0) <= KEPT_RECORD_BYTES_MAX:
         return reply
     code = FailureCode.OVERLOADED
