@@ -137,6 +137,11 @@ class PendingRequest:
         """The name of the level."""
         return LEVEL_NAMES[self.level]
 
+    def open_part(self, start: int, indices: Sequence[int]) -> "RequestPart":
+        """Wait for a round that has these keys from the position `start` on."""
+        self.open_parts += 1
+        return RequestPart(self, start, indices)
+
     def fail(self, indices: Sequence[int], code: FailureCode, message: str) -> None:
         """Fail these keys; only the first failure of a key is reported."""
         if self.failures is None:

@@ -35,7 +35,6 @@ from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.release_0_2 import LeftOut
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally, counts
 from cluster.core.rare_branches import Rare, reach
-from cluster.core.replicator.common.request import PendingRequest, RequestPart
 from cluster.core.replicator.replication.shares import Owners, Shares
 from cluster.core.replicator.replication.verdict import Said, WriteKind, WriteVerdict, verdict
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot, is_final
@@ -45,6 +44,7 @@ from cluster.core.values import BootId, Level, NodeId, Stamp, quorum
 
 if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it
     from cluster.core.replicator.common.output import NodeRequest
+    from cluster.core.replicator.common.request import PendingRequest, RequestPart
 
 T = TypeVar("T")
 
@@ -140,16 +140,15 @@ class RequestRound(Round):
     """A round that requests wait for, until `need` owners have answered."""
 
     need: int
-    parts: list[RequestPart] = attrs.field(factory=list, kw_only=True)
+    parts: list["RequestPart"] = attrs.field(factory=list, kw_only=True)
 
     @abstractmethod
     def answered_at(self, position: int) -> int:
         """How many owners of a key have given an answer that counts."""
 
-    def join(self, request: PendingRequest, indices: Sequence[int], size_bytes: int) -> None:
+    def join(self, request: "PendingRequest", indices: Sequence[int], size_bytes: int) -> None:
         """Add some keys of a request, which then waits for this round."""
-        self.parts.append(RequestPart(request, len(self.keys), indices))
-        request.open_parts += 1
+        self.parts.append(request.open_part(len(self.keys), indices))
         self.size_bytes += size_bytes
         self.deadline = min(self.deadline, request.deadline)
         keys = request.keys
@@ -581,7 +580,7 @@ def _has_value(copy: bytes | None) -> bool:
     return copy is not None and bool(copy[FLAGS_AT] & ENCODING_MASK)
 
 
-def locate(round_: WriteRound | ReadRound, position: int) -> tuple[RequestPart, int]:
+def locate(round_: WriteRound | ReadRound, position: int) -> tuple["RequestPart", int]:
     """The part that a position of a round belongs to, and the key's index in its request."""
     part = round_.parts[bisect_right(round_.parts, position, key=_START_OF) - 1]
     index = part.index_at(position)

@@ -37,6 +37,6 @@ def write_backs(read: ReadRound, outcome: ReadOutcome, bytes_max: int) -> list[P
 def _wait_for(read: ReadRound, position: int, start: int) -> RequestPart:
     """Let the request of a key wait for its write-back, where the key has the position `start`."""
     part, index = locate(read, position)
-    if part.open:  # else the request has timed out, and was answered
-        part.request.open_parts += 1
-    return RequestPart(part.request, start, (index,), part.open)
+    if not part.open:  # the request has timed out, and was answered
+        return RequestPart(part.request, start, (index,), open=False)
+    return part.request.open_part(start, (index,))

@@ -15,6 +15,10 @@ Any node coordinates for any key. The sections of `Coordinator` follow the way o
     touch, expire     READING_VALUES, then WRITING_EXPIRIES                `reads`, `expiries`
     incr, add, ...    PROPOSING                                            `intake`, `proposer`
 
+The step of an `incr` waits in the queue of its key, and `flush` makes a proposal of it. Each time
+that enough owners have answered, `Advance` takes the proposal on: from prepare to accept to its
+result. `StepDone` then closes the part of the request.
+
 Messages and replies gather in `output`, and `wake_at` says when `tick` is needed next. See `quorum`
 for how answers count, `reply_cache` for retries of a client, and `admission` for what is refused.
 """
@@ -205,8 +209,6 @@ class Coordinator:
     def _begin(self, session: SessionReplies, request: ClientRequest, since: float) -> None:
         """Begin the first stage of a request that came at the time `since`."""
         op, stage = _BEGINNINGS[type(request)]
-        if request.level == Level.LINEARIZABLE and op != GET:
-            stage = Stage.PROPOSING
         deadline = min(request.deadline, self.time.now + self.settings.timeout_max_s)
         pending = PendingRequest(
             op,
@@ -221,9 +223,7 @@ class Coordinator:
         self._begun += 1
         groups = self.routes.groups_of(request.keys)
         if request.level == Level.LINEARIZABLE:
-            if isinstance(request, Atomic):
-                pending.kind = AtomicKind(request.kind)
-            self._parts.intake.submit(pending, groups, request)
+            self._begin_proposing(pending, groups, request)
         elif isinstance(request, Read):
             pending.known = request.known
             self._parts.reads.submit(pending, groups)
@@ -235,6 +235,16 @@ class Coordinator:
             self._begin_write(pending, groups, request)
         if pending.open_parts == 0:  # all its keys have failed at once
             self._end_stage(pending)
+
+    def _begin_proposing(
+        self, pending: PendingRequest, groups: Groups, request: ClientRequest
+    ) -> None:
+        """Begin a request of level LINEARIZABLE: queue one step for each of its keys."""
+        if not isinstance(request, Read):  # a get ends alike at all levels
+            pending.stage = Stage.PROPOSING
+        if isinstance(request, Atomic):
+            pending.kind = AtomicKind(request.kind)
+        self._parts.intake.submit(pending, groups, request)
 
     def _begin_touch(self, pending: PendingRequest, groups: Groups, ttl_ms: int) -> None:
         """Begin a touch or expire: read its values, unless they are known to be registers."""
@@ -563,6 +573,7 @@ class Coordinator:
             self._reply_cache.end(request.session_id, request.request_id, reply)
 
     def _count_failure(self, outcome: str) -> None:
+        """Count a request that ends with this `PendingRequest.outcome`."""
         if outcome == "timeout":
             self._counters.requests_timed_out += 1
         elif outcome == "unavailable":
