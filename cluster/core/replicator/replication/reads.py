@@ -356,8 +356,6 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def peer_down(self, node: NodeId) -> None:
         """Ask other owners instead of this peer; fail at once where too few are left."""
-        self._rounds.peer_latency.forget(node)
-        self._mixed.peer_down(node)
         for round_ in self._rounds.of(ReadRound):
             if node in round_.asked and round_.awaits(node):
                 del round_.asked[node]

@@ -623,11 +623,12 @@ class Coordinator:
         self.flush()
         self.output.send_held()
         self.routes.peer_down(node)
-        self._parts.reads.peer_down(node)
-        self._follow_agenda()
-        self._parts.writes.peer_down(node)
-        self._follow_agenda()
-        self._parts.repairs.forget(node)
+        self._rounds.peer_latency.forget(node)
+        parts = self._parts
+        for handler in (parts.mixed_reads, parts.reads, parts.writes):
+            handler.peer_down(node)
+            self._follow_agenda()
+        parts.repairs.forget(node)
 
     def ring_matches(self, node: NodeId) -> None:
         """Resend to a node the messages that it refused while its ring was different."""

@@ -107,7 +107,9 @@ class CoordinatorParts:
             **shared, output=output, old_peers=old_peers, room=room, stragglers=self.stragglers
         )
         hedging = Hedging(settings.hedge_max_s, enabled=settings.hedging)
-        mixed = MixedReads(**shared, output=output, old_peers=old_peers, hedging=hedging)
+        mixed = self.mixed_reads = MixedReads(
+            **shared, output=output, old_peers=old_peers, hedging=hedging
+        )
         reads = self.reads = ReadCoordinator(
             **shared, output=output, old_peers=old_peers, hedging=hedging, mixed=mixed
         )
