@@ -25,6 +25,8 @@ GROUPS = {
         core/replicator/replication/writes core/replicator/replication/reads
         core/replicator/replication/mixed_reads core/replicator/replication/rounds
         core/replicator/requests/coordinator core/replicator/requests/replica
+        core/replicator/requests/expiries core/replicator/replication/stragglers
+        core/owners/quickest core/replicator/upkeep/registers
         core/replicator/requests/direct core/owners/voting_copies core/storage/promises
         core/replicator/paxos/acceptor core/replicator/paxos/ancestry core/replicator/paxos/rounds
         core/replicator/paxos/proposer core/replicator/paxos/intake core/replicator/paxos/key_queues

@@ -4,7 +4,7 @@ import attrs
 
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.replicator.common.output import Effects, UnackedWrites
-from cluster.core.replicator.common.request import DELIVER, PendingRequest, Stage
+from cluster.core.replicator.common.request import DELIVER, PendingRequest, RequestStage
 from cluster.core.values import partition_of, partition_shift
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.replicator.pushes import Pushes
@@ -60,7 +60,7 @@ def output(**fields):
 
 def done(delivery_id, keys=(b"k",), failed=""):
     pending = PendingRequest(
-        DELIVER, 0, delivery_id, 1, 12.0, 10.0, list(keys), Stage.DELIVERING, 64
+        DELIVER, 0, delivery_id, 1, 12.0, 10.0, list(keys), RequestStage.DELIVERING, 64
     )
     pending.took_s = 0.5
     if failed:

@@ -2,7 +2,7 @@
 
 A request may travel in several rounds, because it is large, or some of its keys need special
 treatment. Each of these rounds has a `RequestPart` of the request. The request is complete when no
-part is open. Then it goes on to its next `Stage`, or is answered.
+part is open. Then it goes on to its next `RequestStage`, or is answered.
 """
 
 from collections.abc import Sequence
@@ -47,7 +47,7 @@ REPLY_ITEM_BYTES: Final = 8
 """Added to the size of each record of a reply, for its encoding."""
 
 
-class Stage(Enum):
+class RequestStage(Enum):
     """What a request waits for. That decides what follows when its last part is closed.
 
     In each stage single keys may take a detour: they are read or written again, or go on as
@@ -90,7 +90,7 @@ class PendingRequest:
     deadline: float
     started: float
     keys: list[bytes]
-    stage: Stage
+    stage: RequestStage
     size_bytes: int = 0
     """Size of the records that it writes; for a delivery, with their keys."""
     expiry_ms: int = 0

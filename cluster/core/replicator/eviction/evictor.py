@@ -42,7 +42,7 @@ from cluster.core.replicator.eviction.registers import (
     RegisterEvictions,
 )
 from cluster.core.replicator.eviction.victims import VictimSampler, eviction_marker
-from cluster.core.replicator.replication.follow_ups import Push
+from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.ring.ring import RingView
@@ -434,4 +434,4 @@ class Evictor:
         node, or from a watermark.
         """
         keys, records = map(list, zip(*victims, strict=True))
-        self._writes.push(Push(owners, keys, records, self._time.now + DEADLINE_S))
+        self._writes.push(PushRecords(owners, keys, records, self._time.now + DEADLINE_S))

@@ -26,7 +26,7 @@ from cluster.core.messages.operations import (
     Touch,
     Write,
 )
-from cluster.core.replicator.common.request import EXPIRE, GET, TOUCH, PendingRequest, Stage
+from cluster.core.replicator.common.request import EXPIRE, GET, TOUCH, PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos import locks
 from cluster.core.replicator.paxos.ancestry import is_of
@@ -165,7 +165,7 @@ def step_of(
         record: the record that the request was to write.
         tried: the stamps under which another owner may have stored that record.
     """
-    if request.stage is Stage.WRITING_EXPIRIES:
+    if request.stage is RequestStage.WRITING_EXPIRIES:
         act, expiry_ms = ACT_OF_ENDING[request.op], request.expiry_ms
         return AtomicStep(request, index, act, expiry_ms=expiry_ms, tried=tried)
     if request.op == GET or request.op in ACT_OF_ENDING:

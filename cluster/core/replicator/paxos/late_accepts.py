@@ -18,7 +18,7 @@ from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import Output
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.common.sizes import pieces, size_of
-from cluster.core.replicator.replication.follow_ups import Push
+from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.values import NodeId
 
 GATHER_S: Final = 0.05
@@ -51,7 +51,7 @@ class LateAccepts:
         routes: Routes,
         output: Output,
         counters: Counters,
-        push: Callable[[Push], int],
+        push: Callable[[PushRecords], int],
         is_under_way: Callable[[int], bool],
         behind: set[NodeId],
     ) -> None:
@@ -143,7 +143,7 @@ class LateAccepts:
             return 0
         round_id = 0
         for some, _ in pieces(range(len(keys)), keys, records, self._settings.round_bytes_max):
-            push = Push(
+            push = PushRecords(
                 (node,),
                 [keys[at] for at in some],
                 [records[at] for at in some],

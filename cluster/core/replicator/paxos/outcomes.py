@@ -12,11 +12,16 @@ from typing import Final
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.request import PendingRequest, RequestPart, Stage
+from cluster.core.replicator.common.request import PendingRequest, RequestPart, RequestStage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, StepResult
 from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.paxos.proposal import Proposal
-from cluster.core.replicator.replication.follow_ups import Agenda, Push, ReadAgain, WriteAgain
+from cluster.core.replicator.replication.follow_ups import (
+    Agenda,
+    PushRecords,
+    ReadAgain,
+    WriteAgain,
+)
 from cluster.core.replicator.replication.rounds import unanswered
 from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.storage import claims
@@ -117,7 +122,7 @@ class StepOutcomes:
         """Push a chosen record of level ALL to all owners; the request waits until each has it."""
         self._open_steps.release(step)
         joint = proposal.joint and proposal.joint.at_level(Level.ALL)
-        push = Push(
+        push = PushRecords(
             proposal.owners,
             [proposal.key],
             [proposal.record],
@@ -174,7 +179,9 @@ def _note_record(step: AtomicStep, result: StepResult) -> None:
     """Give the request of a step the record that its reply depends on."""
     request = step.request
     # A touch or expire of another level has read a record in its first stage.
-    was_read = request.stage is Stage.WRITING_EXPIRIES and request.records[step.index] is not None
+    was_read = (
+        request.stage is RequestStage.WRITING_EXPIRIES and request.records[step.index] is not None
+    )
     if was_read and _has_come_too_late(result):
         was_read = False
         (request.restamped or {}).pop(step.index, None)

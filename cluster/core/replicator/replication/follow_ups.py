@@ -91,7 +91,7 @@ class WriteAgain(FollowUp):
 
 
 @attrs.define
-class Push(FollowUp):
+class PushRecords(FollowUp):
     """Send owners existing records, or markers that evict their keys, at once. Stamps are kept.
 
     Attributes:
@@ -145,7 +145,7 @@ class Push(FollowUp):
 class PushLeavingOut(FollowUp):
     """Write records back, and count some owners only later; see `requests.left_out`."""
 
-    push: Push
+    push: PushRecords
     left_out: LeftOut
 
 

@@ -21,7 +21,7 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.replicator.common.settings import Settings
-from cluster.core.replicator.replication.follow_ups import Push
+from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.storage.clock import is_ballot
 from cluster.core.values import ITEM_BYTES, NodeId
 
@@ -63,7 +63,7 @@ class ReadRepair:
         routes: Routes,
         copies: OwnCopies,
         counters: Counters,
-        push: Callable[[Push], int],
+        push: Callable[[PushRecords], int],
         is_under_way: Callable[[int], bool],
     ) -> None:
         self._settings: Final = settings
@@ -171,7 +171,7 @@ class ReadRepair:
         self._grow(queue, -size)
         self._counters.read_repairs += len(keys)
         deadline = self._time.now + DEADLINE_S
-        queue.round_id = self._push(Push((node,), keys, records, deadline, need=1))
+        queue.round_id = self._push(PushRecords((node,), keys, records, deadline, need=1))
 
     def _grow(self, queue: _Queue, by_bytes: int) -> None:
         queue.size_bytes += by_bytes

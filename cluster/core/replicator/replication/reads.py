@@ -20,7 +20,7 @@ from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Route, mixed
 from cluster.core.owners.tally import counts
 from cluster.core.replicator.common.output import NodeReply, Output
-from cluster.core.replicator.common.request import PendingRequest, RequestPart, Stage
+from cluster.core.replicator.common.request import PendingRequest, RequestPart, RequestStage
 from cluster.core.replicator.common.sizes import pieces
 from cluster.core.replicator.replication.admission import fail_as_unavailable, why_unavailable
 from cluster.core.replicator.replication.follow_ups import (
@@ -66,7 +66,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             request.records = [None] * len(request.keys)
         found = self._admitted(request, groups)
         lots = mixed(found) if mixes else [(*each, False) for each in found]
-        stamps_only = request.stage is Stage.ASKING_FIRST
+        stamps_only = request.stage is RequestStage.ASKING_FIRST
         alike = reserved_prefix(request.keys[0]), stamps_only, request.refusers
         for route, indices, is_mixed in lots:
             # Requests share a round if their slots are equal.
@@ -107,7 +107,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             route.owners,
             need,
             route.quorum,
-            request.stage is Stage.ASKING_FIRST,
+            request.stage is RequestStage.ASKING_FIRST,
             joint=joint,
         )
         for node in route.warming:

@@ -7,19 +7,19 @@ missing records are repaired in the background (`read_repair`).
 from cluster.core.messages.operations import Origin
 from cluster.core.replicator.common.request import RequestPart
 from cluster.core.replicator.common.sizes import pieces
-from cluster.core.replicator.replication.follow_ups import Push
+from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.replicator.replication.quorum import ReadOutcome, ReadRound, locate
 from cluster.core.values import Level
 
 
-def write_backs(read: ReadRound, outcome: ReadOutcome, bytes_max: int) -> list[Push]:
+def write_backs(read: ReadRound, outcome: ReadOutcome, bytes_max: int) -> list[PushRecords]:
     """The pushes that bring the records of a read to a write quorum. Its requests wait for them."""
     pushes = []
     records = [record or b"" for record in outcome.records]  # only found ones are written
     for holders, positions in outcome.write_back.items():
         acked = [read.answers[node] for node in holders]
         for some, _ in pieces(positions, read.keys, records, bytes_max):
-            push = Push(
+            push = PushRecords(
                 read.owners,
                 [read.keys[position] for position in some],
                 [records[position] for position in some],

@@ -34,7 +34,7 @@ from cluster.core.replicator.common.request import (
     SET,
     PendingRequest,
     RequestPart,
-    Stage,
+    RequestStage,
 )
 from cluster.core.replicator.common.sizes import pieces
 from cluster.core.replicator.replication.admission import fail_as_unavailable, with_room
@@ -42,7 +42,7 @@ from cluster.core.replicator.replication.follow_ups import (
     AdoptLateWrite,
     CheckGuesses,
     GoOnAsRegister,
-    Push,
+    PushRecords,
     ReadAgain,
     Restamp,
     TellEarly,
@@ -254,7 +254,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._room.seek(request, route, list(left), size, Restamp(request, left))
         return fitting
 
-    def push(self, push: Push) -> int:
+    def push(self, push: PushRecords) -> int:
         """Start a round that sends existing records, and return its id."""
         round_ = push.as_round(self._rounds.new_id(), WriteRound)
         self.start(round_)
@@ -387,7 +387,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             refused = Refusals(higher, forgotten)
         uncounted = reply.warming
         if uncounted and round_.kind is WriteKind.COPY and len(round_.owners) == 1:
-            uncounted = 0  # see `Push.owners`
+            uncounted = 0  # see `PushRecords.owners`
         self._count(round_, QuorumAnswer(sender, reply.boot, uncounted, refused))
         return True
 
@@ -713,4 +713,4 @@ def _asks_for_room(round_: WriteRound) -> bool:
 
 def _is_delivery(round_: WriteRound) -> bool:
     """Whether a round is a background delivery; a client's round to a single owner looks alike."""
-    return bool(round_.parts) and round_.parts[0].request.stage is Stage.DELIVERING
+    return bool(round_.parts) and round_.parts[0].request.stage is RequestStage.DELIVERING

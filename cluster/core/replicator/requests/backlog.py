@@ -37,7 +37,7 @@ from cluster.core.messages.operations import (
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.own_copies import OwnCopies
-from cluster.core.replicator.common.request import PendingRequest, Stage
+from cluster.core.replicator.common.request import PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
@@ -225,7 +225,9 @@ class Backlog:
         assert self._bytes == sum(each.size for each in waiting), "waiting bytes are counted"
         assert self._asking_bytes == sum(self._asking.values()), "reserved bytes are counted"
         for request in self._asking:
-            assert request.stage is Stage.ASKING_FIRST, "only a write that asks reserves memory"
+            assert request.stage is RequestStage.ASKING_FIRST, (
+                "only a write that asks reserves memory"
+            )
 
     def _take(self, number: int, memory_limit: MemoryLimit) -> WaitingWrite:
         """Remove a write from the backlog."""

@@ -2,7 +2,7 @@
 
 Any node coordinates for any key. The sections of `Coordinator` follow the way of a request:
 
-1. `submit` checks it, gives it its first `Stage`, and puts its keys into rounds, or into the queues
+1. `submit` checks it, gives it its first stage, and puts its keys into rounds, or into the queues
    of registers. Each such round or step is an open part of the request.
 2. `flush` starts the rounds: one batch per node for everything that came in one batch of mail.
 3. `on_reply` and `tick` pass each answer and timeout to the handler of its round. The handler puts
@@ -53,7 +53,7 @@ from cluster.core.replicator.common.request import (
     SET,
     TOUCH,
     PendingRequest,
-    Stage,
+    RequestStage,
 )
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.eviction.evictor import Evictor
@@ -72,8 +72,8 @@ from cluster.core.replicator.replication.follow_ups import (
     FollowUp,
     GoOnAsRegister,
     PartDone,
-    Push,
     PushLeavingOut,
+    PushRecords,
     ReadAgain,
     ReadApart,
     RepairLater,
@@ -108,12 +108,12 @@ Groups: TypeAlias = Mapping[int, Sequence[int]]
 """The indices of a request's keys, by group of partitions; see `Routes.groups`."""
 
 _BEGINNINGS: Final = {
-    Write: (SET, Stage.WRITING),
-    Delete: (DELETE, Stage.WRITING),
-    Read: (GET, Stage.READING),
-    Touch: (TOUCH, Stage.READING_VALUES),
-    Expire: (EXPIRE, Stage.READING_VALUES),
-    Atomic: (ATOMIC, Stage.PROPOSING),
+    Write: (SET, RequestStage.WRITING),
+    Delete: (DELETE, RequestStage.WRITING),
+    Read: (GET, RequestStage.READING),
+    Touch: (TOUCH, RequestStage.READING_VALUES),
+    Expire: (EXPIRE, RequestStage.READING_VALUES),
+    Atomic: (ATOMIC, RequestStage.PROPOSING),
 }
 """For each kind of request, the name of its operation and its usual first stage."""
 
@@ -241,7 +241,7 @@ class Coordinator:
     ) -> None:
         """Begin a request of level LINEARIZABLE: queue one step for each of its keys."""
         if not isinstance(request, Read):  # a get ends alike at all levels
-            pending.stage = Stage.PROPOSING
+            pending.stage = RequestStage.PROPOSING
         if isinstance(request, Atomic):
             pending.kind = AtomicKind(request.kind)
         self._parts.intake.submit(pending, groups, request)
@@ -251,7 +251,7 @@ class Coordinator:
         if ttl_ms:
             pending.expiry_ms = self.time.wall_ms + ttl_ms
         if self._parts.expiries.has_only_registers(pending):
-            pending.stage = Stage.WRITING_EXPIRIES
+            pending.stage = RequestStage.WRITING_EXPIRIES
             self._parts.expiries.propose(pending)
         else:
             self._parts.reads.submit(pending, groups)
@@ -274,7 +274,7 @@ class Coordinator:
         if asking:
             reach(Rare.ASKED_FIRST)
             self._counters.writes_asked_first += sum(map(len, asking.values()))
-            pending.stage = Stage.ASKING_FIRST
+            pending.stage = RequestStage.ASKING_FIRST
             pending.unsent = records
             if isinstance(request, Write):
                 parts.backlog.reserve(pending, request)
@@ -507,7 +507,7 @@ class Coordinator:
                 parts.writes.restamp(request, records)
             case WriteAgain(request, records, kind, origin, mixes):
                 parts.writes.submit_some(request, records, kind, origin, mixes=mixes)
-            case Push():
+            case PushRecords():
                 parts.writes.push(follow_up)
             case PushLeavingOut(push, left_out):
                 parts.writes.start(parts.left_out_writes.new_round(push, left_out))
@@ -530,25 +530,25 @@ class Coordinator:
         """Answer a request whose parts are all closed, unless it has more to do."""
         parts = self._parts
         match request.stage:
-            case Stage.WRITING | Stage.WRITING_EXPIRIES | Stage.PROPOSING:
+            case RequestStage.WRITING | RequestStage.WRITING_EXPIRIES | RequestStage.PROPOSING:
                 self._answer(request)
-            case Stage.ASKING_FIRST:
+            case RequestStage.ASKING_FIRST:
                 parts.backlog.release(request)
                 self._answer(request)
-            case Stage.READING:
+            case RequestStage.READING:
                 parts.expiries.seal_expired(request)
                 self._answer_unless_waiting(request)
-            case Stage.READING_VALUES:
-                request.stage = Stage.WRITING_EXPIRIES
+            case RequestStage.READING_VALUES:
+                request.stage = RequestStage.WRITING_EXPIRIES
                 parts.expiries.write(request)
                 self._answer_unless_waiting(request)
-            case Stage.CHECKING_GUESSES:
+            case RequestStage.CHECKING_GUESSES:
                 parts.undecided.on_read(request)
-            case Stage.DELIVERING:
+            case RequestStage.DELIVERING:
                 parts.pusher.report(request)
-            case Stage.MAINTAINING:
-                request.stage = Stage.DONE
-            case Stage.DONE:
+            case RequestStage.MAINTAINING:
+                request.stage = RequestStage.DONE
+            case RequestStage.DONE:
                 raise AssertionError("a request ends once")
 
     def _answer_unless_waiting(self, request: PendingRequest) -> None:
@@ -558,7 +558,7 @@ class Coordinator:
 
     def _answer(self, request: PendingRequest) -> None:
         """End the request of a client with its reply."""
-        request.stage = Stage.DONE
+        request.stage = RequestStage.DONE
         request.took_s = self.time.now - request.started
         self._begun -= 1
         if request.failures:

@@ -5,15 +5,19 @@ Simulations and the explorer assert them. Real nodes do not: a check looks at ev
 
 from typing import Final
 
-from cluster.core.replicator.common.request import PendingRequest, Stage
+from cluster.core.replicator.common.request import PendingRequest, RequestStage
 from cluster.core.replicator.replication.mixed_reads import MixedReadRound
 from cluster.core.replicator.replication.quorum import ReadRound, RequestRound, Round, WriteRound
 from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.replicator.requests.parts import CoordinatorParts
 
-_READS: Final = (Stage.READING, Stage.READING_VALUES, Stage.CHECKING_GUESSES)
-_WRITES: Final = (Stage.WRITING, Stage.ASKING_FIRST)
-_OF_THE_NODE: Final = (Stage.CHECKING_GUESSES, Stage.DELIVERING, Stage.MAINTAINING)
+_READS: Final = (RequestStage.READING, RequestStage.READING_VALUES, RequestStage.CHECKING_GUESSES)
+_WRITES: Final = (RequestStage.WRITING, RequestStage.ASKING_FIRST)
+_OF_THE_NODE: Final = (
+    RequestStage.CHECKING_GUESSES,
+    RequestStage.DELIVERING,
+    RequestStage.MAINTAINING,
+)
 """The stages of requests that no client has sent."""
 
 
@@ -28,7 +32,7 @@ def check_invariants(parts: CoordinatorParts, begun: int) -> None:
     for step in steps:
         waits[step.request] = waits.get(step.request, 0) + 1
     _check_requests(waits, begun)
-    checking = {request for request in waits if request.stage is Stage.CHECKING_GUESSES}
+    checking = {request for request in waits if request.stage is RequestStage.CHECKING_GUESSES}
     assert parts.undecided.reading.keys() == checking, "each check of guesses has its round"
     parts.stragglers.check_invariants({round_.round_id for round_ in rounds})
     parts.backlog.check_invariants()
@@ -49,30 +53,33 @@ def _waits_for_rounds(rounds: list[Round]) -> dict[PendingRequest, int]:
     return waits
 
 
-def _fits(round_: RequestRound, stage: Stage) -> bool:
+def _fits(round_: RequestRound, stage: RequestStage) -> bool:
     """Whether a request in this stage may wait for this round."""
     if isinstance(round_, ReadRound | MixedReadRound):
-        return stage is Stage.ASKING_FIRST if round_.stamps_only else stage in _READS
+        return stage is RequestStage.ASKING_FIRST if round_.stamps_only else stage in _READS
     if not isinstance(round_, WriteRound):  # it seeks room
-        return stage in _WRITES or stage is Stage.PROPOSING
+        return stage in _WRITES or stage is RequestStage.PROPOSING
     match round_.kind:
         case WriteKind.GUESS | WriteKind.RECOUNT:
             return stage in _WRITES
         case WriteKind.FINAL:
-            return stage in _WRITES or stage is Stage.WRITING_EXPIRIES
+            return stage in _WRITES or stage is RequestStage.WRITING_EXPIRIES
         case WriteKind.READ:
             return stage in _READS
         case WriteKind.COPY:  # a delivery, or a chosen record on its way to all owners
-            return stage in _WRITES or stage in (Stage.DELIVERING, Stage.WRITING_EXPIRIES)
+            return stage in _WRITES or stage in (
+                RequestStage.DELIVERING,
+                RequestStage.WRITING_EXPIRIES,
+            )
 
 
 def _check_requests(waits: dict[PendingRequest, int], begun: int) -> None:
     """Assert that each open request will end once, given the parts that it really waits for."""
     for request, count in waits.items():
         stage = request.stage
-        assert stage is not Stage.DONE, "a request that has ended waits for nothing"
+        assert stage is not RequestStage.DONE, "a request that has ended waits for nothing"
         assert request.open_parts == count, "a request counts the parts that it waits for"
-        asks_first = stage is Stage.ASKING_FIRST
+        asks_first = stage is RequestStage.ASKING_FIRST
         assert bool(request.unsent) == asks_first, "only a write that asks has unsent records"
     of_clients = [request for request in waits if request.stage not in _OF_THE_NODE]
     assert len(of_clients) == begun, "each request of a client waits for something, or is answered"

@@ -12,7 +12,7 @@ import attrs
 from cluster.core.messages.operations import ReplicaWrite
 from cluster.core.owners.release_0_2 import LeftOut
 from cluster.core.owners.tally import QuorumAnswer
-from cluster.core.replicator.replication.follow_ups import Push
+from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.replicator.replication.quorum import Refusals, WriteRound
 from cluster.core.replicator.replication.verdict import WriteVerdict
 from cluster.core.replicator.replication.writes import WriteCoordinator
@@ -41,7 +41,7 @@ class LeftOutWrites(WriteCoordinator):
 
     __slots__ = ()
 
-    def new_round(self, push: Push, left_out: LeftOut) -> LeftOutRound:
+    def new_round(self, push: PushRecords, left_out: LeftOut) -> LeftOutRound:
         """Make the round of a write-back. It is started like any other write round."""
         round_ = push.as_round(self._rounds.new_id(), LeftOutRound)
         round_.left_out = left_out

@@ -14,10 +14,15 @@ from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Output
 from cluster.core.replicator.common.own_copies import OwnCopies
-from cluster.core.replicator.common.request import DELIVER, PendingRequest, RequestPart, Stage
+from cluster.core.replicator.common.request import (
+    DELIVER,
+    PendingRequest,
+    RequestPart,
+    RequestStage,
+)
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.common.sizes import pieces, size_of
-from cluster.core.replicator.replication.follow_ups import Push
+from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.values import Level, NodeId
 
@@ -74,7 +79,7 @@ class Pusher:
             deadline,
             self._time.now,
             list(keys),
-            Stage.DELIVERING,
+            RequestStage.DELIVERING,
         )
         view = self._routes.view
         if ring is not None and (view is None or view.digest != ring):
@@ -92,7 +97,7 @@ class Pusher:
 
     def report(self, request: PendingRequest) -> None:
         """Report a delivery that has ended."""
-        request.stage = Stage.DONE
+        request.stage = RequestStage.DONE
         request.took_s = self._time.now - request.started
         self._output.effects.delivered.append(request)
 
@@ -110,7 +115,7 @@ class Pusher:
         runs = pieces(range(len(keys)), keys, records, self._settings.round_bytes_max)
         request.open_parts = len(runs)
         for some, _ in runs:
-            push = Push(
+            push = PushRecords(
                 (node,),
                 [keys[index] for index in some],
                 [records[index] for index in some],

@@ -14,7 +14,7 @@ from typing import Final
 from cluster.core.owners.routes import Routes
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.request import GET, PendingRequest, Stage
+from cluster.core.replicator.common.request import GET, PendingRequest, RequestStage
 from cluster.core.replicator.replication.quorum import WriteRound, locate
 from cluster.core.replicator.replication.reads import ReadCoordinator
 from cluster.core.replicator.replication.writes import WriteCoordinator
@@ -59,7 +59,7 @@ class UndecidedGuesses:
             round_.deadline,
             self._time.now,
             keys,
-            Stage.CHECKING_GUESSES,
+            RequestStage.CHECKING_GUESSES,
         )
         self._reads.submit(read, self._routes.groups_of(keys))
         if read.open_parts:
@@ -67,7 +67,7 @@ class UndecidedGuesses:
 
     def on_read(self, read: PendingRequest) -> None:
         """Complete the guesses that a read shows to be overtaken."""
-        read.stage = Stage.DONE
+        read.stage = RequestStage.DONE
         round_, readings = self.reading.pop(read)
         overtaken = []
         for at, (position, reading) in enumerate(readings.items()):

@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.request import SET, UPKEEP, PendingRequest, Stage
+from cluster.core.replicator.common.request import SET, UPKEEP, PendingRequest, RequestStage
 from cluster.core.replicator.paxos.atomic import ACT_OF_ENDING, Act, AtomicStep
 from cluster.core.replicator.paxos.key_queues import KeyQueues
 from cluster.core.replicator.paxos.open_steps import OnWritten, OpenSteps
@@ -119,7 +119,7 @@ class RegisterUpkeep:
             deadline,
             self._time.now,
             [key],
-            Stage.MAINTAINING,
+            RequestStage.MAINTAINING,
         )
         request.records = [None]
         step = AtomicStep(request, 0, act, body, condition, expiry_ms, tried)

@@ -185,7 +185,7 @@ def test_only_the_keys_of_a_batch_are_written_again_that_met_something_newer():
     caller = Caller()
     for node in caller.world.nodes.values():
         node.table.apply(
-            KEY, tombstone(stamp(node.timed().context.wall_ms + 200 << COUNTER_BITS, 99))
+            KEY, tombstone(stamp(node.timed().coordinator.time.wall_ms + 200 << COUNTER_BITS, 99))
         )
     write = caller.set(*KEYS)
     caller.play("wait 100")

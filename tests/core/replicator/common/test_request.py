@@ -19,7 +19,7 @@ from cluster.core.replicator.common.request import (
     TOUCH,
     PendingRequest,
     RequestPart,
-    Stage,
+    RequestStage,
 )
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
@@ -33,7 +33,7 @@ MANY = 1 << 20
 
 def pending(op, keys=3, **changes):
     names = [b"key-%d" % number for number in range(keys)]
-    made = PendingRequest(op, 7, 42, Level.QUORUM, 2.0, 1.0, names, Stage.DONE)
+    made = PendingRequest(op, 7, 42, Level.QUORUM, 2.0, 1.0, names, RequestStage.DONE)
     made.stamp = STAMP
     made.asked, made.answered = 3, 2
     for name, value in changes.items():

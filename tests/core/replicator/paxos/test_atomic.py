@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.core.messages.operations import NO_LOCK
-from cluster.core.replicator.common.request import ATOMIC, PendingRequest, Stage
+from cluster.core.replicator.common.request import ATOMIC, PendingRequest, RequestStage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, below, execute_steps
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
@@ -23,7 +23,9 @@ ABSENT = [None, EXPIRED, DELETED, rec.expiry_marker(EXPIRED)]
 
 
 def step(act, body=b"", condition=b"", ttl_ms=0):
-    request = PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [b"k"], Stage.PROPOSING)
+    request = PendingRequest(
+        ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [b"k"], RequestStage.PROPOSING
+    )
     return AtomicStep(request, 0, act, body, condition, WALL_MS + ttl_ms if ttl_ms else 0)
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.core.owners.tally import QuorumAnswer
-from cluster.core.replicator.common.request import ATOMIC, PendingRequest, Stage
+from cluster.core.replicator.common.request import ATOMIC, PendingRequest, RequestStage
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.ancestry import ancestry_after
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
@@ -30,7 +30,9 @@ ORDINARY = rec.make(stamp(5, 5), body_of_integer(5))
 
 
 def step(act):
-    request = PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [b"k"], Stage.PROPOSING)
+    request = PendingRequest(
+        ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [b"k"], RequestStage.PROPOSING
+    )
     return AtomicStep(request, 0, act, body_of_integer(1))
 
 

@@ -5,7 +5,7 @@ import pytest
 from cluster.core.messages.operations import FailureCode
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.request import SET, PendingRequest, Stage
+from cluster.core.replicator.common.request import SET, PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos import open_steps, sealing_places
 from cluster.core.replicator.paxos.acceptor import STRIDE
@@ -24,7 +24,7 @@ BODY = b"\x01value"
 
 def steps_on(*keys, deadline=1.0):
     request = PendingRequest(
-        SET, 0, 1, Level.LINEARIZABLE, deadline, 0.0, list(keys), Stage.PROPOSING
+        SET, 0, 1, Level.LINEARIZABLE, deadline, 0.0, list(keys), RequestStage.PROPOSING
     )
     return [AtomicStep(request, index, Act.SET, BODY) for index in range(len(keys))]
 

@@ -7,7 +7,7 @@ import pytest
 from chaos.explore.replay import replay
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.replicator.common.output import Output
-from cluster.core.replicator.common.request import Stage
+from cluster.core.replicator.common.request import RequestStage
 from cluster.core.replicator.paxos.key_queues import KeyQueues
 from cluster.core.replicator.replication.quorum import RequestRound
 from cluster.core.replicator.replication.reads import ReadCoordinator
@@ -60,7 +60,7 @@ def count_a_part_twice(_round, request, *_):
 
 
 def take_for_a_write(_reads, request, *_):
-    request.stage = Stage.WRITING
+    request.stage = RequestStage.WRITING
 
 
 def forget_the_timer(output, *_):

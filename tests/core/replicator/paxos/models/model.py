@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from cluster.core.messages.operations import Origin
 from cluster.core.owners.tally import QuorumAnswer
-from cluster.core.replicator.common.request import ATOMIC, PendingRequest, Stage
+from cluster.core.replicator.common.request import ATOMIC, PendingRequest, RequestStage
 from cluster.core.replicator.paxos.acceptor import STRIDE, Acceptor, successor
 from cluster.core.replicator.paxos.ancestry import ancestry_after
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
@@ -131,7 +131,7 @@ State: TypeAlias = tuple[int, int, int, int, int]
 
 def step_of(act: Act, body: bytes = b"") -> AtomicStep:
     return AtomicStep(
-        PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [KEY], Stage.PROPOSING),
+        PendingRequest(ATOMIC, 1, 1, Level.LINEARIZABLE, 1.0, 0.0, [KEY], RequestStage.PROPOSING),
         0,
         act,
         body,

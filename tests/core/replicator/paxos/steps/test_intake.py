@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.core.messages.operations import FailureCode, Write
-from cluster.core.replicator.common.request import EXPIRE, SET, TOUCH, PendingRequest, Stage
+from cluster.core.replicator.common.request import EXPIRE, SET, TOUCH, PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos import open_steps
 from cluster.core.replicator.paxos.atomic import Act
@@ -42,7 +42,7 @@ class Entrance:
 
     def write(self, *keys):
         request = PendingRequest(
-            SET, 0, 1, Level.LINEARIZABLE, 1.0, 0.0, list(keys), Stage.PROPOSING
+            SET, 0, 1, Level.LINEARIZABLE, 1.0, 0.0, list(keys), RequestStage.PROPOSING
         )
         asked = Write(1, Level.LINEARIZABLE, 1.0, list(keys), [BODY] * len(keys))
         self.intake.submit(request, {0: range(len(keys))}, asked)
@@ -60,7 +60,7 @@ def test_without_a_quorum_a_write_fails_at_once_and_is_never_proposed():
 @pytest.mark.parametrize(("tried", "outcome"), [((), "unavailable"), ((STAMP,), "ok")])
 def test_a_write_that_an_owner_may_hold_is_not_refused_as_not_done(tried, outcome):
     entrance = Entrance(peers=())
-    request = PendingRequest(SET, 0, 1, Level.QUORUM, 1.0, 0.0, [b"k"], Stage.WRITING)
+    request = PendingRequest(SET, 0, 1, Level.QUORUM, 1.0, 0.0, [b"k"], RequestStage.WRITING)
     entrance.intake.continue_as_register(request, 0, rec.make(STAMP, BODY), tried)
     assert (request.outcome, request.open_parts) == (outcome, len(tried))
 

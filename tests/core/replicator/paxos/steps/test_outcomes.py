@@ -5,7 +5,7 @@ import pytest
 from cluster.core.messages.operations import FailureCode, WriteReply
 from cluster.core.owners.tally import QuorumAnswer
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.request import GET, SET, PendingRequest, Stage
+from cluster.core.replicator.common.request import GET, SET, PendingRequest, RequestStage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, StepResult
 from cluster.core.replicator.paxos.follow_ups import StepDone
 from cluster.core.replicator.paxos.open_steps import OpenSteps
@@ -28,7 +28,9 @@ class Proposed:
 
     def __init__(self, act=Act.SET, level=Level.LINEARIZABLE, accepted=OWNERS[:2], tried=()):
         op = GET if act is Act.GET else SET
-        request = PendingRequest(op, 0, 1, level, 1.0, 0.0, [b"k"], Stage.PROPOSING, records=[None])
+        request = PendingRequest(
+            op, 0, 1, level, 1.0, 0.0, [b"k"], RequestStage.PROPOSING, records=[None]
+        )
         self.step = AtomicStep(request, 0, act, BODY if op == SET else b"", tried=tried)
         self.agenda = []
         steps = OpenSteps(self.agenda)
