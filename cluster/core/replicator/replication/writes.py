@@ -491,11 +491,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self._offer_early_replies(round_)
 
     def _offer_early_replies(self, round_: WriteRound) -> None:
-        """Let sets with several keys hear of the written ones, if their sessions want that."""
+        """Let sets hear of their written keys before they end, if their sessions want that."""
         for part in round_.parts:
             request = part.request
-            is_wanted = request.session_id in self._output.early_sessions
-            if is_wanted and len(request.keys) > 1 and request.op == SET:
+            if request.op == SET and request.session_id in self._output.early_sessions:
                 self._agenda.append(TellEarly(round_, part))
 
     def tell_early(self, round_: WriteRound, part: RequestPart) -> None:
