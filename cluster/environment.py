@@ -54,6 +54,10 @@ class Environment(Protocol):
     def is_buggified(self) -> bool:
         """Whether `buggify` can ever be true; code that runs for every frame checks this first."""
 
+    @property
+    def checks_invariants(self) -> bool:
+        """Whether to assert invariants whose check costs too much for a real node."""
+
     def now(self) -> float:
         """Return seconds on a clock that never goes back; all deadlines use it."""
 
@@ -114,6 +118,8 @@ class _Seeded:
         skew_ms: added to the wall clock; may be changed at any time.
         on_call: takes every call of a client that has ended, in place of reports to nodes.
     """
+
+    checks_invariants = False
 
     def __init__(
         self,
@@ -227,8 +233,11 @@ class SimulatedEnvironment(_Seeded):
         skew_ms: int = 0,
         buggify_sites: BuggifySites | None = None,
         processor: HostProcessor | None = None,
+        *,
+        checks_invariants: bool = True,
     ) -> None:
         super().__init__(seed, transport, skew_ms, buggify_sites)
+        self.checks_invariants = checks_invariants
         self.now: Final = (processor or clock).current_time
         self._processor: Final = processor
         self._clock: Final = clock
@@ -239,7 +248,13 @@ class SimulatedEnvironment(_Seeded):
         """Return an environment on the same host, whose random streams are others at each call."""
         seed = int.from_bytes(self.entropy(_SEED_BYTES), "big")
         host = self.transport, self._clock, self._wall_start_ms, self.skew_ms
-        return SimulatedEnvironment(seed, *host, self._buggify_sites, self._processor)
+        return SimulatedEnvironment(
+            seed,
+            *host,
+            self._buggify_sites,
+            self._processor,
+            checks_invariants=self.checks_invariants,
+        )
 
     def wall_ms(self) -> int:
         """Return the wall clock at virtual time 0, plus virtual time, plus skew."""

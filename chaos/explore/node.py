@@ -203,6 +203,8 @@ class NodeHost:
                 self.coordinator.output.answer(session, refused)
             elif not isinstance(message, messages.DirectRequest):
                 self.coordinator.submit(session, [message])
+            elif isinstance(message, messages.DirectMissed):
+                self.dispatcher.direct.report_missed(message, same_ring=same)
             elif answer := self.dispatcher.direct.serve(session, message, same_ring=same):
                 self.coordinator.output.answer(session, answer)
 

@@ -44,6 +44,7 @@ class NodeClock:
         """
         self.transport: Final = environment.transport
         self.is_buggified: Final = environment.is_buggified
+        self.checks_invariants: Final = environment.checks_invariants
         self.now: Final = environment.now
         self.wait_until_idle: Final = environment.wait_until_idle
         self.random: Final = environment.random

@@ -185,7 +185,9 @@ class _Simulation:
     def _environment(self, host: str) -> SimulatedEnvironment:
         self._hosts += 1
         transport = self._network.transport(host)
-        return SimulatedEnvironment(self._hosts, transport, self._clock, WALL_START_MS)
+        return SimulatedEnvironment(
+            self._hosts, transport, self._clock, WALL_START_MS, checks_invariants=False
+        )
 
     async def _start(self, *, founders: int | None) -> Node:
         name = f"n{len(self._nodes) + 1}"

@@ -112,6 +112,10 @@ class _Answered:
     message: ControlReply | Refused
 
 
+_WITH_RECORDS: Final = (ReplicaReadReply, ReadReply, AtomicReply)
+_WITHOUT_FAILURES: Final = (ReplicaReadReply, ReplicaWriteReply, Refused)
+
+
 def weigh(message: Any) -> int:
     """Estimate the bytes that a waiting message holds; small messages count as 0.
 
@@ -121,9 +125,9 @@ def weigh(message: Any) -> int:
         return len(message.message.changes) if isinstance(message, SendInvalidations) else 0
     total = 0
     for reply in message.replies:
-        if isinstance(reply, (ReplicaReadReply, ReadReply, AtomicReply)):
+        if isinstance(reply, _WITH_RECORDS):
             total += sum(map(len, filter(None, reply.records)))
-        if isinstance(reply, (ReplicaReadReply, ReplicaWriteReply, Refused)):
+        if isinstance(reply, _WITHOUT_FAILURES):
             continue
         total += FAILURE_BYTES * len(reply.failures)
         if not isinstance(reply, ReadReply):

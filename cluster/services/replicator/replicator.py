@@ -97,9 +97,12 @@ class _Phase(Enum):
     """The batch may have changed something, so rounds, timers and reports may be due."""
 
 
+_BATCHES: Final = (ClientBatch, PeerBatch)
+
+
 def weigh(message: Any) -> int:
     """Return how many bytes a message holds while it waits for the replicator."""
-    return message.size_bytes if isinstance(message, (ClientBatch, PeerBatch)) else 0
+    return message.size_bytes if isinstance(message, _BATCHES) else 0
 
 
 @attrs.frozen(kw_only=True)
@@ -297,7 +300,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         if self._idle_waiters:
             self._coordinator.send_background_work()
         self._parts.outbox.flush(ctx)
-        if self._node.environment.is_buggified:  # only in simulations
+        if self._node.environment.checks_invariants:  # only in simulations
             self._coordinator.check_invariants()
         self._follow_changes(ctx)
 

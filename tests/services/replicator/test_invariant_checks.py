@@ -1,24 +1,20 @@
-"""Simulated nodes with buggify assert the invariants of their coordinator; other nodes do not."""
+"""Simulated nodes assert the invariants of their coordinator; real nodes do not."""
 
 from unittest.mock import patch
 
-import pytest
-
+from actors.testing import virtual
 from cluster.core.replicator.requests.coordinator import Coordinator
-from cluster.environment import BuggifySites
-from tests.chaos.kit.playing import play
+from cluster.environment import RealEnvironment
+from tests.cluster.kit.memory_cluster import memory_cluster
 
 
-async def one_write(world):
-    async with world.client(direct=False) as client:
-        await client.set("k", "v")
+@virtual()
+async def test_a_simulated_node_checks_its_invariants_after_a_write():
+    async with memory_cluster(1) as cluster, cluster.client(direct=False) as cache:
+        with patch.object(Coordinator, "check_invariants") as check:
+            await cache.set("k", "v")
+        check.assert_called()
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("is_buggified", [True, False])
-def test_the_invariants_are_checked_only_with_buggify(is_buggified):
-    sites = BuggifySites(1, ()) if is_buggified else None
-    with patch.object(Coordinator, "check_invariants") as check:
-        run = play(one_write, seed=1, nodes=3, flows=False, buggify_sites=sites)
-    assert not run.violations
-    assert check.called == is_buggified
+def test_a_real_node_checks_none():
+    assert not RealEnvironment.checks_invariants

@@ -24,7 +24,7 @@ from typing import Final
 from cluster.core.key_limits import REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
     DirectMissed,
-    DirectRequest,
+    DirectRead,
     DirectWrite,
     FailureCode,
     ReplicaReply,
@@ -87,7 +87,7 @@ class DirectOwner:
         self._age_max_ms: Final = min(AGE_MAX_MS, replica.age_max_ms)
 
     def serve(
-        self, session_id: int, message: DirectRequest, *, same_ring: bool
+        self, session_id: int, message: DirectRead | DirectWrite, *, same_ring: bool
     ) -> ReplicaReply | None:
         """Execute a request that a client sends to this owner.
 
@@ -97,11 +97,8 @@ class DirectOwner:
             same_ring: whether its frame named the ring that this node has.
 
         Returns:
-            The reply, or None if there is none.
+            The reply; None if the deadline has passed.
         """
-        if isinstance(message, DirectMissed):
-            self.report_missed(message, same_ring=same_ring)
-            return None
         counters = self._counters
         replica = self._replica
         refused = replica.refusal(same_ring=same_ring) or self._bad_keys(message.keys)

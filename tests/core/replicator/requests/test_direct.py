@@ -122,7 +122,7 @@ def test_a_write_that_a_client_reports_as_missed_is_kept_for_the_owner():
     record = rec.make(at(cluster), BODY)
     write(cluster, record)
     missed = DirectMissed([KEY, b"not there"], ["n3", "n1", "nobody"])
-    assert owner_of(cluster).serve(CLIENT, missed, same_ring=True) is None
+    owner_of(cluster).report_missed(missed, same_ring=True)
     cluster.pump(cluster.nodes["n1"])
     assert cluster.missed == [("n3", [KEY], [record])]
 
