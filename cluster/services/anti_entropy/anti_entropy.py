@@ -6,6 +6,11 @@ for digests. The local one merges records that were newer at the peer, and deliv
 were newer here. Both nodes then learn which partitions were equal: this proof allows them to purge
 tombstones.
 
+A *session* is one comparison with one peer. A *mark* asks for an early comparison of a partition in
+which a peer may have missed a write. A *root* is the digest of a whole partition. Once two nodes
+were equal, each only *checks* the sum of the roots that they share; while that stays the same,
+their next session is postponed.
+
 A crash of this actor loses only marks: peers are then compared soon, and completely.
 """
 
@@ -16,7 +21,7 @@ import attrs
 
 from actors import AskError, Behaviour, Context
 from cluster.core.anti_entropy.compared import is_plausible
-from cluster.core.anti_entropy.comparison import Limits
+from cluster.core.anti_entropy.comparison import Limits, SessionResult
 from cluster.core.anti_entropy.differences import PurgeAges
 from cluster.core.anti_entropy.digest_queries import Action, Geometry
 from cluster.core.anti_entropy.repair_session import RepairSession
@@ -79,6 +84,7 @@ class _Wake:
 class _UnderWay:
     session: RepairSession
     marked: list[int]
+    """The partitions that were marked when the session began."""
     syncs: list[ForcedSync]
     """The forced comparisons that the session serves: they were requested before it began."""
     their_ms: int = 0
@@ -101,7 +107,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             node.node_id,
             options.interval_s,
             environment.random("anti-entropy"),
-            lambda peer: peer in self._hints.nodes,
+            lambda peer: peer in self._hints.nodes,  # whether hints wait for that peer
             patient=not options.marks_missed,
         )
         self._metrics: Final = AntiEntropyMetrics(
@@ -167,8 +173,9 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
 
     async def settled(self, ctx: _Context) -> None:
         """Do the check and begin the sessions that are due, answer forced ones, set the timer."""
-        if equal := self._schedule.begin_check(ctx.now()):
-            self._schedule.checked(equal, await self._root_sums(ctx, equal))
+        if to_check := self._schedule.begin_check(ctx.now()):
+            sums = await self._root_sums(ctx, to_check)
+            self._schedule.checked(to_check, sums)
         now = ctx.now()
         for node, marked in self._schedule.begin(now):
             await self._begin(ctx, node, marked)
@@ -182,15 +189,15 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     # ------------------------------------------------------------------ time
 
     async def _tick(self, ctx: _Context) -> None:
-        """Resend unanswered questions, end rests of sessions, and end sessions that take too long.
+        """Wake the sessions that are due: to go on after a pause, to resend, or to time out.
 
-        Mostly it ends short rests. It runs on the timer only, so that no session gets a second
-        slice of work in the turn of a message.
+        It runs on the timer only, so that no session gets a second slice of work in the turn of a
+        message.
         """
         now = ctx.now()
         for node, under_way in list(self._under_way.items()):
             if under_way.session.wake_at <= now:
-                await self._do(ctx, node, under_way.session.tick(now))
+                await self._carry_out(ctx, node, under_way.session.tick(now))
 
     async def _root_sums(self, ctx: _Context, nodes: Sequence[str]) -> dict[str, int]:
         """Return the sums of the roots that are shared with peers, as far as they are known."""
@@ -211,10 +218,12 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     # ------------------------------------------------------------------ sessions
 
     async def _begin(self, ctx: _Context, node: str, marked: list[int]) -> None:
-        geometry, boot = self._geometry(node), self._schedule.boot_of(node)
-        options = self._options
+        """Begin a session with a peer; it compares the `marked` partitions first."""
+        geometry = self._geometry(node)
+        boot = self._schedule.boot_of(node)
         if geometry is None or not geometry.shared or boot is None:
-            self._schedule.ended(node, (), ctx.now(), "clean", root_sum(()))
+            # There is nothing to compare, which counts as a session without differences.
+            self._schedule.ended(node, marked=(), now=ctx.now(), outcome="clean", root=root_sum(()))
             self._report(SyncRow(node, "clean"), self._syncs.waiting_for(node))
             return
         session = RepairSession(
@@ -224,14 +233,14 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             self._node.new_id,
             now=ctx.now(),
             wall_ms=self._node.environment.wall_ms(),
-            ages=options.ages,
+            ages=self._options.ages,
             first=marked,
             limits=self._limits,
         )
         self._under_way[node] = _UnderWay(session, marked, self._syncs.waiting_for(node))
-        await self._do(ctx, node, session.start())
+        await self._carry_out(ctx, node, session.start())
 
-    async def _do(self, ctx: _Context, node: str, actions: list[Action]) -> None:
+    async def _carry_out(self, ctx: _Context, node: str, actions: list[Action]) -> None:
         """Carry out the actions of a session. If it has ended, process its result."""
         session = self._under_way[node].session
         await self._repair_actions.do(ctx, session, actions)
@@ -247,14 +256,14 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         if under_way is not None:
             under_way.their_ms = heard.clock >> COUNTER_BITS
             actions = under_way.session.on_peer(heard.message, ctx.now())
-            await self._do(ctx, heard.sender, actions)
+            await self._carry_out(ctx, heard.sender, actions)
 
     async def _on_delivered(self, ctx: _Context, done: Delivered) -> None:
         node = self._repair_actions.whose(done.token)
         under_way = self._under_way.get(node)
         if under_way is not None:
             await self._repair_actions.delivered(ctx, under_way.session, done)
-            await self._do(ctx, node, [])
+            await self._carry_out(ctx, node, actions=[])  # the session may have ended
 
     def _ended(self, ctx: _Context, node: str) -> None:
         """Count a session, report its result, and plan the next one."""
@@ -262,55 +271,74 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         result = under_way.session.result
         self._metrics.ended(result)
         self._record(ctx, node, under_way)
-        checks_too = result.their_interval_ms == round(self._options.interval_s * 1000)
-        root = result.root if checks_too else None
+        # Checks of the root sum may replace sessions only if the peer checks its own as often.
+        has_same_interval = result.their_interval_ms == round(self._options.interval_s * 1000)
+        root = result.root if has_same_interval else None
         self._schedule.ended(node, under_way.marked, ctx.now(), result.outcome, root)
         if result.compared and result.equal:
-            told = Compared(
-                result.at_ms,
-                result.equal,
-                result.except_leaves,
-                result.lacking_leaves,
-                root,
-                result.purges_early,
-            )
-            self._tell_equal(
-                ctx, node, under_way.session.boot, told, told.at_ms, under_way.their_ms
-            )
-            self._send(ctx, node, told)
-        if result.outcome in {"repaired", "partial", "full"}:
+            self._announce_equal(ctx, node, under_way, root)
+        self._log_result(node, result)
+        self._emit_span(ctx, node, result)
+        row = SyncRow(
+            node=node,
+            outcome=result.outcome,
+            reason=result.reason,
+            divergent=result.divergent,
+            pulled=result.pulled,
+            pushed=result.pushed,
+            took_s=round(result.took_s, 3),
+        )
+        self._report(row, under_way.syncs)
+
+    def _announce_equal(
+        self, ctx: _Context, node: str, under_way: _UnderWay, root: int | None
+    ) -> None:
+        """Tell the local replicator and the peer which partitions a session has found equal."""
+        session = under_way.session
+        result = session.result
+        report = Compared(
+            at_ms=result.at_ms,
+            partitions=result.equal,
+            except_leaves=result.except_leaves,
+            lacking_leaves=result.lacking_leaves,
+            root=root,
+            purges_early=result.purges_early,
+        )
+        self._tell_equal(
+            ctx, node, session.boot, report, at_ms=report.at_ms, their_ms=under_way.their_ms
+        )
+        self._send(ctx, node, report)
+
+    def _log_result(self, node: str, result: SessionResult) -> None:
+        """Log a session that had records to repair, or has ended early."""
+        if result.outcome in {"repaired", "partial", "full"}:  # full: a node is out of memory
             moved = f"{result.pulled} records from it, {result.pushed} to it"
-            moved += f"; {result.reason}" if result.reason else ""
+            if result.reason:
+                moved += f"; {result.reason}"
             self._node.log("info", f"compared with {node}: {result.outcome}, {moved}", peer=node)
         elif not result.compared:
             text = f"comparing with {node} ended early: {result.reason}"
             self._node.log("info", text, peer=node)
-        row = SyncRow(
-            node,
-            result.outcome,
-            result.reason,
-            result.divergent,
-            result.pulled,
-            result.pushed,
-            round(result.took_s, 3),
-        )
-        if self._node.spans is not None:
-            now = ctx.now()
-            told_of: dict[str, Attribute] = {
-                "hypercache.peer": node,
-                "hypercache.outcome": row.outcome,
-                "hypercache.divergent": row.divergent,
-                "hypercache.pulled": row.pulled,
-                "hypercache.pushed": row.pushed,
-            }
-            self._node.spans.work("MerkleSync", now - result.took_s, now, told_of)
-        self._report(row, under_way.syncs)
+
+    def _emit_span(self, ctx: _Context, node: str, result: SessionResult) -> None:
+        """Emit the span of a session that ends now, if this node exports spans."""
+        if self._node.spans is None:
+            return
+        now = ctx.now()
+        attributes: dict[str, Attribute] = {
+            "hypercache.peer": node,
+            "hypercache.outcome": result.outcome,
+            "hypercache.divergent": result.divergent,
+            "hypercache.pulled": result.pulled,
+            "hypercache.pushed": result.pushed,
+        }
+        self._node.spans.work("MerkleSync", now - result.took_s, now, attributes)
 
     def _record(self, ctx: _Context, node: str, under_way: _UnderWay) -> None:
-        """Record the result of a session, unless it is routine: equal copies, as expected."""
+        """Trace the result of a session, unless it is routine: equal copies, as expected."""
         result = under_way.session.result
         add = self._decisions.add
-        if result.outcome in {"clean", "settled"}:
+        if result.outcome in {"clean", "settled"}:  # no differences, or they went away
             if under_way.marked or under_way.syncs or node in self._in_doubt:
                 add(ctx, "finds partitions equal to those of", node, len(result.equal))
             self._in_doubt.discard(node)
@@ -322,28 +350,43 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             add(ctx, f"ends comparisons early ({result.outcome}) with", node, 1)
 
     def _on_compared(self, ctx: _Context, heard: DigestHeard) -> None:
-        sender, told = heard.sender, heard.message
-        assert isinstance(told, Compared), "all else is an answer"
+        """Take a peer's report of the partitions that its session has found equal."""
+        sender = heard.sender
+        report = heard.message
+        assert isinstance(report, Compared), "all else is an answer"
         geometry = self._geometry(sender)
         shared = frozenset(() if geometry is None else geometry.shared)
         wall_ms = self._node.environment.wall_ms()
-        if not is_plausible(told, shared, wall_ms, self._options.ages.offset_ms):
+        if not is_plausible(report, shared, wall_ms, self._options.ages.offset_ms):
             self._metrics.refused.value += 1
             return
-        is_whole = shared == frozenset(told.partitions)  # else the peer had another ring
-        self._schedule.compared_by_peer(sender, ctx.now(), told.root if is_whole else None)
-        at_ms, their_ms = min(told.at_ms, wall_ms), max(told.at_ms, heard.clock >> COUNTER_BITS)
-        self._tell_equal(ctx, sender, heard.boot, told, at_ms, their_ms)
+        # A sum of roots over other partitions, as in another ring, is of no use here.
+        root = report.root if shared == frozenset(report.partitions) else None
+        self._schedule.compared_by_peer(sender, ctx.now(), root)
+        at_ms = min(report.at_ms, wall_ms)  # the peer's clock may be ahead
+        frame_ms = heard.clock >> COUNTER_BITS
+        their_ms = max(report.at_ms, frame_ms)
+        self._tell_equal(ctx, sender, heard.boot, report, at_ms=at_ms, their_ms=their_ms)
 
     def _tell_equal(
-        self, ctx: _Context, node: str, boot: int, told: Compared, at_ms: int, told_ms: int
+        self, ctx: _Context, node: str, boot: int, report: Compared, *, at_ms: int, their_ms: int
     ) -> None:
-        """Tell the replicator which copies a comparison found equal."""
-        equal, but, lacking = told.partitions, told.except_leaves, told.lacking_leaves
-        ctx.tell(
-            self._node.refs.replicator,
-            ComparedEqual(node, at_ms, equal, but, boot, lacking, told_ms, told.purges_early),
+        """Tell the replicator which copies were equal to those of a peer, so that it may purge.
+
+        `at_ms` is a time before the comparison began, and `their_ms` the latest known reading of
+        the peer's clock.
+        """
+        equal = ComparedEqual(
+            node_id=node,
+            at_ms=at_ms,
+            partitions=report.partitions,
+            except_leaves=report.except_leaves,
+            boot=boot,
+            lacking_leaves=report.lacking_leaves,
+            told_ms=their_ms,
+            purges_early=report.purges_early,
         )
+        ctx.tell(self._node.refs.replicator, equal)
 
     def _stop(self, ctx: _Context, node: str, outcome: str, reason: str) -> None:
         under_way = self._under_way.get(node)
@@ -383,12 +426,12 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         view = self._ring.view
         if view is None:
             return None
-        if not self._shared:
+        if not self._shared:  # computed for all peers at once, and kept until the ring changes
             shared = shared_with_all(self._node.node_id, view.rows)
             self._shared = {
                 each: Geometry(some, view.shift, view.digest) for each, some in shared.items()
             }
-        return self._shared.get(node) or Geometry((), view.shift)
+        return self._shared.get(node) or Geometry(shared=(), shift=view.shift)
 
     # ------------------------------------------------------------------ marks
 
@@ -423,11 +466,19 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     # ------------------------------------------------------------------ forced comparisons
 
     def _on_sync(self, ctx: _Context, message: SyncNow) -> None:
-        now, view = ctx.now(), self._ring.view
+        """Force a comparison with every reachable peer; the answer waits for the results."""
+        now = ctx.now()
+        view = self._ring.view
         members = [] if view is None else [each.id for each in view.everyone()]
         peers = [each for each in members if each != self._node.node_id]
-        reached = [node for node in peers if self._schedule.force(node, now)]
-        away = [node for node in peers if node not in reached]
+        reached = []
+        away = []
+        for node in peers:
+            is_reachable = self._schedule.force(node, now)
+            if is_reachable:
+                reached.append(node)
+            else:
+                away.append(node)
         self._syncs.add(ctx.take_reply(), now + message.wait_s, reached, away)
 
     def _report(self, row: SyncRow, syncs: Sequence[ForcedSync]) -> None:

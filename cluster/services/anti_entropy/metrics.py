@@ -73,6 +73,7 @@ class AntiEntropyMetrics:
             self._clean.value += 1
             return
         self._sessions.labels(result.outcome).value += 1
-        self._cut_off.value += not result.compared
+        if not result.compared:
+            self._cut_off.value += 1
         for field, series in self._of_results.items():
             series.value += getattr(result, field)

@@ -55,6 +55,7 @@ class RepairActions:
         self._send: Final = send
         self._on_refused: Final = on_refused
         self._pushes: dict[int, str] = {}
+        """The peer of each delivery under way, by token."""
 
     async def do(
         self, ctx: Context[Delivered], session: RepairSession, actions: list[Action]
@@ -89,6 +90,7 @@ class RepairActions:
     async def _ask_own(
         self, ctx: Context[Delivered], session: RepairSession, action: AskOwn
     ) -> list[Action]:
+        """Ask the local replicator a session's question. Returns the next actions."""
         asked = DigestQuestion(session.peer, action.request, session.ring)
         try:
             answer = await ctx.ask(self._node.refs.replicator, asked, timeout_s=OWN_TIMEOUT_S)
@@ -100,33 +102,36 @@ class RepairActions:
     async def _merge(
         self, ctx: Context[Delivered], session: RepairSession, action: MergeHere
     ) -> list[Action]:
+        """Have the local replicator merge records of the peer. Returns the next actions."""
         merge = MergeRecords(action.keys, action.records, session.ring)
         try:
-            news = await ctx.ask(self._node.refs.replicator, merge, timeout_s=OWN_TIMEOUT_S)
+            new_count = await ctx.ask(self._node.refs.replicator, merge, timeout_s=OWN_TIMEOUT_S)
         except AskError as error:
-            if isinstance(error, AskFailed) and isinstance(error.error, NoRoomError):
-                return session.on_full(action.exchange_id, str(error.error), here=True)
-            if isinstance(error, AskFailed) and isinstance(error.error, OtherRingError):
-                session.end("stopped", str(error.error))
-            elif isinstance(error, AskFailed) and isinstance(error.error, CoreError):
+            cause = error.error if isinstance(error, AskFailed) else None
+            if isinstance(cause, NoRoomError):
+                return session.on_full(action.exchange_id, str(cause), here=True)
+            if isinstance(cause, OtherRingError):
+                session.end("stopped", str(cause))
+            elif isinstance(cause, CoreError):
                 self._on_refused()
-                session.end("invalid", f"{session.peer} sent an invalid record: {error.error}")
+                session.end("invalid", f"{session.peer} sent an invalid record: {cause}")
             else:
                 session.end("refused", f"the replicator of this node: {error}")
             return []
-        return session.on_merged(action.exchange_id, news)
+        return session.on_merged(action.exchange_id, new_count)
 
     def _push(self, ctx: Context[Delivered], session: RepairSession, action: PushThere) -> None:
+        """Have the replicator deliver the records that are newer here to the session's peer."""
         token = action.exchange_id
         deliver = Deliver(
-            ctx.ref,
-            token,
-            session.peer,
-            action.keys,
-            None,
-            Origin.REPAIR,
-            DELIVER_TIMEOUT_S,
-            session.ring,
+            reply_to=ctx.ref,
+            token=token,
+            node_id=session.peer,
+            keys=action.keys,
+            records=None,  # the replicator sends those that it has by then
+            origin=Origin.REPAIR,
+            timeout_s=DELIVER_TIMEOUT_S,
+            ring=session.ring,
         )
         if ctx.tell(self._node.refs.replicator, deliver):
             self._pushes[token] = session.peer

@@ -93,7 +93,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._swim = Swim(self._node.node_id, self._node.boot, self._settings, ctx.rng, now=now)
         self._metrics.follow(self._swim)
         self._ring.catch_up(ctx, self._node.refs)
-        self._do(ctx, self._swim.begin(now))
+        self._carry_out(ctx, self._swim.begin(now))
         self.settled(ctx)
 
     def receive(self, ctx: _Context, message: FailureDetectorMessage) -> None:  # noqa: C901
@@ -106,7 +106,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             case ForgetMember():
                 self._on_forget(ctx, message.node_id)
             case ProbeNow():
-                self._do(ctx, self._swim.probe_now(message.node_id, ctx.now()))
+                self._carry_out(ctx, self._swim.probe_now(message.node_id, ctx.now()))
             case PeersReset():
                 for node in list(self._links):
                     self._unlink(ctx, node)
@@ -115,13 +115,13 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 self._node.environment.set_members(each.id for each in message.view.members)
             case Republish():
                 for verdict in self._verdicts.values():
-                    message.to.tell_control(_told(verdict), cause=ctx.message_id)
+                    message.to.tell_control(_as_message(verdict), cause=ctx.message_id)
             case Leave():
                 self._leaving.append(ctx.take_reply())
-                self._do(ctx, self._swim.leave(ctx.now()))
+                self._carry_out(ctx, self._swim.leave(ctx.now()))
             case _Wake():
                 self._timer.fired()
-                self._do(ctx, self._swim.wake(ctx.now()))
+                self._carry_out(ctx, self._swim.wake(ctx.now()))
             case _:
                 assert_never(message)
 
@@ -132,37 +132,43 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
     # ------------------------------------------------------------------ mail
 
     def _on_heard(self, ctx: _Context, heard: SwimHeard) -> None:
-        now, wall_ms = ctx.now(), self._node.environment.wall_ms()
+        """Pass the messages of another detector to the core."""
+        now = ctx.now()
+        wall_ms = self._node.environment.wall_ms()
         for message in heard.messages:
             if self._node.environment.buggify("detector_loses_messages", BUGGIFIED_LOSS_RATE):
                 continue
             if isinstance(message, Ack):
+                # Each ping and its ack also measure how far the two clocks are apart.
                 self._node.environment.answered(heard.sender, message.seq, message.wall_ms)
-            self._do(ctx, self._swim.on_message(heard.sender, heard.boot, message, now, wall_ms))
+            output = self._swim.on_message(heard.sender, heard.boot, message, now, wall_ms)
+            self._carry_out(ctx, output)
 
     def _on_link(self, ctx: _Context, message: LinkTo) -> None:
-        self._do(ctx, self._swim.introduce(message.node_id, message.boot, ctx.now()))
+        """Tell the core the boot of a member, and whether there is a link to it."""
+        self._carry_out(ctx, self._swim.introduce(message.node_id, message.boot, ctx.now()))
         if message.link is not None:
             self._links[message.node_id] = message.link
-            self._do(ctx, self._swim.linked(message.node_id, message.link_boot, ctx.now()))
+            self._carry_out(ctx, self._swim.linked(message.node_id, message.link_boot, ctx.now()))
         elif message.node_id in self._links:
             self._unlink(ctx, message.node_id)
 
     def _on_forget(self, ctx: _Context, node: NodeId) -> None:
         self._links.pop(node, None)
         self._verdicts.pop(node, None)
-        self._do(ctx, self._swim.forget(node, ctx.now()))
+        self._carry_out(ctx, self._swim.forget(node, ctx.now()))
 
     def _unlink(self, ctx: _Context, node: NodeId) -> None:
         del self._links[node]
-        self._do(ctx, self._swim.unlinked(node, ctx.now()))
+        self._carry_out(ctx, self._swim.unlinked(node, ctx.now()))
 
     # ------------------------------------------------------------------ what the core says
 
-    def _do(self, ctx: _Context, output: SwimOutput) -> None:
+    def _carry_out(self, ctx: _Context, output: SwimOutput) -> None:
+        """Send the core's messages, report its verdicts, and answer `Leave` once it has left."""
         self._send(output.sends)
         for verdict in output.verdicts:
-            self._tell(ctx, verdict)
+            self._report_verdict(ctx, verdict)
         for took_s in output.probe_times_s:
             self._metrics.probe_times.observe(took_s)
         if output.has_left:
@@ -186,28 +192,30 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 link.hand_over(Outgoing(self._ring.header, messages, urgent=True, heartbeat=True))
 
     def _with_clock(self, node: NodeId, message: SwimMessage) -> SwimMessage:
-        """Add this machine's clock to an answer, and note when a ping leaves."""
+        """Add this machine's clock to an ack, and note when a ping leaves, to compare clocks."""
         if isinstance(message, Ack):
             return attrs.evolve(message, wall_ms=self._node.environment.machine_ms())
         if isinstance(message, Ping):
             self._node.environment.asked(node, message.seq)
         return message
 
-    def _tell(self, ctx: _Context, verdict: MemberChange) -> None:
-        node, standing = verdict.node_id, verdict.observed_state
+    def _report_verdict(self, ctx: _Context, verdict: MemberChange) -> None:
+        """Tell `peers` the new state of a member, and write it into metrics, log and trace."""
+        node = verdict.node_id
+        state = verdict.observed_state
         before = self._verdicts.get(node)
         self._verdicts[node] = verdict
-        self._node.refs.peers.tell_control(_told(verdict), cause=ctx.message_id)
-        self._metrics.changed(standing)
-        if before is None and standing is ObservedState.ALIVE:
-            return  # this is its start, which `peers` reports
-        text = f"{node} {_TEXTS[standing]}"
-        self._node.log(_LEVELS.get(standing, "warning"), text, peer=node)
+        self._node.refs.peers.tell_control(_as_message(verdict), cause=ctx.message_id)
+        self._metrics.changed(state)
+        if before is None and state is ObservedState.ALIVE:
+            return  # the member is seen for the first time, which `peers` logs
+        text = f"{node} {_TEXTS[state]}"
+        self._node.log(_LEVELS.get(state, "warning"), text, peer=node)
         self._node.happened("member", node, text)
-        record_decision(self._node.trace, ctx, _DECISIONS[standing], [node])
+        record_decision(self._node.trace, ctx, _DECISIONS[state], [node])
 
 
-def _told(verdict: MemberChange) -> MemberVerdict:
+def _as_message(verdict: MemberChange) -> MemberVerdict:
     return MemberVerdict(
         verdict.node_id, verdict.boot, verdict.observed_state.value, verdict.counter
     )

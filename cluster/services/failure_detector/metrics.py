@@ -57,7 +57,8 @@ class DetectorMetrics:
 
     def follow(self, swim: Swim) -> None:
         """Publish the figures of this core from now on."""
-        members, registry = swim.members, self._registry
+        members = swim.members
+        registry = self._registry
         registry.follow(swim.counters, _COUNTERS)
         registry.gauge(
             "hypercache_dist_local_health",
@@ -71,14 +72,14 @@ class DetectorMetrics:
         seen = registry.gauge(
             "hypercache_dist_members", "Other members as this node sees them.", ("state",)
         )
-        for standing in ObservedState:
-            seen.follow(partial(_count, members, standing), standing.value)
+        for state in ObservedState:
+            seen.follow(partial(_count, members, state), state.value)
 
-    def changed(self, standing: ObservedState) -> None:
+    def changed(self, state: ObservedState) -> None:
         """Count a change of state; `peers` counts whether members are reachable."""
-        if standing not in (ObservedState.ALIVE, ObservedState.UNREACHABLE):
-            self._transitions.labels(standing.value).value += 1
+        if state not in (ObservedState.ALIVE, ObservedState.UNREACHABLE):
+            self._transitions.labels(state.value).value += 1
 
 
-def _count(members: Members, standing: ObservedState) -> int:
-    return sum(each.observed_state is standing for each in members.known.values())
+def _count(members: Members, state: ObservedState) -> int:
+    return sum(each.observed_state is state for each in members.known.values())

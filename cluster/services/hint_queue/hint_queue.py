@@ -85,6 +85,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._decisions: Final = DecisionSums(node.trace)
         self._told: HintsHeld | None = None
         self._waiting: list[tuple[str | None, Reply[None]]] = []
+        """Callers of `WaitDrained`, each with the peer that it waits for; None: all."""
         self._peers: Final = FollowedPeers()
         self._ring: Final = FollowedRing()
         self._timer: Final = Timer(_Tick(), self._late_s)
@@ -148,25 +149,27 @@ class HintQueue(Behaviour[HintQueueMessage]):
 
         The rest goes to the end of the mailbox or, if that is full, is left to comparison.
         """
-        keys, records = missed.keys, missed.records
-        now = ctx.now()
-        first = (missed.node_id, keys[:SLICE_KEYS], records[:SLICE_KEYS], missed.partitions)
-        self._hints.on_missed(*first, now)
+        keys = missed.keys
+        records = missed.records
+        self._hints.on_missed(
+            missed.node_id, keys[:SLICE_KEYS], records[:SLICE_KEYS], missed.partitions, ctx.now()
+        )
         if len(keys) > SLICE_KEYS:
             rest = Missed(missed.node_id, keys[SLICE_KEYS:], records[SLICE_KEYS:])
             if not ctx.tell(ctx.ref, rest):
                 self._hints.refuse(rest.node_id, rest.keys)
 
     def _on_delivered(self, ctx: _Context, end: Delivered) -> None:
+        """Tell the core how the delivery of a batch of hints has ended, and emit its span."""
         failure = 0 if end.ok else end.code
         now = ctx.now()
         node = self._hints.on_delivered(
             end.token, failure=failure, took_s=end.took_s, keys=end.keys, now=now
         )
         if self._node.spans is not None and node is not None:
-            told_of: dict[str, Attribute] = {"hypercache.peer": node, "hypercache.keys": end.keys}
+            fields: dict[str, Attribute] = {"hypercache.peer": node, "hypercache.keys": end.keys}
             error = FailureCode(failure).name.lower() if failure else ""
-            self._node.spans.work("HintReplay", now - end.took_s, now, told_of, error)
+            self._node.spans.work("HintReplay", now - end.took_s, now, fields, error)
 
     def _status(self, now: float) -> HintStatus:
         hints = self._hints
@@ -175,29 +178,34 @@ class HintQueue(Behaviour[HintQueueMessage]):
         return HintStatus(hints.count, hints.size_bytes, age_s, targets)
 
     def _on_wait(self, ctx: _Context, message: WaitDrained) -> None:
+        """Answer once the hints for a peer are delivered; forget callers that gave up."""
         if self._hints.is_drained(message.node_id):
             ctx.reply(None)
             return
-        self._waiting = [each for each in self._waiting if each[1].open]
+        self._waiting = [(node, reply) for node, reply in self._waiting if reply.open]
         self._waiting.append((message.node_id, ctx.take_reply()))
 
     # ------------------------------------------------------------------ what follows
 
     def _send_hints(self, ctx: _Context, output: HintOutput) -> None:
-        """Have the replicator deliver the hints that are due, and pass others on to keepers."""
+        """Have the replicator deliver the hints that are due, and pass others on to keepers.
+
+        Hints are replayed from the local copy. For keys of which this node has none, their other
+        owners are asked to keep the hints.
+        """
         for each in output.deliveries:
             delivery = Deliver(
-                ctx.ref,
-                each.token,
-                each.node,
-                each.keys,
-                None,
-                Origin.HINT,
-                DELIVERY_S,
-                each.ring,
+                reply_to=ctx.ref,
+                token=each.token,
+                node_id=each.node,
+                keys=each.keys,
+                records=None,  # the replicator sends those that it has by then
+                origin=Origin.HINT,
+                timeout_s=DELIVERY_S,
+                ring=each.ring,
             )
             if not ctx.tell(self._node.refs.replicator, delivery):
-                self._hints.not_begun(each.token, ctx.now())
+                self._hints.not_begun(each.token, ctx.now())  # its mailbox is full
         for keepers, node, keys in output.handed_over:
             for keeper in keepers:
                 missed = DirectMissed(keys, [node])
@@ -230,7 +238,8 @@ class HintQueue(Behaviour[HintQueueMessage]):
         for node, count in output.counts.failed.items():
             add(ctx, "fails to deliver batches of hints to", node, count)
         for (node, reason), count in output.counts.dropped_for.items():
-            add(ctx, f"drops hints ({reason}){' for' if node else ''}", node, count)
+            what = f"drops hints ({reason}) for" if node else f"drops hints ({reason})"
+            add(ctx, what, node, count)
 
     def _tell_marks(self, output: HintOutput) -> None:
         """Have anti-entropy compare the partitions whose hints were not kept."""
@@ -240,7 +249,9 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 anti_entropy.tell_control(MarkDirty(node, tuple(partitions)))
 
     def _answer_drained(self) -> None:
-        waiting, self._waiting = self._waiting, []
+        """Answer the callers whose peers have no hints left, and keep the others waiting."""
+        waiting = self._waiting
+        self._waiting = []
         for node, reply in waiting:
             if self._hints.is_drained(node):
                 reply.send(None)

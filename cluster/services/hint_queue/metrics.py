@@ -7,7 +7,7 @@ from typing import Final
 from cluster.core.hint_queue.handoff import HintCounts, HintedHandoff
 from cluster.core.telemetry.metrics import Registry
 
-_P: Final = "hypercache_dist_"
+_PREFIX: Final = "hypercache_dist_"
 _BY_LABEL: Final = {
     "queued": ("hints_queued", "Keys that a peer missed and that had no hint yet.", "node"),
     "replayed": ("hints_replayed", "Hints that their peer has acknowledged.", "node"),
@@ -34,28 +34,26 @@ class HintMetrics:
     def __init__(self, registry: Registry, hints: HintedHandoff, now: Callable[[], float]) -> None:
         self._hints: Final = hints
         self._by_label: Final = {
-            field: registry.counter(f"{_P}{name}_total", text, (label,))
+            field: registry.counter(f"{_PREFIX}{name}_total", text, (label,))
             for field, (name, text, label) in _BY_LABEL.items()
         }
         self._marked: Final = registry.counter(
-            f"{_P}hint_partitions_marked_total",
+            f"{_PREFIX}hint_partitions_marked_total",
             "Partitions marked for comparison because their hints were dropped.",
         ).labels()
-        self._held: Final = registry.gauge(f"{_P}hints", "Hints that wait for a peer.", ("node",))
-        for name, text, read in (
-            ("hints_bytes", "Estimated memory of all hints.", lambda: float(hints.size_bytes)),
-            (
-                "hints_oldest_age_seconds",
-                "Upper bound of the age of the oldest hint.",
-                lambda: hints.oldest_age_s(now()),
-            ),
-            (
-                "hints_drain_seconds",
-                "Estimated time until all reachable peers have their hints; 0: unknown or none.",
-                hints.eta_s,
-            ),
-        ):
-            registry.gauge(_P + name, text).follow(read)
+        self._held: Final = registry.gauge(
+            f"{_PREFIX}hints", "Hints that wait for a peer.", ("node",)
+        )
+        registry.gauge(f"{_PREFIX}hints_bytes", "Estimated memory of all hints.").follow(
+            lambda: float(hints.size_bytes)
+        )
+        registry.gauge(
+            f"{_PREFIX}hints_oldest_age_seconds", "Upper bound of the age of the oldest hint."
+        ).follow(lambda: hints.oldest_age_s(now()))
+        registry.gauge(
+            f"{_PREFIX}hints_drain_seconds",
+            "Estimated time until all reachable peers have their hints; 0: unknown or none.",
+        ).follow(hints.eta_s)
 
     def count(self, counts: HintCounts) -> None:
         """Add the counts of one output."""
@@ -63,5 +61,5 @@ class HintMetrics:
             for label, count in getattr(counts, field).items():
                 family.labels(label).value += count
         self._marked.value += counts.marked
-        for node in counts.queued:
+        for node in counts.queued:  # a peer gets its gauge with its first hint
             self._held.follow(partial(self._hints.count_of, node), node)

@@ -5,6 +5,9 @@ around `core.rebalancer`: it requests pages from other owners and passes each pa
 replicator. It continues when the page is merged, so that client requests are processed between two
 pages. It reports completely pulled partitions to the replicator, which decides whether they vote.
 All its state is known to the replicator: after a crash it asks again which partitions to pull.
+
+*Moves* are the partitions that are pulled for a ring change. The *roots* are the digests of the
+local copies: with them, a source can leave out what is equal here already.
 """
 
 from collections.abc import Sequence
@@ -34,6 +37,7 @@ from cluster.services.messages.rebalancer import (
     TransferHeard,
 )
 from cluster.services.node_context import NodeContext
+from cluster.services.rebalancer.metrics import RebalancerMetrics
 from cluster.services.timer import Timer
 
 BUGGIFIED_PAGE_BYTES: Final = 64
@@ -47,18 +51,6 @@ NAMED_MAX: Final = 5
 
 TELL_LOSS: Final = ExponentialBackoff(5.0, 300.0)
 """How long possible losses are collected for one log line, while copies are still being pulled."""
-
-_COUNTERS: Final = {
-    "keys": ("transfer_keys", "Records pulled from other owners."),
-    "bytes": ("transfer_bytes", "Bytes of keys and records pulled from other owners."),
-    "pages": ("transfer_pages", "Pages pulled from other owners."),
-    "retries": ("transfer_retries", "Pages requested again because no answer came."),
-    "failures": ("transfer_failures", "Pages that were refused, malformed or could not be merged."),
-    "throttled": (
-        "transfer_throttled",
-        "Pages delayed in favour of clients or by --rebalance-rate.",
-    ),
-}
 
 
 @attrs.frozen
@@ -79,10 +71,12 @@ class RebalancerOptions:
     moves: bool = True
 
 
+@attrs.frozen
 class _Wake:
     """A request or a retry is due."""
 
 
+@attrs.frozen
 class _TellLoss:
     """Possible losses were collected for long enough: log them."""
 
@@ -98,7 +92,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """Start without partitions to pull."""
         is_short = node.environment.buggify("rebalancer_short_pages")
         self._node: Final = node
-        self._moves: Final = options.moves
+        self._pulls_moves: Final = options.moves
         self._pulls: Final = Pulls(
             node.node_id,
             node.new_id,
@@ -108,11 +102,13 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             has_journal=node.refs.journal is not None,
         )
         self._attempt = 0
+        """Rises when the replicator has discarded copies, so that earlier pulls no longer count."""
         self._peers: Final = FollowedPeers()
         self._ring: Final = FollowedRing()
         """It comes from the replicator, together with the partitions to pull."""
         self._timer: Final = Timer(_Wake())
         self._merging: dict[int, str] = {}
+        """The source of each page that the replicator is merging, by token."""
         self._lost: list[int] = []
         """Partitions with a possible loss of records that is not logged yet."""
         self._losses_told = 0
@@ -120,16 +116,8 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._decisions: Final = DecisionSums(node.trace)
         self._total = 0
         self._began_at = 0.0
-        node.registry.follow(self._pulls.counters, _COUNTERS)
-        self._seconds: Final = node.registry.histogram(
-            "hypercache_dist_transfer_seconds",
-            "Duration of recoveries, until all copies were here.",
-        ).labels()
-        node.registry.gauge(
-            "hypercache_dist_transfer_left_seconds",
-            "Estimated time until all missing copies are here; it grows while no data arrives. "
-            "0: unknown or none missing.",
-        ).follow(self._left_s)
+        """How many partitions were missing when pulling last began, and when that was."""
+        self._metrics: Final = RebalancerMetrics(node.registry, self._pulls, self._left_s)
 
     async def started(self, ctx: _Context) -> None:
         """Ask which peers are reachable, and which partitions to pull."""
@@ -158,7 +146,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             case _Wake():
                 self._timer.fired()
             case _TellLoss():
-                self._tell_loss()
+                self._log_losses()
             case SumsDue():
                 self._decisions.on_due(ctx)
             case _:
@@ -169,7 +157,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         now = ctx.now()
         for node, request in self._pulls.requests(now):
             ctx.tell(self._peers.up[node].link, Outgoing(self._ring.header, [request]))
-        self._report(ctx, self._pulls.to_report_again(now))
+        self._submit_for_verdict(ctx, self._pulls.to_report_again(now))
         if to_look_up := self._pulls.to_look_up(now):
             look_up = LookUpRoots(ctx.ref, tuple(to_look_up))
             self._node.refs.replicator.tell_control(look_up)
@@ -184,32 +172,36 @@ class Rebalancer(Behaviour[RebalancerMessage]):
     def _on_pull_these(self, ctx: _Context, message: PullPartitions) -> None:
         """Pull exactly these partitions from now on."""
         view = message.view
-        is_idle = not self._pulls.unpulled_count
-        from_start = message.attempt != self._attempt
+        was_idle = not self._pulls.unpulled_count
+        is_new_attempt = message.attempt != self._attempt
+        is_new_ring = view.epoch != self._ring.header.epoch
         self._attempt = message.attempt
-        if from_start:
-            self._merging.clear()
-        if view.epoch != self._ring.header.epoch:
-            self._merging.clear()
-            if message.moves and not self._moves:
-                self._node.log(
-                    "warning",
-                    f"{len(message.moves)} partitions should move here, but --no-rebalance is "
-                    "set: the ring change waits until this node is restarted without it",
-                )
-                what = "refuses to pull partitions (--no-rebalance)"
-                record_decision(self._node.trace, ctx, what, amount=len(message.moves))
+        if is_new_attempt or is_new_ring:
+            self._merging.clear()  # pulling starts over, so earlier pages no longer count
+        if is_new_ring and message.moves and not self._pulls_moves:
+            self._warn_of_refused_moves(ctx, len(message.moves))
         self._ring.use(view)
-        moves = message.moves if self._moves else ()
-        pulled = self._pulls.set_wanted(
-            view, message.partitions, moves, message.held, ctx.now(), from_start=from_start
+        moves = message.moves if self._pulls_moves else ()
+        without_sources = self._pulls.set_wanted(
+            view, message.partitions, moves, message.held, ctx.now(), from_start=is_new_attempt
         )
-        if is_idle and self._pulls.unpulled_count:
-            self._total, self._began_at = self._pulls.unpulled_count, ctx.now()
+        if was_idle and self._pulls.unpulled_count:
+            self._total = self._pulls.unpulled_count
+            self._began_at = ctx.now()
             record_decision(self._node.trace, ctx, "begins to pull partitions", amount=self._total)
-        self._report(ctx, pulled)
+        self._submit_for_verdict(ctx, without_sources)  # no other owner has anything to pull
 
-    def _report(self, ctx: _Context, pulled: Sequence[Pulled]) -> None:
+    def _warn_of_refused_moves(self, ctx: _Context, count: int) -> None:
+        self._node.log(
+            "warning",
+            f"{count} partitions should move here, but --no-rebalance is "
+            "set: the ring change waits until this node is restarted without it",
+        )
+        what = "refuses to pull partitions (--no-rebalance)"
+        record_decision(self._node.trace, ctx, what, amount=count)
+
+    def _submit_for_verdict(self, ctx: _Context, pulled: Sequence[Pulled]) -> None:
+        """Report pulled partitions to the replicator, which answers with `PartitionsJudged`."""
         for start in range(0, len(pulled), JUDGED_AT_ONCE):
             # On the control lane: if a report were lost, its partitions would stay recovering.
             some = tuple(pulled[start : start + JUDGED_AT_ONCE])
@@ -217,38 +209,49 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             self._node.refs.replicator.tell_control(message, cause=ctx.message_id)
 
     def _on_judged(self, ctx: _Context, message: PartitionsJudged) -> None:
+        """Take the replicator's verdict on pulled partitions.
+
+        They are complete (`whole`), perhaps with `lost` writes; or are judged again later
+        (`put_off`); or have to be pulled again from sources that have restarted (`boots`).
+        """
         self._pulls.stop_pulling(message.whole)
         self._pulls.put_off(message.put_off, ctx.now())
         for node, boot in message.boots:
             self._pulls.learn_boot(node, boot)
-        if message.lost and not self._lost:
+        if message.lost and not self._lost:  # the first losses for the next line of the log
             ctx.set_timer("tell loss", TELL_LOSS.pause_s(self._losses_told), _TellLoss())
         self._lost += message.lost
-        if not self._pulls.unpulled_count:
-            self._tell_loss()
-            self._losses_told = 0
-        if message.whole and not self._pulls.unpulled_count:
-            took_s = ctx.now() - self._began_at
-            self._seconds.observe(took_s)
-            keys = self._pulls.counters.keys
-            text = (
-                f"{self._total} partitions are complete after {took_s:.3f} s; {keys} records pulled"
-            )
-            self._node.log("info", text)
-            self._node.happened("warm", self._node.node_id, text)
-            self._decisions.flush(ctx)
-            record_decision(self._node.trace, ctx, "has all its partitions")
-            if self._node.spans is not None:
-                told_of = {"hypercache.partitions": self._total, "hypercache.records": keys}
-                self._node.spans.work("Rebalance", self._began_at, ctx.now(), told_of)
+        if self._pulls.unpulled_count:
+            return
+        self._log_losses()
+        self._losses_told = 0
+        if message.whole:  # this verdict has completed the last ones
+            self._report_complete(ctx)
 
-    def _tell_loss(self) -> None:
+    def _report_complete(self, ctx: _Context) -> None:
+        """Write into metrics, log, trace and spans that this node has all its copies."""
+        took_s = ctx.now() - self._began_at
+        self._metrics.seconds.observe(took_s)
+        keys = self._pulls.counters.keys
+        text = f"{self._total} partitions are complete after {took_s:.3f} s; {keys} records pulled"
+        self._node.log("info", text)
+        self._node.happened("warm", self._node.node_id, text)
+        self._decisions.flush(ctx)
+        record_decision(self._node.trace, ctx, "has all its partitions")
+        if self._node.spans is not None:
+            attributes = {"hypercache.partitions": self._total, "hypercache.records": keys}
+            self._node.spans.work("Rebalance", self._began_at, ctx.now(), attributes)
+
+    def _log_losses(self) -> None:
         """Log possible losses together: more than a thousand partitions may follow one another."""
-        lost, self._lost = self._lost, []
+        lost = self._lost
+        self._lost = []
         if not lost:
             return
         self._losses_told += 1
-        some = ", ".join(map(str, lost[:NAMED_MAX])) + " ..." * (len(lost) > NAMED_MAX)
+        some = ", ".join(map(str, lost[:NAMED_MAX]))
+        if len(lost) > NAMED_MAX:
+            some += " ..."
         text = (
             f"possible loss of data in {len(lost)} partitions ({some}): too many of their "
             "owners restarted at the same time; this node has merged what the others had left"
@@ -266,15 +269,23 @@ class Rebalancer(Behaviour[RebalancerMessage]):
     # ------------------------------------------------------------------ pages
 
     def _on_heard(self, ctx: _Context, message: TransferHeard) -> None:
+        """Take the answer of a source, and have the replicator merge its page, if it has one."""
         page = self._pulls.on_reply(message.sender, message.reply, ctx.now())
         if page is None:
             return
         self._decisions.add(ctx, "pulls records from", message.sender, len(page.keys))
         token = self._node.new_id()
         self._merging[token] = message.sender
-        wanted = self._pulls.roots_wanted(message.sender)
-        merge = MergePage(ctx.ref, token, message.sender, page, wanted, self._ring.header.epoch)
+        merge = MergePage(
+            reply_to=ctx.ref,
+            token=token,
+            node_id=message.sender,
+            page=page,
+            partitions=self._pulls.roots_wanted(message.sender),
+            epoch=self._ring.header.epoch,
+        )
         if not self._node.refs.replicator.tell(merge):
+            # Its mailbox is full. That counts as a failed merge, so the page is pulled again.
             del self._merging[token]
             self._pulls.merged(message.sender, ctx.now(), ok=False)
 
@@ -284,13 +295,14 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             self._pulls.learn_roots(message.roots, message.sums)
 
     def _on_merged(self, ctx: _Context, message: PageMerged) -> None:
+        """Tell the core whether a page was merged, and submit the partitions that it completes."""
         node = self._merging.pop(message.token, None)
         if node is None:
-            return  # requested by this actor before it crashed
+            return  # requested before pulling started over, or before this actor crashed
         if message.reason:
             text = f"a page of {node} could not be merged: {message.reason}"
             self._node.log("warning", text, peer=node)
             self._decisions.add(ctx, "cannot merge pages of", node, 1)
         self._pulls.learn_roots(message.roots, message.sums)
         pulled = self._pulls.merged(node, ctx.now(), ok=not message.reason, is_idle=message.is_idle)
-        self._report(ctx, pulled)
+        self._submit_for_verdict(ctx, pulled)

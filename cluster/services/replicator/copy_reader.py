@@ -37,20 +37,21 @@ class CopyReader:
         return limit is not None and not limit.evicts
 
     def read(self, keys: Sequence[bytes]) -> Sequence[bytes | None] | None:
-        """Return the records of keys for a client, or None unless all their copies here vote.
+        """Return the local records of keys for a client; None: it needs an ordinary request.
 
-        Like a reply, this reveals nothing that a strict disk does not have yet.
+        Like a reply, this reveals nothing that a strict disk (`--fsync-interval 0`) does not have
+        yet. It also needs a trusted clock, and a copy here that votes for each key.
         """
-        strict = self._strict
-        if not self._coordinator.is_clock_sure or (
-            strict and strict.next_saved > strict.saved.turn
-        ):
+        if not self._coordinator.is_clock_sure:
             return None
+        strict = self._strict
+        if strict and strict.next_saved > strict.saved.turn:
+            return None  # some changes are not on the disk yet
         if any_reserved(keys):
             return None
         for key in keys:
             route = self._coordinator.routes.of_key(key)
-            route = route.current_only or route
+            route = route.current_only or route  # during a ring change, without the target owners
             if not (route.local and route.votes and 0 < len(key) <= KEY_BYTES_MAX):
                 return None
         return self._coordinator.copies.table.get_many(keys)
@@ -70,5 +71,6 @@ class CopyReader:
 
     def is_first_owner(self, key: bytes) -> bool:
         """Whether clients choose this node to coordinate a key that they share."""
-        view, own = self._coordinator.routes.view, self._coordinator.settings.node_id
+        view = self._coordinator.routes.view
+        own = self._coordinator.settings.node_id
         return view is not None and not view.is_changing and view.owners_of(key)[0] == own

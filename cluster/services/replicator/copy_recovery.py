@@ -4,10 +4,17 @@ The rebalancer requests merges of pages, and verdicts on pulled partitions. Othe
 pages, and report which of their copies are recovering. Reports to peers are sent when they are due.
 The ring keeper is told how many partitions each node still lacks for the target ring. The records
 of dropped copies are removed in slices. The journal is asked to save whatever peers wait for.
+
+A copy is *recovering* from a restart until it is pulled again, and does not *vote* in quorums
+meanwhile. It is *unsynced* if this node will own it after a ring change, and still has to pull it.
+The *ceiling* is a clock reading that is saved ahead of time; the tokens of locks stay below it.
+*Buggify* makes unusual but legal choices, in simulations only.
 """
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final, TypeAlias
+
+import attrs
 
 from actors import Context, Ref
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
@@ -16,6 +23,7 @@ from cluster.core.messages.transfer import TransferRead, WarmBits
 from cluster.core.owners.availability import partitions_without_quorum
 from cluster.core.replicator.dispatch import Dispatcher
 from cluster.core.replicator.recovery.loaded_copies import MAJORITY_WAIT_S
+from cluster.core.replicator.recovery.recovery import PullVerdict
 from cluster.core.ring.ring import RingView
 from cluster.core.values import COUNTER_BITS
 from cluster.services.decisions import DecisionSums, SumsDue, record_decision
@@ -48,8 +56,8 @@ BUGGIFIED_LATE_S: Final = 0.3
 FREED_SLICE: Final = 500
 """Records of dropped copies that are removed between two messages: less than 1 ms of work."""
 
-LET_GO_PAUSE_S: Final = 0.001
-LET_GO_REST_S: Final = 0.01
+FREE_PAUSE_IDLE_S: Final = 0.001
+FREE_PAUSE_BUSY_S: Final = 0.01
 """Pause after such a slice while there are no client requests, and while there are some."""
 
 
@@ -69,14 +77,17 @@ _COUNTERS: Final = {
 }
 
 
+@attrs.frozen
 class _News:
     """Reports to peers are due."""
 
 
+@attrs.frozen
 class _FreeDropped:
     """Time to remove some records of dropped copies."""
 
 
+@attrs.frozen
 class _WaitOver:
     """The other owners have had their time to start."""
 
@@ -115,42 +126,21 @@ class CopyRecovery:
         self._environment: Final = node.environment
         self._mail: Final = mail
         self._on_change: Final = on_change
-        node.registry.gauge(
-            "hypercache_dist_partitions_recovering",
-            "Partitions of this node without a vote, because their copies are being recovered; "
-            "all, while it has no ring.",
-        ).follow(lambda: self.voting.recovering_count)
-        node.registry.gauge(
-            "hypercache_dist_partitions_unsynced",
-            "Partitions that this node will own after the ring change, and has not pulled yet.",
-        ).follow(lambda: self.voting.unsynced_count)
-        node.registry.gauge(
-            "hypercache_dist_partitions_without_quorum",
-            "Partitions whose keys cannot be read or written at QUORUM now, as this node sees it.",
-        ).follow(self._without_quorum)
-        node.registry.follow(self.recovery.counters, _COUNTERS)
+        self._show_copies()
         self._lost: Final = node.registry.counter(
             "hypercache_dist_possible_data_loss_total",
             "Partitions of this node that vote again although writes may be lost: too many "
             "owners had restarted at once.",
         ).labels()
-        node.registry.gauge(
-            "hypercache_dist_possible_data_loss_from_timestamp_seconds",
-            "Writes from before this time are not lost; 0: there is no loss, or it has no bound.",
-        ).follow(lambda: self.recovery.judge.loss.from_ms / 1000 if self.recovery.judge.loss else 0)
-        node.registry.gauge(
-            "hypercache_dist_possible_data_loss_until_timestamp_seconds",
-            "Writes up to this time may be lost; 0: there is no loss, or it was acknowledged.",
-        ).follow(
-            lambda: self.recovery.judge.loss.until_ms / 1000 if self.recovery.judge.loss else 0
-        )
-        self._is_waiting = False
+        self._show_loss()
+        self._has_begun_wait = False
         """Whether the wait for the other owners has begun."""
         self._saved = SavedState()
         """The state of the journal that peers and ring keeper were told of."""
         self._to_save: object = None
         """The state for which the journal was last asked to save now."""
         if journal is not None and not journal.is_strict:
+            # A disk that lags behind the replies needs a ceiling; the journal asks here for it.
             journal.next_ceiling = self._next_ceiling
             coordinator.copies.ceiling = journal.saved.ceiling
         self._view: RingView | None = None
@@ -160,10 +150,41 @@ class CopyRecovery:
         self._table: Final = coordinator.copies.table
         self._free_timer: Final = Timer(_FreeDropped())
         self._news_timer: Final = Timer(_News())
-        self._puller: Ref[PullPartitions] | None = None
+        self._rebalancer: Ref[PullPartitions] | None = None
         self._is_late = False
         """Whether buggify is delaying reports to peers, once."""
         self.decisions: Final = DecisionSums(node.trace)
+
+    def _show_copies(self) -> None:
+        """Register the metrics about the states of copies."""
+        registry = self._node.registry
+        registry.gauge(
+            "hypercache_dist_partitions_recovering",
+            "Partitions of this node without a vote, because their copies are being recovered; "
+            "all, while it has no ring.",
+        ).follow(lambda: self.voting.recovering_count)
+        registry.gauge(
+            "hypercache_dist_partitions_unsynced",
+            "Partitions that this node will own after the ring change, and has not pulled yet.",
+        ).follow(lambda: self.voting.unsynced_count)
+        registry.gauge(
+            "hypercache_dist_partitions_without_quorum",
+            "Partitions whose keys cannot be read or written at QUORUM now, as this node sees it.",
+        ).follow(self._without_quorum)
+        registry.follow(self.recovery.counters, _COUNTERS)
+
+    def _show_loss(self) -> None:
+        """Register the gauges for the time span of writes that may be lost."""
+        registry = self._node.registry
+        judge = self.recovery.judge
+        registry.gauge(
+            "hypercache_dist_possible_data_loss_from_timestamp_seconds",
+            "Writes from before this time are not lost; 0: there is no loss, or it has no bound.",
+        ).follow(lambda: judge.loss.from_ms / 1000 if judge.loss else 0)
+        registry.gauge(
+            "hypercache_dist_possible_data_loss_until_timestamp_seconds",
+            "Writes up to this time may be lost; 0: there is no loss, or it was acknowledged.",
+        ).follow(lambda: judge.loss.until_ms / 1000 if judge.loss else 0)
 
     # ------------------------------------------------------------------ the disk
 
@@ -174,20 +195,25 @@ class CopyRecovery:
         The clock of a machine that has just started may be wrong. It is compared with those of the
         other members when they connect, which is before copies are pulled from them.
         """
-        if self._journal is None or self._environment.is_learned():
-            return True
+        if self._journal is None:
+            return True  # nothing outlives this boot
+        if self._environment.is_learned():
+            return True  # the clock has been compared with those of other members
         if self._view is None or self._environment.why_unsure():
             return False
-        return len(self._view.members) == 1 or not self.voting.recovering_bits
+        is_alone = len(self._view.members) == 1
+        has_pulled_all = not self.voting.recovering_bits
+        return is_alone or has_pulled_all
 
     def _next_ceiling(self) -> int:
+        """Return the ceiling to save now; 0 while the clock is not trusted."""
         if not self.is_clock_trusted:
             return 0
         clock = self._coordinator.clock
         return clock.read(self._environment.wall_ms()) + (CEILING_MS << COUNTER_BITS)
 
     def on_saved(self) -> None:
-        """Pass on what the journal has saved, if that is more than records."""
+        """Use the saved ceiling, and report the states of copies if the disk has new ones."""
         journal = self._journal
         assert journal is not None, "else nothing is saved"
         if self._coordinator.copies.ceiling is not None:
@@ -199,13 +225,21 @@ class CopyRecovery:
             self._on_change()
 
     def _save_soon(self) -> None:
-        """Ask the journal for a turn if the ring, boots or complete copies are news to it."""
-        journal, disk, voting = self._journal, self.recovery.disk, self.voting
+        """Ask the journal to save now if a state that peers wait for has changed."""
+        journal = self._journal
+        disk = self.recovery.disk
         if journal is None or disk is None:
             return
-        state = (
-            *(journal.ring, journal.known_boots.changes, self.recovery.attempt, disk.unsaved_votes),
-            *(not voting.recovering_bits, not voting.unsynced, disk.copies.saved().supersedes()),
+        are_all_recovered = not self.voting.recovering_bits
+        are_all_synced = not self.voting.unsynced
+        state = (  # only compared with the last one
+            journal.ring,
+            journal.known_boots.changes,
+            self.recovery.attempt,
+            disk.unsaved_votes,
+            are_all_recovered,
+            are_all_synced,
+            disk.copies.saved().supersedes(),
         )
         if state != self._to_save:
             self._to_save = state
@@ -214,10 +248,11 @@ class CopyRecovery:
 
     def end_wait_for_owners(self) -> None:
         """Note that the other owners have had their time to start."""
-        assert self.recovery.disk is not None, "only such nodes wait"
+        assert self.recovery.disk is not None, "only a node with a disk waits"
         self.recovery.disk.copies.has_waited = True
 
     def _log_fences(self, ctx: Context[RecoveryTimer]) -> None:
+        """Report the absent owners that a majority has just fenced: it goes on without them."""
         disk = self.recovery.disk
         while disk is not None and disk.fenced:
             node = disk.fenced.pop()
@@ -239,26 +274,44 @@ class CopyRecovery:
         *,
         confirmed: bool,
     ) -> None:
-        """Work by this ring; for `confirmed`, see `RingChanged`."""
+        """Work by this ring: drop the copies that have moved away, and have missing ones pulled.
+
+        Args:
+            ctx: context of the replicator.
+            view: the ring.
+            founding: by member, its boot when the cluster was bootstrapped, as far as known. A node
+                that is still in that boot has no copies to recover.
+            confirmed: whether it is certain that no earlier boot of this node used a later ring.
+                Until then, the node pulls nothing and its copies do not vote.
+        """
         dropped_before = self.recovery.counters.copies_dropped
         self.recovery.enter_ring(view, founding, confirmed=confirmed)
         if dropped := self.recovery.counters.copies_dropped - dropped_before:
             what = "drops partitions that it no longer owns"
             record_decision(self._node.trace, ctx, what, amount=dropped)
         self._view = view
-        if confirmed and self._journal is not None and not self._is_waiting:
-            self._is_waiting = True
+        if confirmed and self._journal is not None and not self._has_begun_wait:
+            # After this wait, a majority of the disks may go on without the absent owners.
+            self._has_begun_wait = True
             ctx.set_timer("wait for owners", MAJORITY_WAIT_S, _WaitOver())
-        self._tell_puller(ctx)
-        for said in self._progress.values():
-            if said.epoch == view.epoch:
-                self._keeper.tell_control(said)
+        self._tell_rebalancer(ctx)
+        self._repeat_progress(view.epoch)
         self._tell_progress()
         self._plan_freeing(ctx)
 
+    def _repeat_progress(self, epoch: int) -> None:
+        """Send the ring keeper the known reports of progress for a ring that it now has.
+
+        A peer's report may have come before the ring, and the ring keeper drops reports that are
+        not for its current epoch.
+        """
+        for report in self._progress.values():
+            if report.epoch == epoch:
+                self._keeper.tell_control(report)
+
     def _plan_freeing(self, ctx: Context[RecoveryTimer]) -> None:
         if self._table.dropped.count:
-            pause_s = LET_GO_PAUSE_S if self._coordinator.time.is_idle else LET_GO_REST_S
+            pause_s = FREE_PAUSE_IDLE_S if self._coordinator.time.is_idle else FREE_PAUSE_BUSY_S
             self._free_timer.set_after(ctx, pause_s)
 
     def free_dropped(self, ctx: Context[RecoveryTimer]) -> None:
@@ -268,42 +321,51 @@ class CopyRecovery:
         self._plan_freeing(ctx)
 
     def _tell_progress(self) -> None:
-        """Tell the ring keeper how many target partitions this node lacks, if any are planned."""
-        view, settings = self._view, self._coordinator.settings
-        if view is not None and view.is_changing and self.voting.confirmed:
-            to_go = self.recovery.announcer.unsynced.bit_count()
-            is_saving = bool(to_go) and not self.voting.unsynced
-            self._note(
-                TargetProgress(view.epoch, settings.node_id, settings.boot, to_go, is_saving)
-            )
+        """During a ring change, tell the ring keeper how many partitions this node still lacks."""
+        view = self._view
+        if view is None or not view.is_changing or not self.voting.confirmed:
+            return
+        settings = self._coordinator.settings
+        # The announcer also counts copies that are complete in memory, but not on the disk.
+        unsynced = self.recovery.announcer.unsynced.bit_count()
+        waits_for_disk = unsynced > 0 and not self.voting.unsynced
+        self._pass_on_progress(
+            TargetProgress(view.epoch, settings.node_id, settings.boot, unsynced, waits_for_disk)
+        )
 
-    def _note(self, said: TargetProgress) -> None:
+    def _pass_on_progress(self, said: TargetProgress) -> None:
+        """Send the ring keeper the progress of a node, unless it is the same as before."""
         if self._progress.get(said.node_id) != said:
             self._progress[said.node_id] = said
             self._keeper.tell_control(said)
 
     def subscribe(self, ctx: Context[RecoveryTimer], message: SubscribeToPulls) -> None:
         """Tell the rebalancer which partitions to pull, now and after each change."""
-        self._puller = message.to
-        self._tell_puller(ctx)
+        self._rebalancer = message.to
+        self._tell_rebalancer(ctx)
 
-    def _tell_puller(self, ctx: Context[RecoveryTimer]) -> None:
-        if self._puller is not None and self._view is not None:
+    def _tell_rebalancer(self, ctx: Context[RecoveryTimer]) -> None:
+        """Send the rebalancer all partitions that are to be pulled now."""
+        if self._rebalancer is not None and self._view is not None:
             partitions, moves, held = map(tuple, self.recovery.wanted())
             pull = PullPartitions(self._view, partitions, moves, held, self.recovery.attempt)
-            self._puller.tell_control(pull, cause=ctx.message_id)
+            self._rebalancer.tell_control(pull, cause=ctx.message_id)
 
     # ------------------------------------------------------------------ pages and verdicts
 
     def merge_page(self, ctx: Context[RecoveryTimer], message: MergePage) -> None:
         """Merge a page that the rebalancer has pulled, and tell it the outcome."""
-        reason = self._dispatcher.merge_page(message.node_id, message.page, message.epoch)
-        roots = () if reason else tuple(self.recovery.receiver.roots(message.partitions))
-        sums = tuple(self.recovery.receiver.sums(roots))
-        message.reply_to.tell_control(
-            PageMerged(message.token, reason, roots, sums, self._coordinator.time.is_idle),
-            cause=ctx.message_id,
+        failure = self._dispatcher.merge_page(message.node_id, message.page, message.epoch)
+        # The rebalancer gets the new digests, so that it does not pull what is equal already.
+        roots = () if failure else tuple(self.recovery.receiver.roots(message.partitions))
+        merged = PageMerged(
+            token=message.token,
+            reason=failure,
+            roots=roots,
+            sums=tuple(self.recovery.receiver.sums(roots)),
+            is_idle=self._coordinator.time.is_idle,
         )
+        message.reply_to.tell_control(merged, cause=ctx.message_id)
 
     def look_up_roots(self, ctx: Context[RecoveryTimer], message: LookUpRoots) -> None:
         """Tell the rebalancer the digests of local copies, so that equal ones are not sent."""
@@ -314,41 +376,53 @@ class CopyRecovery:
 
     def judge_pulled(self, ctx: Context[RecoveryTimer], message: PartitionsPulled) -> None:
         """Decide which of the pulled copies may vote, and tell the rebalancer."""
-        if self._view is None or (message.epoch, message.attempt) != (
-            self._view.epoch,
-            self.recovery.attempt,
-        ):
+        if self._is_outdated(message):
             return  # the rebalancer has been told which partitions to pull now
         pulled = [(each.partition, each.heard) for each in message.pulled]
-        before = self.voting.copies
-        done = self.recovery.try_complete(pulled)
-        if self._journal is not None and self.voting.copies != before:
-            self._journal.complete_at = ctx.now()
-        self._log_fences(ctx)
-        self.decisions.add(ctx, "accepts pulled partitions as complete", "", len(done.whole))
-        self.decisions.add(ctx, "may have lost writes in partitions", "", len(done.lost))
-        if not (self.voting.recovering_bits or self.voting.unsynced):
-            self.decisions.flush(ctx)
-        self._lost.value += len(done.lost)
+        copies_before = self.voting.copies
+        verdict = self.recovery.try_complete(pulled)
+        if self._journal is not None and self.voting.copies != copies_before:
+            self._journal.complete_at = ctx.now()  # it counts as behind until it has saved them
+        self._record_verdict(ctx, verdict)
         answer = PartitionsJudged(
-            tuple(done.whole), tuple(done.lost), tuple(done.boots), tuple(done.put_off)
+            whole=tuple(verdict.whole),
+            lost=tuple(verdict.lost),
+            boots=tuple(verdict.boots),
+            put_off=tuple(verdict.put_off),
         )
         message.reply_to.tell_control(answer, cause=ctx.message_id)
         self._tell_progress()
         self._on_change()
 
+    def _is_outdated(self, message: PartitionsPulled) -> bool:
+        """Whether the ring has changed, or copies were discarded, since these were pulled."""
+        if self._view is None:
+            return True
+        return message.epoch != self._view.epoch or message.attempt != self.recovery.attempt
+
+    def _record_verdict(self, ctx: Context[RecoveryTimer], verdict: PullVerdict) -> None:
+        """Write a verdict on pulled copies into log, trace and metrics."""
+        self._log_fences(ctx)
+        add = self.decisions.add
+        add(ctx, "accepts pulled partitions as complete", peer="", amount=len(verdict.whole))
+        add(ctx, "may have lost writes in partitions", peer="", amount=len(verdict.lost))
+        has_more_to_pull = self.voting.recovering_bits or self.voting.unsynced
+        if not has_more_to_pull:
+            self.decisions.flush(ctx)
+        self._lost.value += len(verdict.lost)
+
     def status(self) -> RecoveryStatus:
         """Return how many partitions are recovering, here and at peers."""
         voting = self.voting
         return RecoveryStatus(
-            voting.recovering_count,
-            voting.owned,
-            self._peers(),
-            self._without_quorum(),
-            self.recovery.judge.loss,
+            warming=voting.recovering_count,
+            owned=voting.owned,
+            peers=self._recovering_at_peers(),
+            without_quorum=self._without_quorum(),
+            loss=self.recovery.judge.loss,
         )
 
-    def _peers(self) -> dict[str, int]:
+    def _recovering_at_peers(self) -> dict[str, int]:
         """Return how many partitions each peer still recovers, as last reported."""
         routes = self._coordinator.routes
         return {node: routes.warming_of(node).bit_count() for node, _ in routes.boots()}
@@ -358,8 +432,8 @@ class CopyRecovery:
         if self._view is None:
             return 0
         routes = self._coordinator.routes
-        warming = {**self._peers(), routes.node_id: self.voting.recovering_count}
-        recovering = {node for node, partitions in warming.items() if partitions}
+        counts = {**self._recovering_at_peers(), routes.node_id: self.voting.recovering_count}
+        recovering = {node for node, partitions in counts.items() if partitions}
         reachable = {*routes.reachable(), routes.node_id}
         return partitions_without_quorum(self._view, reachable, recovering)
 
@@ -373,60 +447,82 @@ class CopyRecovery:
         *,
         same_ring: bool,
     ) -> list[Any]:
-        """Handle a message of a peer. Returns the answers."""
-        recovery, sender, boot = self.recovery, batch.sender, batch.boot
+        """Serve a peer's request for a page, or take its report. Returns the answers.
+
+        In its report (`WarmBits`), a peer names its recovering and unsynced partitions.
+        """
+        sender = batch.sender
         if isinstance(message, TransferRead):
-            self._save_soon()  # pages are given only after that
-        attempt = recovery.attempt
-        answers = self._dispatcher.serve_recovery(sender, boot, message, same_ring=same_ring)
+            self._save_soon()  # the boot of the peer is saved before it gets a page
+        attempt_before = self.recovery.attempt
+        answers = self._dispatcher.serve_recovery(sender, batch.boot, message, same_ring=same_ring)
         if isinstance(message, WarmBits):
-            if same_ring and self._view is not None and self._view.founded:
-                ctx.tell(self._keeper, FrameObserved(sender, self._view.epoch, self._view.digest))
-            if recovery.attempt != attempt:
+            if same_ring:
+                self._tell_peer_has_ring(ctx, sender)
+            if self.recovery.attempt != attempt_before:  # it rises when copies are discarded
                 self._on_discarded(ctx, sender)
-            if message.epoch and recovery.peer_news.is_latest(sender, boot, message):
-                left = int.from_bytes(message.unsynced, "little").bit_count()
-                is_saving = any(each.holds_up_change for each in message.disk)
-                self._note(TargetProgress(message.epoch, sender, boot, left, is_saving))
+            self._take_peer_progress(batch, message)
             self._on_change()
         return answers
 
+    def _tell_peer_has_ring(self, ctx: Context[RecoveryTimer], peer: str) -> None:
+        """Tell the ring keeper that a peer has the current ring, so it stops asking that peer."""
+        view = self._view
+        if view is not None and view.founded:  # a decided ring; a bootstrapped one is not tracked
+            ctx.tell(self._keeper, FrameObserved(peer, view.epoch, view.digest))
+
+    def _take_peer_progress(self, batch: PeerBatch, report: WarmBits) -> None:
+        """Pass on how far a peer has come in a ring change, unless it has sent a newer report."""
+        if not report.epoch:
+            return  # no ring change is under way there
+        if self.recovery.peer_news.is_latest(batch.sender, batch.boot, report):
+            unsynced = int.from_bytes(report.unsynced, "little").bit_count()
+            waits_for_disk = any(each.holds_up_change for each in report.disk)
+            self._pass_on_progress(
+                TargetProgress(report.epoch, batch.sender, batch.boot, unsynced, waits_for_disk)
+            )
+
     def _on_discarded(self, ctx: Context[RecoveryTimer], peer: str) -> None:
+        """Report that local copies were discarded for those of a peer, and pull them again."""
         text = (
             f"{peer} has gone on without the last writes of this node: its copies of these "
             "partitions are pulled again, so that those writes do not come back"
         )
         self._node.log("warning", text, peer=peer)
         record_decision(self._node.trace, ctx, "discards copies in favour of those of", [peer])
-        self._tell_puller(ctx)
+        self._tell_rebalancer(ctx)
         self._tell_progress()
         self._plan_freeing(ctx)
 
     def settled(self, ctx: Context[RecoveryTimer]) -> None:
         """Send new reports to peers, now or when they are due; called if there are any."""
-        recovery = self.recovery
-        recovery.announcer.refresh()
+        announcer = self.recovery.announcer
+        announcer.refresh()
         self._save_soon()
-        wake_at = recovery.announcer.wake_at
-        set_for = self._news_timer.due
-        if wake_at is None or (set_for is not None and set_for <= wake_at):
+        due = announcer.wake_at
+        if due is None:
             return
+        timer_due = self._news_timer.due
+        if timer_due is not None and timer_due <= due:
+            return  # the timer comes in time
         if self._is_late:
-            return
-        late = self._environment.buggify("replicator_tells_warmth_late")
-        if wake_at <= ctx.now() and not late:
-            self._tell(ctx)
+            return  # the timer is late on purpose
+        self._is_late = self._environment.buggify("replicator_tells_warmth_late")
+        if self._is_late:
+            self._news_timer.set(ctx, due + BUGGIFIED_LATE_S)
+        elif due <= ctx.now():
+            self._send_reports(ctx)
         else:
-            self._is_late = late
-            self._news_timer.set(ctx, wake_at + (BUGGIFIED_LATE_S if late else 0.0))
+            self._news_timer.set(ctx, due)
 
     def announce(self, ctx: Context[RecoveryTimer]) -> None:
         """Send the reports to peers for which the timer was set."""
         self._news_timer.fired()
         self._is_late = False
-        self._tell(ctx)
+        self._send_reports(ctx)
 
-    def _tell(self, ctx: Context[RecoveryTimer]) -> None:
+    def _send_reports(self, ctx: Context[RecoveryTimer]) -> None:
+        """Send peers the reports that are due, and set the timer for the next ones."""
         header = self._mail.header()
         for node, message in self.recovery.announcer.due():
             self._mail.send(node, Outgoing(header, [message], urgent=True))

@@ -4,6 +4,9 @@ A part of the replicator's shell, like `pushes`. None of this runs per request. 
 a turn of their own, in which stale digests are rebuilt, in slices of about 1 ms between two
 messages. Deleted and expired records are checked for purging now and then. While little changes,
 and no record is deleted or expires, no timer is set.
+
+The digests of a partition form a Merkle tree, with a *root* above its *leaves*. During a *burst* of
+writes they are not kept up: they become *stale*, and are rebuilt later.
 """
 
 from collections import deque
@@ -125,7 +128,8 @@ class DigestAnswers:
             voting: the partitions whose local copy is not complete yet.
             options: options of the replicator.
         """
-        table, settings, registry = coordinator.copies.table, coordinator.settings, node.registry
+        table = coordinator.copies.table
+        settings = coordinator.settings
         self._node: Final = node
         self._time: Final = coordinator.time
         self._routes: Final = coordinator.routes
@@ -153,24 +157,28 @@ class DigestAnswers:
             is_hinted=lambda partition: bool(self._hinted() >> partition & 1),
             is_current=coordinator.routes.is_current,
         )
-        tombstones = registry.gauge(
-            "hypercache_dist_tombstones", "Tombstones: records of deleted keys."
-        )
-        tombstones.follow(lambda: table.tombstones)
-        registry.gauge(
-            "hypercache_dist_tombstone_bytes",
-            "Memory of tombstones and markers of expired keys; see --tombstone-bytes-max.",
-        ).follow(lambda: table.marker_bytes)
-        given_up = registry.gauge(
-            "hypercache_dist_registers_retired",
-            "Deleted or expired keys of level LINEARIZABLE that are not purged yet.",
-        )
-        given_up.follow(lambda: table.retired_registers.count)
-        registry.follow(self.purge.counters, _PURGED)
+        self._show_purging()
         self._waiting: deque[_Asked] = deque()
         self._calm_timer: Final = Timer(_Calm())
         self._build_timer: Final = Timer(_Build())
         self._purge_timer: Final = Timer(_Purge())
+
+    def _show_purging(self) -> None:
+        """Register the metrics of what waits to be purged, and of what was purged."""
+        registry = self._node.registry
+        table = self._table
+        registry.gauge("hypercache_dist_tombstones", "Tombstones: records of deleted keys.").follow(
+            lambda: table.tombstones
+        )
+        registry.gauge(
+            "hypercache_dist_tombstone_bytes",
+            "Memory of tombstones and markers of expired keys; see --tombstone-bytes-max.",
+        ).follow(lambda: table.marker_bytes)
+        registry.gauge(
+            "hypercache_dist_registers_retired",
+            "Deleted or expired keys of level LINEARIZABLE that are not purged yet.",
+        ).follow(lambda: table.retired_registers.count)
+        registry.follow(self.purge.counters, _PURGED)
 
     def set_view(self, view: RingView) -> None:
         """Use another ring from now on."""
@@ -184,7 +192,7 @@ class DigestAnswers:
         question: DigestRequest | RecordsRequest,
         ring: int,
     ) -> None:
-        """Queue a peer's question; it is answered in a turn of its own."""
+        """Queue a peer's question for a turn of its own; `ring` is the digest of its ring."""
         if any(each.asker == sender and each.question == question for each in self._waiting):
             return  # the peer has asked again before its turn came
         if len(self._waiting) < WAITING_MAX:
@@ -222,10 +230,9 @@ class DigestAnswers:
 
     # ------------------------------------------------------------------ keeping and purging
 
-    def _look(self) -> int:
-        """Register new tombstones and expiring records for purging. Returns the wall clock."""
+    def _note_new_markers(self) -> None:
+        """Register new tombstones and expiring records for purging."""
         self.purge.note_new_markers(self._time.wall_ms)
-        return self._time.wall_ms
 
     def check_calm(self, ctx: Context[DigestTimer]) -> None:
         """Notice that a burst of writes has begun or ended, and plan rebuilding and purging."""
@@ -238,7 +245,7 @@ class DigestAnswers:
             anti_entropy.tell_control(Burst(digests.in_burst))
         if not digests.in_burst and digests.stale:
             self._build_timer.set_after(ctx, 0.0)
-        self._look()
+        self._note_new_markers()
         if not self.purge.idle and self._purge_timer.due is None:
             self._purge_timer.set_after(ctx, self._purge_interval_s())
 
@@ -253,7 +260,8 @@ class DigestAnswers:
     def purge_some(self, ctx: Context[DigestTimer]) -> None:
         """Run one slice of purging, and plan the next pass if anything may be left to purge."""
         self._purge_timer.fired()
-        has_more = self.purge.work(self._look(), PURGE_SLICE)
+        self._note_new_markers()
+        has_more = self.purge.work(self._time.wall_ms, PURGE_SLICE)
         if has_more:
             self._purge_timer.set_after(ctx, 0.0)
         elif not self.purge.idle:
@@ -278,15 +286,16 @@ class DigestAnswers:
 
     def note_equal(self, told: ComparedEqual) -> None:
         """Note that a comparison has found copies equal, which allows purging in them."""
-        wall_ms = self._look()
+        self._note_new_markers()
         if told.partitions:
+            # Remember by the peer's own clock when its present boot was last compared.
             self._routes.known_boots.note_comparison(told.node_id, told.boot, told.told_ms)
         self.purge.compared(
             told.node_id,
             told.at_ms,
             told.partitions,
             told.except_leaves,
-            wall_ms,
+            self._time.wall_ms,
             told.boot,
             told.lacking_leaves,
             purges_early=told.purges_early,
@@ -297,39 +306,48 @@ class DigestAnswers:
     def answer_some(self, ctx: Context[DigestTimer]) -> None:
         """Run one slice of the work, in which at least one question makes progress."""
         one_only = self._node.environment.buggify("digests_one_by_one")
-        limit = SLICE_RECORDS
-        while self._waiting and limit > 0:
-            before = self._looked
-            if self._is_ready(self._waiting[0], limit):
+        work_left = SLICE_RECORDS
+        while self._waiting and work_left > 0:
+            work_before = self._work_done
+            can_answer = self._rebuild_for(self._waiting[0], work_left)
+            if can_answer:
                 asked = self._waiting.popleft()
-                asked.answer(self._found(asked))
+                asked.answer(self._answer_to(asked))
                 if one_only:
                     break
-            limit -= self._looked - before
+            work_left -= self._work_done - work_before
         if self._waiting:
             ctx.set_timer("answer", 0.0, _Answer())
 
     @property
-    def _looked(self) -> int:
+    def _work_done(self) -> int:
         """Records read for questions since the start, or other work that takes as long."""
         return self._table.digests.work + self._responder.work
 
-    def _is_ready(self, asked: _Asked, limit: int) -> bool:
+    def _rebuild_for(self, asked: _Asked, work_max: int) -> bool:
         """Rebuild more digests for a question. Returns whether it can be answered now."""
-        view, question = self._responder.view, asked.question
-        if asked.partitions is None or asked.view is not view:
-            asked.view = view
-            if isinstance(question, GetDigests):
-                one = question.partition
-                asked.partitions = iter(range(self._table.partitions) if one is None else (one,))
-            else:
-                same_ring = asked.ring is None or (view is not None and view.digest == asked.ring)
-                asked.refused = self._responder.judge(asked.asker, question, same_ring=same_ring)
-                needs = () if asked.refused else self._responder.needs(asked.asker, question)
-                asked.partitions = iter(needs)
-        return self._table.digests.refresh(asked.partitions, limit)
+        if asked.partitions is None or asked.view is not self._responder.view:
+            # This is the first turn of the question, or the ring has changed since that.
+            asked.partitions = self._examine(asked)
+        return self._table.digests.refresh(asked.partitions, work_max)
 
-    def _found(self, asked: _Asked) -> DigestReply | RecordsReply | list[int]:
+    def _examine(self, asked: _Asked) -> Iterator[int]:
+        """Judge a question by the current ring. Returns the partitions whose digests it needs."""
+        view = self._responder.view
+        asked.view = view
+        question = asked.question
+        if isinstance(question, GetDigests):
+            if question.partition is None:
+                return iter(range(self._table.partitions))
+            return iter([question.partition])
+        same_ring = asked.ring is None or (view is not None and view.digest == asked.ring)
+        asked.refused = self._responder.judge(asked.asker, question, same_ring=same_ring)
+        if asked.refused:
+            return iter(())
+        return iter(self._responder.needs(asked.asker, question))
+
+    def _answer_to(self, asked: _Asked) -> DigestReply | RecordsReply | list[int]:
+        """Return the answer; for `GetDigests` all roots, or the leaves of one partition."""
         question = asked.question
         if not isinstance(question, GetDigests):
             return self._responder.answer(asked.asker, question, asked.refused)
@@ -346,15 +364,21 @@ class DigestAnswers:
 
     def get_digests(self, ctx: Context[DigestTimer], asked: GetDigests) -> None:
         """Queue a question for all roots, or for the leaves of one partition."""
-        self._enqueue(ctx, _Asked("", asked, None, ctx.take_reply().send))
+        answer = ctx.take_reply().send
+        self._enqueue(ctx, _Asked(asker="", question=asked, ring=None, answer=answer))
 
     def get_root_sums(self, ctx: Context[DigestTimer], asked: GetRootSums) -> None:
-        """Answer with the sums of the roots that are shared with some peers."""
-        digests, waiting = self._table.digests, self.purge.waiting(self._look())
-        ctx.reply(
-            {
-                node: root_sum(digests.roots(shared))
-                for node, shared in asked.partitions.items()
-                if digests.are_exact(shared) and waiting.isdisjoint(shared)
-            }
-        )
+        """Answer with the sum of the roots that are shared with each of some peers.
+
+        An unchanged sum saves a comparison with that peer. So a peer is left out if it needs one
+        anyway: a shared partition has stale digests, or something in it waits to be purged.
+        """
+        self._note_new_markers()
+        to_purge = self.purge.waiting(self._time.wall_ms)
+        digests = self._table.digests
+        sums = {
+            node: root_sum(digests.roots(shared))
+            for node, shared in asked.partitions.items()
+            if digests.are_exact(shared) and to_purge.isdisjoint(shared)
+        }
+        ctx.reply(sums)

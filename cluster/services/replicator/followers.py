@@ -62,12 +62,12 @@ class Followers:
         self._table: Final = table
         self._watched: Final[set[Ref[SendInvalidations]]] = set()
         """Sessions that have ever followed partitions, until they end."""
-        self._left: Iterator[tuple[Ref[SendInvalidations], int, bytes]] = iter(())
+        self._unsent: Iterator[tuple[Ref[SendInvalidations], int, bytes]] = iter(())
         """Invalidations that are collected and not sent yet."""
         registry.gauge(
             "hypercache_dist_followers", "Clients with a near cache that receive invalidations."
         ).follow(lambda: 0 if table.changes is None else len(table.changes))
-        self._told: Final = registry.counter(
+        self._sent: Final = registry.counter(
             "hypercache_dist_invalidations_sent_total",
             "Invalidation messages sent to clients with a near cache.",
         ).labels()
@@ -78,11 +78,11 @@ class Followers:
 
     def follow(self, ctx: Context[_Tell | _Gone], message: Followed) -> None:
         """Begin to send a client the changes of some partitions."""
-        changes, session = self._table.changes, message.session
-        if changes is None:
-            changes = self._table.changes = KeyChanges[Ref[SendInvalidations]](
-                self._table.partitions
-            )
+        session = message.session
+        changes = self._table.changes
+        if changes is None:  # the first follower: the table begins to record its changes
+            changes = KeyChanges[Ref[SendInvalidations]](self._table.partitions)
+            self._table.changes = changes
             ctx.set_timer("changes", PAUSE_S, _TELL)
         changes.follow(session, message.partitions)
         if session not in self._watched:
@@ -98,18 +98,21 @@ class Followers:
     def send_next(self, ctx: Context[_Tell | _Gone]) -> None:
         """Send some clients their invalidations, and plan the next turn."""
         changes = self._table.changes
-        assert changes is not None, "it goes with the last turn of the timer"
-        if not len(changes):
-            self._table.changes, self._left = None, iter(())
+        assert changes is not None, "the timer runs only while changes are recorded"
+        follower_count = len(changes)
+        if not follower_count:
+            # Stop recording changes, and let the timer end.
+            self._table.changes = None
+            self._unsent = iter(())
             return
-        turn = list(islice(self._left, AT_ONCE))
-        if not turn:
-            self._left = changes.take()
-            turn = list(islice(self._left, AT_ONCE))
-        for session, number, told in turn:
-            if session.tell(SendInvalidations(Changed(number, told))):
-                self._told.value += 1
-            else:
+        turn = list(islice(self._unsent, AT_ONCE))
+        if not turn:  # all clients were served: go on with the changes collected meanwhile
+            self._unsent = changes.take()
+            turn = list(islice(self._unsent, AT_ONCE))
+        for session, number, changed_keys in turn:
+            if session.tell(SendInvalidations(Changed(number, changed_keys))):
+                self._sent.value += 1
+            else:  # its mailbox is full: the client is too slow
                 changes.leave(session)
                 session.tell_control(OVER)
                 self._dropped.value += 1

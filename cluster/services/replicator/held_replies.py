@@ -10,6 +10,8 @@ wait only for the keys that they are about.
 
 While the disk is busy, the replies of many batches wait together for the journal's next turn. If
 the disk hangs, replies are dropped after `HELD_MAX_S`: their requests have timed out by then.
+
+The journal saves changes in numbered *turns*. *Answers* go to peers, and *replies* to clients.
 """
 
 from collections import deque
@@ -55,9 +57,13 @@ class ReplyBatch:
     disk_s: float
 
     def trace_wait(self, trace: TraceLog, actor: str, took_s: float, disk_s: float) -> None:
-        """Record their wait: the part that the disk took, and the rest.
+        """Trace the wait of each request in two parts: for the disk, and for the journal's turn.
 
-        `disk_s` is that of the report which ends the wait.
+        Args:
+            trace: the node's trace.
+            actor: path of the actor that has waited.
+            took_s: the whole wait.
+            disk_s: the total time that the disk has worked, by the report that ends the wait.
         """
         on_disk_s = min(took_s, disk_s - self.disk_s)
         rest_s = took_s - on_disk_s
@@ -69,11 +75,15 @@ class ReplyBatch:
             trace.add("wait", actor, "disk", chain=chain, cause=cause, took=on_disk_s)
 
     def requests(self) -> Iterator[tuple[int, int]]:
-        """Return chain and id of what is answered; the round of a peer has no chain."""
+        """Yield the chain and the id by which the trace knows each answered request.
+
+        The chain is the id of a client's request. The round of a peer has none, which 0 stands for.
+        """
         for answers in self.answers.values():
             yield from ((0, each.round_id) for each in answers if isinstance(each, NodeReply))
         for session_id, replies in self.replies.items():
             for each in replies:
+                # On the direct path, a client gets the same kind of reply as a coordinator.
                 number = each.round_id if isinstance(each, NodeReply) else each.request_id
                 chain = chain_of(session_id, number)
                 yield chain, chain
@@ -119,7 +129,7 @@ class HeldReplies:
             return False
         self.save(turn)
         while self._held and now - self._held[0].at > HELD_MAX_S:
-            self._held.popleft()
+            self._held.popleft()  # its requests have timed out
         self._held.append(ReplyBatch(turn, now, answers, replies, self._ledger.saved.disk_s))
         return True
 
@@ -131,7 +141,7 @@ class HeldReplies:
         ledger = self._ledger
         if turn > max(ledger.awaited_turn, ledger.saved.turn):
             ledger.awaited_turn = turn
-            if turn > ledger.turn:  # else it is under way
+            if turn > ledger.turn:  # else the journal has begun that turn already
                 self._journal.tell_control(SaveNow())
 
     def release(self, turn: int) -> list[ReplyBatch]:
@@ -166,48 +176,73 @@ class ReservedReplies:
         """The turn that the replies to these sessions wait for."""
 
     def asked(self, session_id: int, requests: Iterable[ClientRequest | Settled]) -> None:
-        """Note the requests of such a session, before they begin."""
+        """Note the requests of a session for ordered databases, before they begin.
+
+        This also tells the coordinator whether the disk is stuck. If it is, the own copies abstain
+        from these requests, so their replies need not wait for the disk.
+        """
         self.sessions.add(session_id)
         self._copies.is_disk_stuck = self._held.is_stuck(self._time.now)
         if not self._copies.is_disk_stuck:
-            self._abstained.clear()
+            self._abstained.clear()  # from now on the own copies may count in open requests, too
             return
         ids = (each.request_id for each in requests if not isinstance(each, Settled))
         self._abstained.update((session_id, each) for each in ids)
 
     def hold_answer(self, node: str, message: NodeRequest, answer: NodeReply, now: float) -> bool:
         """Hold the answer to a peer if it has to wait. Returns whether it is held."""
-        if not _counts(message) or answer.refused:
+        if not _needs_disk(message) or answer.refused:
             return False
-        return self._held.hold(self._ledger.turn_of(message.keys), {node: [answer]}, {}, now)
+        turn = self._ledger.turn_of(message.keys)
+        return self._held.hold(turn, answers={node: [answer]}, replies={}, now=now)
 
     def hold_own(self, output: Effects | None, replies: dict[int, list[Any]], now: float) -> None:
-        """Take out of `replies` those that have to wait, since the own copy may count in them.
+        """Take out of `replies` those that have to wait, since the own copy may count in them."""
+        if output is not None:
+            self._note_output(output)
+        for session_id in [each for each in replies if each in self.sessions]:
+            free = self._hold_of_session(session_id, replies.pop(session_id), now)
+            if free:
+                replies[session_id] = free
+
+    def _note_output(self, output: Effects) -> None:
+        """Note the turn that saves the reserved keys of finished requests.
 
         What is sent to other owners now is saved here at the same time.
         """
         ledger = self._ledger
-        if output is not None:
-            for messages in output.sends.values():
-                for message in filter(_counts, messages):
-                    self._held.save(ledger.turn_of(message.keys))
-            for done in output.finished:
-                if reserved_prefix(done.keys[0]) == PREFIX:
-                    self._turn = max(self._turn, ledger.turn_of(done.keys))
-        for session_id in [each for each in replies if each in self.sessions]:
-            free, others = list[Any](), list[Any]()
-            for reply in replies.pop(session_id):
-                request = session_id, reply.request_id
-                (free if request in self._abstained else others).append(reply)
-                self._abstained.discard(request)
-            if others and not self._held.hold(self._turn, {}, {session_id: others}, now):
-                free += others
-            if free:
-                replies[session_id] = free
+        for messages in output.sends.values():
+            for message in filter(_needs_disk, messages):
+                self._held.save(ledger.turn_of(message.keys))
+        for done in output.finished:
+            if reserved_prefix(done.keys[0]) == PREFIX:
+                self._turn = max(self._turn, ledger.turn_of(done.keys))
+
+    def _hold_of_session(self, session_id: int, replies: list[Any], now: float) -> list[Any]:
+        """Hold the replies to one session that have to wait. Returns those that may leave now."""
+        free: list[Any] = []
+        need_disk: list[Any] = []
+        for reply in replies:
+            request = session_id, reply.request_id
+            if request in self._abstained:
+                self._abstained.remove(request)
+                free.append(reply)
+            else:
+                need_disk.append(reply)
+        if need_disk:
+            to_hold = {session_id: need_disk}
+            is_held = self._held.hold(self._turn, answers={}, replies=to_hold, now=now)
+            if not is_held:  # the disk has that turn already
+                free += need_disk
+        return free
 
 
-def _counts(message: NodeRequest) -> bool:
-    """Whether the answer to a message counts in a quorum for a register or a page."""
+def _needs_disk(message: NodeRequest) -> bool:
+    """Whether the answer to a message has to wait for the disk.
+
+    It has to if it counts in a quorum for reserved keys. The ack of a write that no client waits
+    for, such as a hint or a repair, counts in none.
+    """
     if not message.keys or reserved_prefix(message.keys[0]) != PREFIX:
         return False
     return not isinstance(message, ReplicaWrite) or message.origin in AWAITED

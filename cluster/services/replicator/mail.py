@@ -31,6 +31,7 @@ class PeerMail:
         """Return the header for messages that leave now."""
         coordinator = self._coordinator
         clock = coordinator.clock
+        # A wall clock that may be wrong must not advance the hybrid clock.
         reading = clock.read(coordinator.time.wall_ms) if coordinator.is_clock_sure else clock.last
         ring = self.ring.header
         return FrameHeader(reading, ring.epoch, ring.digest)
@@ -57,6 +58,7 @@ class ReplyRoutes:
 
     def __init__(self) -> None:
         self._open: dict[int, tuple[int, Ref[ToSession]]] = {}
+        """By session: the number of its newest connection, which is the highest, and its actor."""
         self._ended: dict[int, int] = {}
         """Recently ended connections, by session."""
 
@@ -88,5 +90,6 @@ class ReplyRoutes:
         ended = max(connection, self._ended.pop(session_id, -1))
         self._ended[session_id] = ended
         if len(self._ended) > ENDED_MAX:
-            del self._ended[next(iter(self._ended))]
+            oldest = next(iter(self._ended))
+            del self._ended[oldest]
         return True

@@ -84,7 +84,7 @@ class MemoryManager:
         self._memory_limit: Final = memory_limit
         self._node: Final = node
         self._timer: Final = Timer(Evict(), self._late_s)
-        self._has_begun = False
+        self._has_logged_eviction = False
         self._coordinator: Final = coordinator
         self._show(node.registry, table)
         self._expired: Final = node.registry.counter(
@@ -92,7 +92,9 @@ class MemoryManager:
         ).labels()
 
     def _show(self, registry: Registry, table: RecordTable) -> None:
-        memory_limit, evictor = self._memory_limit, self.evictor
+        """Register the metrics of memory and eviction; all exist even without a limit."""
+        memory_limit = self._memory_limit
+        evictor = self.evictor
         registry.gauge(
             "hypercache_dist_records",
             "Records in memory, including those of deleted and expired keys.",
@@ -106,9 +108,9 @@ class MemoryManager:
         registry.follow(self._coordinator, _DELAYED)
         refusals = registry.counters(_REFUSED)["refusals"]
         if memory_limit is not None:
-            memory_limit.refusals = refusals
+            memory_limit.refusals = refusals  # it counts them itself
         if evictor is None:
-            registry.counters(_EVICTED)
+            registry.counters(_EVICTED)  # they stay at 0
         else:
             registry.follow(evictor, _EVICTED)
 
@@ -131,13 +133,14 @@ class MemoryManager:
 
     def evict(self) -> None:
         """Run one slice of eviction."""
-        evictor, memory_limit = self.evictor, self._memory_limit
-        assert evictor is not None, "who evicts has an evictor"
-        assert memory_limit is not None, "and a room"
+        evictor = self.evictor
+        memory_limit = self._memory_limit
+        assert evictor is not None, "only a node with an evictor sets the timer"
+        assert memory_limit is not None, "an evictor needs a memory limit"
         self._timer.fired()
         count = evictor.step()
-        if count and not self._has_begun:
-            self._has_begun = True
+        if count and not self._has_logged_eviction:
+            self._has_logged_eviction = True
             self._node.log(
                 "warning",
                 f"records take {memory_limit.held_bytes} bytes, --memory-max is "
@@ -146,14 +149,20 @@ class MemoryManager:
             )
 
     def list_evictions(self, ctx: Context[Any], question: GetEvictions) -> None:
-        """Answer which records were evicted."""
+        """Answer with a page of recent evictions, and the number after which the next one begins.
+
+        Evictions are numbered from 1. The evictor remembers only the most recent ones.
+        """
         evictor = self.evictor
         if evictor is None:
             ctx.reply(EvictionPage([], 0))
             return
         now = ctx.now()
-        first = next(iter(evictor.recent), 1)
-        numbers = range(max(first, question.after + 1), evictor.evicted + 1)[:PAGE_MAX]
-        found = [evictor.recent[number] for number in numbers]
-        page = [Eviction(key, record[:STAMP_BYTES], now - at) for key, record, at in found]
+        oldest_kept = next(iter(evictor.recent), 1)
+        first = max(oldest_kept, question.after + 1)
+        numbers = range(first, evictor.evicted + 1)[:PAGE_MAX]
+        page = []
+        for number in numbers:
+            key, marker, evicted_at = evictor.recent[number]
+            page.append(Eviction(key, marker[:STAMP_BYTES], now - evicted_at))
         ctx.reply(EvictionPage(page, numbers[-1] if numbers else evictor.evicted))

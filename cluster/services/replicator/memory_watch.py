@@ -1,6 +1,10 @@
 """Measures the memory of the process for the replicator, and adapts its memory limit to that.
 
 It needs no timer: records grow only by mail, so the replicator asks before it handles some.
+
+A node with `--memory-max` adapts that limit to the size of its process. A node without it gets a
+`ContainerLimit` once the memory of its container or machine runs low. A simulated node has nothing
+to measure; there, buggify pretends now and then that the container is full.
 """
 
 from math import inf
@@ -53,30 +57,44 @@ class MemoryWatch:
         self._time: Final = time
         self._copies: Final = copies
         self._machine: Final = machine
-        is_played = node.environment.is_buggified and self._copies.memory_limit is None
-        self.look_at = -inf if machine is not None or is_played else inf
+        is_simulated = node.environment.is_buggified and self._copies.memory_limit is None
+        has_work = machine is not None or is_simulated
+        self.look_at = -inf if has_work else inf  # at once, or never
         self._most_records = 0
         self._has_warned = False
 
     def look(self) -> None:
-        """Measure, and adapt the limit."""
+        """Measure, adapt the limit, and plan the next look."""
         machine = self._machine
         limit = self._copies.memory_limit
         if machine is None:
-            is_full = self._node.environment.buggify("container_is_full", BUGGIFIED_RATE)
-            self._follow(_FULL if is_full else _EMPTY)
-            self.look_at = self._time.now + BUGGIFIED_LOOK_S
+            self._simulate_container()
         elif limit is None or isinstance(limit, ContainerLimit):
-            spare = machine.spare()
-            self._follow(spare)
-            self._warn_early(spare)
-            self.look_at = self._time.now + pause_s(spare)
+            self._watch_container(machine)
         else:
-            limit.resize(machine.memory_max())
-            self._count_waste(limit, machine.resident_bytes())
-            self.look_at = self._time.now + LOOK_S
+            self._adapt_memory_max(machine, limit)
 
-    def _follow(self, spare: Spare) -> None:
+    def _simulate_container(self) -> None:
+        """In a simulation, let buggify choose whether the container is full."""
+        is_full = self._node.environment.buggify("container_is_full", BUGGIFIED_RATE)
+        self._limit_by_spare(_FULL if is_full else _EMPTY)
+        self.look_at = self._time.now + BUGGIFIED_LOOK_S
+
+    def _watch_container(self, machine: MachineMemory) -> None:
+        """Without `--memory-max`, limit the records by the memory that the system has left."""
+        spare = machine.spare()
+        self._limit_by_spare(spare)
+        self._warn_early(spare)
+        self.look_at = self._time.now + pause_s(spare)
+
+    def _adapt_memory_max(self, machine: MachineMemory, limit: MemoryLimit) -> None:
+        """With `--memory-max`, follow its present value and the real size of the process."""
+        limit.resize(machine.memory_max())
+        self._count_waste(limit, machine.resident_bytes())
+        self.look_at = self._time.now + LOOK_S
+
+    def _limit_by_spare(self, spare: Spare) -> None:
+        """Update the container's limit. It is made only once memory runs low: it slows writes."""
         limit = self._copies.memory_limit
         if isinstance(limit, ContainerLimit):
             limit.follow(spare)
@@ -91,8 +109,10 @@ class MemoryWatch:
         return counter
 
     def _warn_early(self, spare: Spare) -> None:
+        """Warn once before writes are refused, and again only after memory has recovered."""
         held = self._copies.table.held_bytes
         if self._has_warned:
+            # The doubled size demands a clear recovery, so that the warning does not flap.
             self._has_warned = is_filling_up(spare, 2 * held)
         elif is_filling_up(spare, held):
             self._has_warned = True
@@ -106,6 +126,7 @@ class MemoryWatch:
             self._node.happened("memory", self._node.node_id, text)
 
     def _count_waste(self, limit: MemoryLimit, resident_bytes: int) -> None:
+        """Count against the limit what the process takes beyond its plan, and warn once."""
         self._most_records = max(self._most_records, len(self._copies.table))
         limit.wasted = wasted_bytes(limit.bytes_max, resident_bytes, self._most_records)
         if limit.wasted and not self._has_warned:

@@ -5,7 +5,7 @@ from typing import Final
 
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import GET, PendingRequest
-from cluster.core.reserved_keys import PREFIX
+from cluster.core.reserved_keys import PREFIX as RESERVED_PREFIX
 from cluster.core.storage.record import is_visible
 from cluster.core.telemetry.calls import LARGE_BYTES, SLOW_S
 from cluster.core.telemetry.metrics import Counter, Histogram
@@ -112,10 +112,10 @@ class ReplicatorMetrics:
         self._misses.value += len(records) - hits
 
     def finished(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
-        """Count one answered request."""
-        if done.op == GET and not done.keys[0].startswith(PREFIX):
+        """Count one answered request, and keep it if it is among the slowest."""
+        if done.op == GET and not done.keys[0].startswith(RESERVED_PREFIX):
             records = done.records
-            if done.failures:
+            if done.failures:  # a key that failed is neither a hit nor a miss
                 records = [each for at, each in enumerate(records) if at not in done.failures]
             self.read(records, wall_ms)
         key = (done.op, done.level, outcome)
@@ -124,25 +124,33 @@ class ReplicatorMetrics:
             labels = (done.op, done.level_name, outcome)
             series = (self._requests.labels(*labels), self._seconds.labels(done.op))
             self._series[key] = series
-        series[0].value += 1
-        series[1].observe(done.took_s)
+        count, seconds = series
+        count.value += 1
+        seconds.observe(done.took_s)
         if done.took_s > SLOW_S:
             self._note_size(done)
+        # The list of the slowest has a floor for each minute; a new minute begins without one.
         if done.took_s > self.slow.floor_s or wall_ms >= self.slow.until_ms:
             self._note_slow(done, outcome, wall_ms)
         if outcome in ("timeout", "unavailable"):
             self._failures.labels(done.op, done.level_name).value += 1
 
     def _note_size(self, done: PendingRequest) -> None:
-        size_bytes = max(done.size_bytes, sum(map(len, filter(None, done.records))))
+        """Trace the size of a slow request if it is large, since that may explain the time."""
+        record_bytes = sum(len(record) for record in done.records if record)
+        size_bytes = max(done.size_bytes, record_bytes)
         if size_bytes >= LARGE_BYTES:
             path = f"/{self._trace.node}/replicator"
             self._trace.add("note", path, "Size", chain=done.chain, bytes=size_bytes)
 
     def _note_slow(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
+        """Offer a request to the list of the slowest, unless it is for Redis or reserved keys.
+
+        The Redis port lists its commands itself, and reserved keys are those of ordered databases.
+        """
         if done.session_id in self._of_redis or done.verb == "command":
             return
-        if done.keys[0].startswith(PREFIX):
+        if done.keys[0].startswith(RESERVED_PREFIX):
             return
         self.slow.add(
             SlowRequest(

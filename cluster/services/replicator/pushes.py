@@ -74,7 +74,7 @@ class Pushes:
         )
 
     def tell(self, output: Effects) -> None:
-        """Report ended deliveries, and the writes that owners missed or that are incomplete."""
+        """Report ended deliveries, writes that owners missed, and failed (doubtful) writes."""
         for done in output.delivered:
             self._tell_end(done)
         if self._hint_queue is not None:
@@ -86,17 +86,18 @@ class Pushes:
                 self._anti_entropy.tell_control(UncertainWrites(tuple(partitions)))
 
     def _tell_end(self, done: PendingRequest) -> None:
+        """Tell the requester of a delivery how it has ended; of failures, only the first."""
         delivery = self._under_way.pop(done.request_id)
-        first = next(iter(done.failures.values())) if done.failures else None
+        failure = next(iter(done.failures.values())) if done.failures else None
         delivery.reply_to.tell(
             Delivered(
-                delivery.token,
-                first is None,
-                done.took_s,
-                len(done.keys),
-                done.size_bytes,
-                "" if first is None else first.message,
-                0 if first is None else first.code,
+                token=delivery.token,
+                ok=failure is None,
+                took_s=done.took_s,
+                keys=len(done.keys),
+                bytes=done.size_bytes,
+                reason="" if failure is None else failure.message,
+                code=0 if failure is None else failure.code,
             )
         )
 
@@ -104,12 +105,15 @@ class Pushes:
         """Report missed writes. If the mailbox is full, keep their partitions for the next time."""
         untold = self.untold.pop(actor.path, {})
         for node, missed in output.missed.items():
-            behind = untold.pop(node, {})
-            if not actor.tell(Missed(node, missed.keys, missed.records, tuple(behind))):
-                behind.update(dict.fromkeys(self._partitions(missed.keys)))
-                untold[node] = behind
+            partitions = untold.pop(node, {})  # those of earlier reports go along
+            report = Missed(node, missed.keys, missed.records, tuple(partitions))
+            if not actor.tell(report):
+                partitions.update(dict.fromkeys(self._partitions(missed.keys)))
+                untold[node] = partitions
+        # Try the earlier reports again for the nodes that have missed nothing new.
         for node in [each for each in untold if each not in output.missed]:
-            if actor.tell(Missed(node, [], [], tuple(untold[node]))):
+            report = Missed(node, keys=[], records=[], partitions=tuple(untold[node]))
+            if actor.tell(report):
                 del untold[node]
         if untold:
             self.untold[actor.path] = untold

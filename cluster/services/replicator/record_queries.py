@@ -84,13 +84,19 @@ class RecordQueries:
 
     def find_large_keys(self, ctx: Context[Any], message: FindLargeKeys) -> None:
         """Answer with the largest records of some partitions."""
-        limits = message.limit, self._time.wall_ms, message.over
-        found = largest(self._copies.table, message.partition, *limits)
-        ctx.reply(LargeKeys(*found))
+        keys, next_partition = largest(
+            self._copies.table,
+            partition=message.partition,
+            limit=message.limit,
+            wall_ms=self._time.wall_ms,
+            over=message.over,
+        )
+        ctx.reply(LargeKeys(keys, next_partition))
 
     def merge_records(self, ctx: Context[Any], message: MergeRecords) -> None:
         """Merge records that anti-entropy has fetched from another owner."""
         view = self._routes.view
+        # The message names the digest of the ring that it was made for; None: any ring.
         if view is None or message.ring not in {None, view.digest}:
             ctx.fail(OtherRingError("the ring has changed: who owns what is compared anew"))
             return
@@ -107,9 +113,8 @@ class RecordQueries:
                 `records_bytes`, describe its contents.
             clock_refused: clock readings in frames and writes that were too far ahead.
         """
-        table = {
-            f"records_{k}": n for k, n in attrs.asdict(self._copies.table.statistics()).items()
-        }
+        of_table = attrs.asdict(self._copies.table.statistics())
+        record_count = of_table.pop("records")
         ctx.reply(
             {
                 **attrs.asdict(self._coordinator.counters),
@@ -117,8 +122,8 @@ class RecordQueries:
                 **attrs.asdict(self._replica.counters),
                 **self._digests.statistics(),
                 **attrs.asdict(self._recovery_counters),
-                "records": table.pop("records_records"),
-                **table,
+                "records": record_count,
+                **{f"records_{name}": value for name, value in of_table.items()},
                 "clock_refused": self._clock.refused,
             }
         )

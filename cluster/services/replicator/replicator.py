@@ -164,7 +164,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
             now = ctx.now()
             self._time.now = now
             self._time.wall_ms = self._node.environment.wall_ms(now)
-        if type(message) is not ClientBatch:  # which may have only reads
+        # A client's batch may have only direct reads; if not, `serve` calls `_before_change`.
+        if type(message) is not ClientBatch:
             self._before_change()
         parts = self._parts
         match message:
@@ -295,23 +296,24 @@ class Replicator(Behaviour[ReplicatorMessage]):
         if reached is not _Phase.CHANGING:
             self._parts.outbox.flush(ctx)
             return
-        while self._coordinator.flush():
-            self._parts.outbox.flush(ctx)  # other nodes work on it while this one continues
+        while self._coordinator.flush():  # true while large writes remain to be applied here
+            self._parts.outbox.flush(ctx)  # the other owners work on them meanwhile
         if self._idle_waiters:
-            self._coordinator.send_background_work()
+            self._coordinator.send_background_work()  # the node shuts down: delay nothing
         self._parts.outbox.flush(ctx)
         if self._node.environment.checks_invariants:  # only in simulations
             self._coordinator.check_invariants()
         self._follow_changes(ctx)
 
     def _restore(self, ctx: _Context, journal: JournalExchange) -> None:
-        """Begin with the ring that this node used last.
+        """Begin with the ring that this node used last, as if the ring keeper had sent it.
 
-        By comparing that with the ring that it gets, it finds out which of its copies belong there.
+        By comparing that with the next ring that it gets, the node finds out which of the copies
+        from its disk belong there. The journal may save only after this.
         """
         view = journal.last_ring()
         if view is not None:
-            self.receive(ctx, RingChanged(view, (), confirmed=False))
+            self.receive(ctx, RingChanged(view, founding=(), confirmed=False))
             self._parts.recovering.recovery.restored(is_whole=journal.was_found_whole)
             self.settled(ctx)
         journal.allow_turns()

@@ -4,6 +4,9 @@ A traced request is a span (`Set`, `Get`, `Delete` ...) from when it is read to 
 Below it is one span for each other owner that is sent something (`ReplicaFanout`), and below that
 the spans of that owner's work. So each span of kind `SERVER` has one of kind `CLIENT` for each
 node, by which tracing backends see which node calls which. The context travels with the messages.
+
+A *context* is the id of a trace followed by the id of a span. A *chain* is the id of a client's
+request on all nodes; a message between nodes lists the chains of the requests that it serves.
 """
 
 from collections.abc import Iterable, Mapping
@@ -62,14 +65,15 @@ class RequestSpans:
         for request in requests:
             if isinstance(request, Settled):
                 continue
-            given = checked(request.trace)
+            given = checked(request.trace)  # the client's context; empty if missing or invalid
             if not given and not self._spans.is_chosen():
-                continue
+                continue  # the client does not trace it, and it is not sampled here
             chain = chain_of(session_id, request.request_id)
             if chain in self._open or len(self._open) >= OPEN_MAX:
                 continue
-            context = given[:TRACE_ID_BYTES] + self._spans.new_id() if given else self._spans.root()
-            self._open[chain] = _Open(request, context, given[TRACE_ID_BYTES:], now)
+            trace_id = given[:TRACE_ID_BYTES]
+            context = trace_id + self._spans.new_id() if given else self._spans.root()
+            self._open[chain] = _Open(request, context, parent=given[TRACE_ID_BYTES:], started=now)
 
     def sent(self, sends: Mapping[str, list[Any]], now: float) -> None:
         """Begin spans for messages to other nodes, and put the contexts into the messages.
@@ -83,15 +87,17 @@ class RequestSpans:
             for at, message in enumerate(messages):
                 found = [self._open.get(chain) for chain in message.chains]
                 if any(found):
-                    traces = [self._asked(each, node, now) for each in found]
+                    traces = [self._context_of_call(each, node, now) for each in found]
                     messages[at] = attrs.evolve(message, traces=traces)
 
-    def _asked(self, each: _Open | None, node: str, now: float) -> bytes:
-        if each is None:
+    def _context_of_call(self, request: _Open | None, node: str, now: float) -> bytes:
+        """Return the context of a request's span for a node, begun if new; empty if not traced."""
+        if request is None:
             return b""
-        if node not in each.calls:
-            each.calls[node] = self._spans.new_id(), now
-        return each.context[:TRACE_ID_BYTES] + each.calls[node][0]
+        if node not in request.calls:
+            request.calls[node] = self._spans.new_id(), now
+        span_id, _ = request.calls[node]
+        return request.context[:TRACE_ID_BYTES] + span_id
 
     def served(self, message: Any, sender: str, started: float, ended: float, outcome: str) -> None:
         """Emit the spans of a message from another node that was processed here."""
@@ -131,14 +137,16 @@ class RequestSpans:
 
     def client_gone(self, session_id: int, now: float) -> None:
         """End the spans of a client that has disconnected."""
-        low = session_id & 0xFFFFFFFF
+        low = session_id & 0xFFFFFFFF  # these bits are the upper half of its chains: `chain_of`
         for chain in [chain for chain in self._open if chain >> 32 == low]:
             self._end(chain, self._open.pop(chain), "client_gone", now)
 
     def _end(self, chain: int, done: _Open, error: str, now: float) -> None:
-        trace_id, own = done.context[:TRACE_ID_BYTES], done.context[-SPAN_ID_BYTES:]
+        """Emit the span of a request, and one below it for each node that it has called."""
+        trace_id = done.context[:TRACE_ID_BYTES]
+        request_span_id = done.context[-SPAN_ID_BYTES:]
         name = _name_of(done.request)
-        told: dict[str, Any] = {
+        attributes: dict[str, Any] = {
             "db.system.name": SYSTEM,
             "db.operation.name": name.upper(),
             **_size_of(done.request),
@@ -149,11 +157,11 @@ class RequestSpans:
             call = EndedSpan(
                 name="ReplicaFanout",
                 context=trace_id + span_id,
-                parent=own,
+                parent=request_span_id,
                 kind=SpanKind.CLIENT,
                 started=began_at,
                 ended=now,
-                attributes={**told, "hypercache.peer": node, "hypercache.peers": (node,)},
+                attributes={**attributes, "hypercache.peer": node, "hypercache.peers": (node,)},
             )
             self._spans.emit(call)
         span = EndedSpan(
@@ -163,7 +171,7 @@ class RequestSpans:
             kind=SpanKind.SERVER,
             started=done.started,
             ended=now,
-            attributes=told,
+            attributes=attributes,
             error=error,
         )
         self._spans.emit(span)

@@ -5,6 +5,11 @@ for votes, votes itself, drives a ring change that is under way, and makes sure 
 learns the current ring. Its messages go directly to the links, before other actors of this node
 learn of a new ring. So a peer gets a ring that was decided here ahead of the first message that is
 routed by it.
+
+The members decide on each next ring by Paxos; `register` has this node's side of that. A *question*
+is a prepare or an accept. A restarted node first *reads* the votes of other members, to restore the
+vote that it has forgotten. It is *confirmed* once it knows that no earlier boot used a later ring.
+The *change driver* is the one node that proposes to finish or cancel a ring change.
 """
 
 from collections.abc import Callable, Iterable
@@ -48,7 +53,7 @@ READY_S: Final = 2.0
 """How long a ring that a majority has accepted waits for the other reachable members."""
 
 PREEMPTED_FIRST_S: Final = 0.05
-OUTDONE_MAX_S: Final = 1.0
+PREEMPTED_MAX_S: Final = 1.0
 """Longest pauses before a new ballot, while another node has a higher one."""
 
 
@@ -64,6 +69,11 @@ class _PendingChange:
     reply: Reply[ChangeAnswer]
     wanted: RingSpec
     until: float
+
+
+def _was_decided(ring: RingSpec) -> bool:
+    """Whether a ring comes from a decision; a bootstrapped one need not be spread."""
+    return bool(ring.founded)
 
 
 class RingAgreement:
@@ -87,6 +97,7 @@ class RingAgreement:
                 else empty.
         """
         self._disk_failure = ""
+        """Why the journal could not save, by its last report; empty: it could."""
         self._unanswered: dict[NodeId, VoteHeard] = {}
         """By node: its last question, while the answer waits for the disk."""
         self._vote_cast: Any = None
@@ -100,9 +111,9 @@ class RingAgreement:
         self._asked: Any = None
         """The last question that was sent to voters."""
         self._pending_change: _PendingChange | None = None
-        self._wait_end: Final[list[Reply[None]]] = []
+        self._end_waiters: Final[list[Reply[None]]] = []
         self._pauses: RetryDelays | None = None
-        self._pauses_for: Ballot = b""
+        self._preempted_ballot: Ballot = b""
         """The last ballot of this node that a higher one has preempted."""
         self._timer: Final = Timer(AskAgain())
         self._decided_at: float | None = None
@@ -123,29 +134,29 @@ class RingAgreement:
         """
         self._propagation.enter(ring)
         self._decided_at = None
-        if ring.founded and state is not None:
+        if _was_decided(ring) and state is not None:
             self._send(ring, self._links, state)
         self.register.enter(ring, founded=founded)
         if self._pauses is not None:
             self._pauses.reset()
-        self._accept_change(ring)
+        self._answer_if_decided(ring)
         self._go_on(ctx)
 
     def heard(self, node: NodeId, epoch: int) -> None:
         """Note the epoch of the ring that a peer has."""
         self._propagation.note_epoch(node, epoch)
-        self._let_end()
+        self._answer_if_may_end()
 
     def wait_end(self, reply: Reply[None]) -> None:
         """Answer once the current ring cannot be lost with this node."""
-        self._wait_end.append(reply)
-        self._let_end()
+        self._end_waiters.append(reply)
+        self._answer_if_may_end()
 
-    def _let_end(self) -> None:
-        if self._wait_end and self._propagation.may_end:
-            for reply in self._wait_end:
+    def _answer_if_may_end(self) -> None:
+        if self._end_waiters and self._propagation.may_end:
+            for reply in self._end_waiters:
                 reply.send(None)
-            self._wait_end.clear()
+            self._end_waiters.clear()
 
     # ------------------------------------------------------------------ peers
 
@@ -155,7 +166,7 @@ class RingAgreement:
         self.change_driver.up(node, message.boot)
         self.register.note_boot(node, message.boot)
         ring = self.register.ring
-        if ring is not None and ring.founded and state is not None:
+        if ring is not None and _was_decided(ring) and state is not None:
             self._send(ring, [node], state)
         self._ask(only=node)
         self._go_on(ctx)
@@ -181,13 +192,14 @@ class RingAgreement:
         Raises:
             CoreError: the message makes no sense.
         """
-        register, said = self.register, message.message
+        register = self.register
+        said = message.message
         if isinstance(said, (RingPrepare, RingAccept)):
             answer = register.answer(message.sender, message.boot, said)
             if answer is not None and register.ring is not None:
                 self._send(register.ring, [message.sender], answer)
             if register.is_saving:
-                self._unanswered[message.sender] = message
+                self._unanswered[message.sender] = message  # `on_saved` answers it again
         else:
             register.on_answer(message.sender, said)
         self._go_on(ctx)
@@ -205,7 +217,8 @@ class RingAgreement:
         """Answer the questions whose answers have waited for the disk."""
         self._disk_failure = saved.failure
         self.register.note_saved(saved.state.vote)
-        waiting, self._unanswered = self._unanswered, {}
+        waiting = self._unanswered
+        self._unanswered = {}
         for message in waiting.values():
             self.on_vote(ctx, message)
         self._go_on(ctx)
@@ -216,82 +229,108 @@ class RingAgreement:
         self._go_on(ctx)
 
     def _go_on(self, ctx: Context[AskAgain]) -> None:
-        """Continue the decision and the ring change as far as the known answers allow."""
+        """Adopt the next ring if it is decided; else send the next question, if there is one."""
         register = self.register
-        for up in self._links.values():
-            if not up.changes_ring and not register.has_read:
-                register.note_old_release(up.node_id, up.boot)
+        self._count_old_releases()
         self.save_vote(ctx)
         decided = register.decided
-        if decided is not None and self._are_ready(ctx):
-            wish = self._pending_change
-            is_own = wish is not None and wish.wanted.digest == decided.digest
-            self._adopt(ctx, decided, self._node.node_id if is_own else "")
+        if decided is not None and self._may_adopt_decided(ctx):
+            change = self._pending_change
+            was_asked_here = change is not None and change.wanted.digest == decided.digest
+            driver = self._node.node_id if was_asked_here else ""
+            self._adopt(ctx, decided, driver)
             return
         if register.question != self._asked:
             self._asked = register.question
             self._ask()
-        self._look_again(ctx)
+        self._set_timer(ctx)
 
-    def _are_ready(self, ctx: Context[AskAgain]) -> bool:
+    def _count_old_releases(self) -> None:
+        """While this node reads votes, count an empty one for each peer that cannot be asked.
+
+        Such a peer runs a release in which rings do not change, so it has accepted no other ring.
+        """
+        for peer in self._links.values():
+            if not peer.changes_ring and not self.register.has_read:
+                self.register.note_old_release(peer.node_id, peer.boot)
+
+    def _may_adopt_decided(self, ctx: Context[AskAgain]) -> bool:
         """Whether every reachable member has accepted the ring, or was waited for long enough.
 
-        A member that accepts it can work by it immediately. While only some owners do, requests
-        wait.
+        The first call for a ring begins that wait. A member that accepts the ring can work by it
+        immediately. While only some owners do, requests wait.
         """
         if self._decided_at is None:
             self._decided_at = ctx.now()
-        asked = {node for node, _ in self.register.questions()}
-        return asked.isdisjoint(self._links) or ctx.now() >= self._decided_at + READY_S
+        unanswered = {node for node, _ in self.register.questions()}
+        return unanswered.isdisjoint(self._links) or ctx.now() >= self._decided_at + READY_S
 
     def _ask(self, only: NodeId = "") -> None:
-        """Ask for votes. Joining nodes have no vote, but learn early which ring is proposed."""
-        ring, proposal = self.register.ring, self.register.proposal
+        """Send the open question to all nodes that have not answered it, or to `only` of them.
+
+        An accept also goes to joining nodes. They have no vote, but learn the proposed ring early.
+        """
+        ring = self.register.ring
         if ring is None:
             return
+        proposal = self.register.proposal
         questions = self.register.questions()
         if proposal is not None and proposal.ring is not None and questions:
+            _, accept = questions[0]  # all members get the same question
             voters = {each.id for each in ring.members}
             joining = [each.id for each in proposal.ring.everyone() if each.id not in voters]
-            questions += [(node, questions[0][1]) for node in joining]
+            questions += [(node, accept) for node in joining]
         for node, question in questions:
-            if only in ("", node):
+            if not only or node == only:
                 self._send(ring, [node], question)
 
-    def _look_again(self, ctx: Context[AskAgain]) -> None:
-        """Set the timer while the node waits for anything; messages do not postpone it."""
-        register = self.register
-        ring, proposal = register.ring, register.proposal
-        if proposal is not None and register.is_preempted and proposal.ballot != self._pauses_for:
+    def _set_timer(self, ctx: Context[AskAgain]) -> None:
+        """Plan `on_ask_again` while the node waits for anything; messages do not postpone it.
+
+        After each preempted ballot the pause is random, so that two proposers get out of step.
+        """
+        proposal = self.register.proposal
+        is_preempted = self.register.is_preempted
+        if proposal is not None and is_preempted and proposal.ballot != self._preempted_ballot:
             if self._pauses is None:
-                self._pauses = RetryDelays(PREEMPTED_FIRST_S, OUTDONE_MAX_S, ctx.rng)
-            self._pauses_for = proposal.ballot
+                self._pauses = RetryDelays(PREEMPTED_FIRST_S, PREEMPTED_MAX_S, ctx.rng)
+            self._preempted_ballot = proposal.ballot
             self._timer.set(ctx, ctx.now() + self._pauses.next_delay())
-        elif self._timer.due is None and (
-            register.question is not None
-            or (ring is not None and ring.is_changing)
-            or self._propagation.lacking(self._links)
-        ):
+        elif self._timer.due is None and self._is_waiting():
             self._timer.set_after(ctx, ASK_AGAIN_S)
+
+    def _is_waiting(self) -> bool:
+        """Whether a question is open, the ring is changing, or a peer has not reported the ring."""
+        ring = self.register.ring
+        return (
+            self.register.question is not None
+            or (ring is not None and ring.is_changing)
+            or bool(self._propagation.lacking(self._links))
+        )
 
     def on_ask_again(self, ctx: Context[AskAgain]) -> None:
         """Resend unanswered messages, and end the ring change if it is time."""
         self._timer.fired()
         register = self.register
         if self._pending_change is not None and ctx.now() >= self._pending_change.until:
-            unsaved = ", ".join(register.unsaved_members())
-            register.abandon()
-            why = f"fewer than a majority of the members have answered within {DECIDE_S:g} s"
-            if unsaved:
-                why += f", as {unsaved} could not save a vote: {DISK_ADVICE}"
-            self._answer_change(f"{why}; it may still be decided")
+            self._give_up_change()
         if register.is_preempted and register.decided is None:
             register.retry()
-        if register.question == self._asked:
+        if register.question == self._asked:  # a new question is sent by `_go_on`, below
             self._ask()
         if register.ring is not None:
+            # Peers that have not reported the current ring are asked which one they have.
             self._send(register.ring, self._propagation.lacking(self._links), RingRequest())
         self._drive(ctx)
+
+    def _give_up_change(self) -> None:
+        """Stop proposing the requested ring, and tell its requester that the time is over."""
+        unsaved = ", ".join(self.register.unsaved_members())
+        self.register.abandon()
+        why = f"fewer than a majority of the members have answered within {DECIDE_S:g} s"
+        if unsaved:
+            why += f", as {unsaved} could not save a vote: {DISK_ADVICE}"
+        self._answer_change(refused=f"{why}; it may still be decided")
 
     def _drive(self, ctx: Context[AskAgain]) -> None:
         """Finish or cancel the ring change, if this node is its change driver and it is time."""
@@ -302,7 +341,7 @@ class RingAgreement:
                 register.propose(following)
         self._go_on(ctx)
 
-    # ------------------------------------------------------------------ wishes
+    # ------------------------------------------------------------------ requested changes
 
     def on_progress(self, ctx: Context[AskAgain], message: TargetProgress) -> None:
         """Note how many partitions a target member still lacks."""
@@ -323,7 +362,8 @@ class RingAgreement:
             else:
                 wanted = begin(ring, message.target, removed=message.removed, loss=message.loss)
         except CoreError as error:
-            wanted, refused = None, str(error)
+            wanted = None
+            refused = str(error)
         if wanted is None:
             ctx.reply(ChangeAnswer(refused, 0 if ring is None else ring.epoch))
             return
@@ -332,13 +372,14 @@ class RingAgreement:
         self._go_on(ctx)
 
     def _refusal(self, ring: RingSpec | None, message: ChangeRing | CancelChange) -> str:
+        """Return why this node cannot propose the requested ring now; empty if it can."""
         if ring is None:
             return "there is no ring yet"
         if not self.register.confirmed:
             return "this node has just been started and does not know the latest ring yet"
         if self._pending_change is not None:
             return "another change is being decided here"
-        members = [member.id for member in ring.members]
+        # A cancel with epoch 0 is for whichever change is under way.
         if isinstance(message, CancelChange) and message.epoch not in (0, ring.epoch):
             return f"the change of epoch {message.epoch} has ended"
         if isinstance(message, ChangeRing):
@@ -354,9 +395,10 @@ class RingAgreement:
                 )
             if too_old := self._too_old(ring, message):
                 return too_old
-        there = [node for node in members if node in self._links or node == self._node.node_id]
-        if len(there) < quorum(len(members)):
-            return f"{len(there)} of {len(members)} members can be reached, which is no majority"
+        members = [member.id for member in ring.members]
+        reached = [node for node in members if node in self._links or node == self._node.node_id]
+        if len(reached) < quorum(len(members)):
+            return f"{len(reached)} of {len(members)} members can be reached, which is no majority"
         return ""
 
     def _too_old(self, ring: RingSpec, change: ChangeRing) -> str:
@@ -365,19 +407,26 @@ class RingAgreement:
         peers = [self._links[node] for node in nodes if node in self._links]
         if earlier := [each.node_id for each in peers if not each.changes_ring]:
             return f"{', '.join(earlier)}: of a release in which rings do not change"
+        # A void member has been away for so long that the others go on without its copies.
         earlier = [each.node_id for each in peers if not each.knows_void]
         if earlier and any(each.is_void for each in change.target):
             return f"{', '.join(earlier)}: of a release that waits for every owner; upgrade it"
         return ""
 
-    def _accept_change(self, ring: RingSpec) -> None:
-        wish = self._pending_change
-        if wish is not None and ring.epoch >= wish.wanted.epoch:
-            is_done = ring.digest == wish.wanted.digest
-            self._answer_change("" if is_done else "another change was decided first: plan again")
+    def _answer_if_decided(self, ring: RingSpec) -> None:
+        """Tell the requester of a change the outcome, once a ring of its epoch is decided."""
+        change = self._pending_change
+        if change is None or ring.epoch < change.wanted.epoch:
+            return
+        if ring.digest == change.wanted.digest:
+            self._answer_change(refused="")
+        else:
+            self._answer_change(refused="another change was decided first: plan again")
 
-    def _answer_change(self, refused: str) -> None:
-        wish, self._pending_change = self._pending_change, None
-        if wish is not None:
+    def _answer_change(self, *, refused: str) -> None:
+        """Answer the requester of the pending change; an empty `refused` means success."""
+        change = self._pending_change
+        self._pending_change = None
+        if change is not None:
             ring = self.register.ring
-            wish.reply.send(ChangeAnswer(refused, 0 if ring is None else ring.epoch))
+            change.reply.send(ChangeAnswer(refused, 0 if ring is None else ring.epoch))

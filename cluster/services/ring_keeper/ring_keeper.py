@@ -3,6 +3,11 @@
 A shell around `core.ring_keeper.ring_tracker`. It learns from members that introduce themselves,
 from frames that name another ring, and from rings that peers send. It publishes each new view to
 all actors that route by it. The module `ring_agreement` agrees with other nodes on the next ring.
+
+The first ring of a cluster is *bootstrapped* by its *founders*; all later ones are decided. To
+*place* a ring is to compute the owners of its partitions. A node is *confirmed* once it knows that
+no earlier boot of it used a later ring. A *void* member has been away for so long that its copies
+no longer count. The *driver* of a ring change is the node that ends it: at first the one asked.
 """
 
 from collections.abc import Callable
@@ -42,6 +47,7 @@ from cluster.services.messages.ring_keeper import (
     WaitRingHeard,
 )
 from cluster.services.node_context import NodeContext
+from cluster.services.ring_keeper.metrics import RingKeeperMetrics
 from cluster.services.ring_keeper.ring_agreement import AskAgain, RingAgreement
 from cluster.wire.client_messages import RingRequest, RingState
 
@@ -85,6 +91,7 @@ class _Learned:
     sender: str
     ring: RingSpec
     founding: list[tuple[str, int]]
+    """The boots of the founders at the bootstrap; empty if unknown."""
     driver: str
 
 
@@ -134,29 +141,12 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._make_state: Final = make_state
         self._expected: Final = expected
         self._founds_alone: Final = founds_alone
-        registry = node.registry
-        registry.gauge(
-            "hypercache_dist_ring_epoch", "Epoch of the current ring; 0: the node has none."
-        ).follow(lambda: 0 if self._state is None else self._state.epoch)
-        registry.gauge(
-            "hypercache_dist_ring_confirmed",
-            "1 once this node knows that no earlier boot of it used a later ring. Until then "
-            "its copies have no vote.",
-        ).follow(lambda: int(register.confirmed))
-        registry.gauge(
-            "hypercache_dist_members_void",
-            "Ring members whose copies are void, since they have been away for long.",
-        ).follow(lambda: len(self._void))
-        self._voided: Final = registry.counter(
-            "hypercache_dist_members_voided_total", "Times that a ring member has become void."
-        ).labels()
-        self._conflicts_counted: Final = registry.counter(
-            "hypercache_dist_ring_conflicts_total",
-            "Rings received that contradict the ring of this node.",
-        ).labels()
-        self._refused: Final = registry.counter(
-            "hypercache_dist_rings_refused_total", "Malformed rings received."
-        ).labels()
+        self._metrics: Final = RingKeeperMetrics(
+            node.registry,
+            epoch=lambda: 0 if self._state is None else self._state.epoch,
+            is_confirmed=lambda: register.confirmed,
+            void_count=lambda: len(self._void),
+        )
         self._state: RingTracker | None = None
         self._peers: Final = FollowedPeers()
         self._agreement: Final = RingAgreement(node, register, self._peers, self._adopt)
@@ -211,7 +201,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             case RingHeard():
                 self._on_ring(ctx, state, message)
             case RingAsked():
-                self._answer(ctx, RingOutput(tell=True), message.sender)
+                self._exchange_rings(ctx, RingOutput(tell=True), message.sender)
             case VoteHeard():
                 self._on_vote(ctx, state, message)
             case TargetProgress():
@@ -225,7 +215,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             case _StartupWaitOver():
                 self._on_startup_wait_over(ctx, state)
             case _StillWaiting():
-                self._say_waiting(ctx, state)
+                self._log_waiting(ctx, state)
             case _:
                 assert_never(message)
 
@@ -249,24 +239,26 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         """Start the core, the first time that the address of this node is told."""
         if self._state is not None:
             return
-        self._state = state = self._make_state(address)
+        state = self._make_state(address)
+        self._state = state
         if self._saved is not None:
-            # Before any other one. Mostly the replicator has computed its owners already.
-            self._do(ctx, state.learn(self._node.node_id, self._saved), "")
-        self._do(ctx, state.start(), "")
+            # The ring from the disk comes before any other, so it does not wait to be placed.
+            # Mostly the replicator has computed its owners already.
+            self._carry_out(ctx, state.learn(self._node.node_id, self._saved))
+        self._carry_out(ctx, state.start())
         ctx.set_timer("waiting", WAITING_S, _StillWaiting())
         listen_s = FIRST_STARTUP_WAIT_S if self._founds_alone else STARTUP_WAIT_S
         ctx.set_timer("listened", listen_s, _StartupWaitOver())
-        # A ring that was sent before this could not be judged yet.
+        # Without the core, `receive` has dropped all news of rings and members: ask again.
         self._ask_sources(ctx)
 
     def _on_startup_wait_over(self, ctx: _Context, state: RingTracker) -> None:
         self._has_waited = True
         if self._founds_alone:
-            self._do(ctx, state.bootstrap_alone(), "")
+            self._carry_out(ctx, state.bootstrap_alone())
         self._agreement.on_startup_wait_over(ctx)
 
-    def _say_waiting(self, ctx: _Context, state: RingTracker) -> None:
+    def _log_waiting(self, ctx: _Context, state: RingTracker) -> None:
         """Log why there is no ring or no confirmation yet.
 
         The missing founders have no addresses that could be named, so the log names the known ones.
@@ -296,29 +288,31 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
     def _republish(self, ctx: _Context, to: Ref[RingChanged]) -> None:
         state = self._state
         if state is not None and state.view is not None:
-            to.tell_control(self._changed(state, state.view), cause=ctx.message_id)
+            to.tell_control(self._ring_changed(state, state.view), cause=ctx.message_id)
 
     def _status(self, ctx: _Context) -> RingStatus:
         state = self._state
         conflict = next(iter(self._conflicts.values()), "")
         if state is None:
-            return RingStatus(None, self._expected, 1, conflict, confirmed=False)
+            return RingStatus(
+                view=None, expected=self._expected, known=1, conflict=conflict, confirmed=False
+            )
         change_driver = self._agreement.change_driver
         return RingStatus(
-            state.view,
-            self._expected,
-            state.met,
-            conflict,
-            state.yields,
-            self._agreement.register.confirmed,
-            change_driver.unsynced(),
-            change_driver.driver(ctx.now()),
-            change_driver.waits_for(),
-            self._why_none(state),
-            change_driver.waits_for_disks(ctx.now()),
+            view=state.view,
+            expected=self._expected,
+            known=state.met,
+            conflict=conflict,
+            yields=state.yields,
+            confirmed=self._agreement.register.confirmed,
+            unsynced=change_driver.unsynced(),
+            driver=change_driver.driver(ctx.now()),
+            waits_for=change_driver.waits_for(),
+            obstacle=self._why_no_ring(state),
+            waits_for_disks=change_driver.waits_for_disks(ctx.now()),
         )
 
-    def _why_none(self, state: RingTracker) -> str:
+    def _why_no_ring(self, state: RingTracker) -> str:
         """Return why there will be no ring, as far as known; empty if there is one."""
         if self._has_waited:
             return state.obstacle
@@ -336,42 +330,62 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
     def _on_frame(self, ctx: _Context, state: RingTracker, frame: FrameObserved) -> None:
         """Compare the ring that a peer's frame has named with that of this node."""
         compared = state.compare_ring(frame.sender, frame.epoch, frame.digest)
-        self._do(ctx, compared, frame.sender)
+        self._carry_out(ctx, compared, frame.sender)
         self._agreement.heard(frame.sender, frame.epoch)
 
     def _on_ring(self, ctx: _Context, state: RingTracker, message: RingHeard) -> None:
+        """Learn from a ring that a peer has sent, or the local replicator after a crash here."""
         try:
-            if self._last_read is None or self._last_read[0] != message.view:
-                self._last_read = message.view, RingSpec.from_wire(message.view)
+            ring = self._read_ring(message.view)
         except CoreError as error:
             self._refuse(f"{message.sender} sent an invalid ring: {error}")
             return
-        ring = self._last_read[1]
         self._learn(ctx, state, _Learned(message.sender, ring, message.founding, message.driver))
         if message.sender != self._node.node_id:
             self._agreement.heard(message.sender, ring.epoch)
 
-    def _is_placed(self, ctx: _Context, ring: RingSpec, message: VoteHeard | _Learned) -> bool:
-        """Whether the owners in a ring are computed; if not, `message` is processed once they are.
+    def _read_ring(self, wire: list[Any]) -> RingSpec:
+        """Parse a ring, unless it is the same as the last one.
 
-        Computing the owners in a large ring takes a while.
+        Raises:
+            CoreError: the ring is invalid.
         """
-        if len(ring.everyone()) * ring.virtual_nodes <= AT_ONCE_MAX or ring.digest in self._placed:
-            return True
+        if self._last_read is not None:
+            last_wire, last_ring = self._last_read
+            if last_wire == wire:
+                return last_ring
+        ring = RingSpec.from_wire(wire)
+        self._last_read = wire, ring
+        return ring
+
+    def _defer_until_placed(
+        self, ctx: _Context, ring: RingSpec, message: VoteHeard | _Learned
+    ) -> bool:
+        """Keep a message about a large ring until a task has computed the owners in that ring.
+
+        Returns:
+            Whether the message was kept; `_on_placed` then processes it.
+        """
+        is_small = len(ring.everyone()) * ring.virtual_nodes <= AT_ONCE_MAX
+        if is_small or ring.digest in self._placed:
+            return False
         if ring.digest not in self._placing:
             self._placing[ring.digest] = {}
             ctx.start_task(self._place, ctx, ring)
         self._placing[ring.digest][type(message), message.sender] = message
-        return False
+        return True
 
     async def _place(self, ctx: _Context, ring: RingSpec) -> None:
+        """Compute the owners in a ring, in slices; `placement` caches the result."""
         await run_in_slices(RingView.making(ring))
         ctx.ref.tell_control(_Placed(ring.digest))
 
     def _on_placed(self, ctx: _Context, state: RingTracker, digest: int) -> None:
+        """Remember that a ring is placed, and process the messages that waited for that."""
         self._placed[digest] = None
         if len(self._placed) > PLACED_MAX:
-            del self._placed[next(iter(self._placed))]
+            oldest = next(iter(self._placed))
+            del self._placed[oldest]
         for message in self._placing.pop(digest, {}).values():
             if isinstance(message, VoteHeard):
                 self._on_vote(ctx, state, message)
@@ -386,32 +400,34 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         reaches its quorum.
         """
         said = message.message
-        self._do(ctx, state.compare_ring(message.sender, said.epoch, said.digest), message.sender)
+        compared = state.compare_ring(message.sender, said.epoch, said.digest)
+        self._carry_out(ctx, compared, message.sender)
         try:
             if isinstance(said, RingAccept) and self._agreement.register.is_about(said):
                 ring = RingSpec.from_wire(said.ring)
-                if not self._is_placed(ctx, ring, message):
+                if self._defer_until_placed(ctx, ring, message):
                     return
             self._agreement.on_vote(ctx, message)
         except CoreError as error:
             self._refuse(f"{message.sender} sent an invalid vote on a ring: {error}")
 
     def _refuse(self, text: str) -> None:
-        self._refused.value += 1
+        self._metrics.refused.value += 1
         self._node.log("warning", text)
 
     def _adopt(self, ctx: _Context, ring: RingSpec, driver: str) -> None:
         """Use a ring that was decided here."""
         if self._state is not None:
-            self._learn(ctx, self._state, _Learned(self._node.node_id, ring, [], driver))
+            decided = _Learned(self._node.node_id, ring, founding=[], driver=driver)
+            self._learn(ctx, self._state, decided)
 
     def _learn(self, ctx: _Context, state: RingTracker, told: "_Learned") -> None:
         """Use a ring if this node has none or an earlier one."""
         ring = told.ring
-        if state.would_adopt(told.sender, ring) and not self._is_placed(ctx, ring, told):
+        if state.would_adopt(told.sender, ring) and self._defer_until_placed(ctx, ring, told):
             return
         learned = state.learn(told.sender, ring, told.founding)
-        self._do(ctx, learned, told.sender, told.driver)
+        self._carry_out(ctx, learned, told.sender, told.driver)
 
     def _on_met(self, ctx: _Context, state: RingTracker, message: MemberMet) -> None:
         """Pass a member's description of itself to the core, which may bootstrap the ring."""
@@ -421,32 +437,53 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         except CoreError as error:
             self._refuse(f"a member sent an invalid description of itself: {error}")
             return
-        known = message.known_there, message.known_here
-        met = state.introduced(member, message.epoch, message.digest, entry.boot, *known)
-        self._do(ctx, met, entry.id)
+        met = state.introduced(
+            member,
+            epoch=message.epoch,
+            digest=message.digest,
+            boot=entry.boot,
+            known_there=message.known_there,
+            known_here=message.known_here,
+        )
+        self._carry_out(ctx, met, entry.id)
 
     # ------------------------------------------------------------------ what the core says
 
-    def _do(self, ctx: _Context, output: RingOutput, other: str, driver: str = "") -> None:
-        """Carry out what follows from a message of the node `other`; empty: from none."""
+    def _carry_out(
+        self, ctx: _Context, output: RingOutput, other: str = "", driver: str = ""
+    ) -> None:
+        """Carry out the output of the core.
+
+        Args:
+            ctx: context of this actor.
+            output: what the core has returned.
+            other: the node whose message has led to the output; empty: none.
+            driver: the node that was asked for the change that a new ring begins; empty: unknown.
+        """
         if output.doubt:
+            # This node has bootstrapped a cluster that existed already, so it may have voted.
             self._agreement.register.mark_restarted()
             self._agreement.save_vote(ctx)
         if output.changed is not None:
             is_own = other in ("", self._node.node_id)
-            self._publish(ctx, output.changed, driver, is_own=is_own)
+            self._enter_ring(ctx, output.changed, driver, is_own=is_own)
         if output.conflict is None:
             self._conflicts.pop(other, None)
         else:
-            self._conflicts_counted.value += 1
-            if output.conflict != self._conflicts.get(other):
-                self._conflicts[other] = output.conflict
-                self._node.log("error", output.conflict)
-                self._node.happened("ring", other, output.conflict)
-                record_decision(self._node.trace, ctx, "refuses the conflicting ring of", [other])
-        self._answer(ctx, output, other)
+            self._note_conflict(ctx, other, output.conflict)
+        self._exchange_rings(ctx, output, other)
 
-    def _answer(self, ctx: _Context, output: RingOutput, other: str) -> None:
+    def _note_conflict(self, ctx: _Context, peer: str, conflict: str) -> None:
+        """Count a ring that contradicts that of this node; report it unless it is a repeat."""
+        self._metrics.conflicts.value += 1
+        if conflict != self._conflicts.get(peer):
+            self._conflicts[peer] = conflict
+            self._node.log("error", conflict)
+            self._node.happened("ring", peer, conflict)
+            record_decision(self._node.trace, ctx, "refuses the conflicting ring of", [peer])
+
+    def _exchange_rings(self, ctx: _Context, output: RingOutput, other: str) -> None:
+        """Ask a peer for its ring, or send it that of this node, as the output says."""
         if output.ask:
             ctx.tell(self._node.refs.peers, SendTo(other, RingRequest()))
         if output.tell and (told := self._ring_for_peers()) is not None:
@@ -461,9 +498,26 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         driver = self._agreement.change_driver.asked if view.is_changing else ""
         return RingState(list(view.as_wire()), list(state.founding.items()), driver)
 
-    def _publish(self, ctx: _Context, view: RingView, driver: str, *, is_own: bool) -> None:
+    def _enter_ring(self, ctx: _Context, view: RingView, driver: str, *, is_own: bool) -> None:
+        """Report a new ring, and pass it to the agreement and then to the other actors.
+
+        `is_own` says that no peer has sent the ring, so that this node has to spread it.
+        """
         state = self._state
-        assert state is not None, "it is the one that has changed"
+        assert state is not None, "the new ring comes from the core"
+        text = self._describe(state, view)
+        self._node.log("info", text)
+        self._node.happened("ring", "", text)
+        self._record(ctx, view)
+        self._report_void(ctx, view)
+        self._warn_of_other_size(view)
+        self._agreement.change_driver.enter(view, driver, ctx.now())
+        to_spread = self._ring_for_peers() if is_own else None
+        self._agreement.enter(ctx, view.spec, to_spread, founded=state.is_founder)
+        self._tell_ring(ctx, state)
+
+    def _describe(self, state: RingTracker, view: RingView) -> str:
+        """Return the line of the log for a new ring."""
         members = ", ".join(member.id for member in view.members)
         text = f"ring of epoch {view.epoch}, digest {view.digest:016x}: {members}"
         if view.is_changing:
@@ -477,23 +531,20 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 "; this node coordinates and owns nothing, until it joins the ring: "
                 f"hypercache plan join {self._node.node_id} --commit"
             )
-        self._node.log("info", text)
-        self._node.happened("ring", "", text)
-        self._record(ctx, view)
-        self._report_void(ctx, view)
-        if not view.founded and self._expected not in (0, len(view.members)):
+        return text
+
+    def _warn_of_other_size(self, view: RingView) -> None:
+        """Warn if a bootstrapped ring has another number of members than this node expects."""
+        is_bootstrapped = not view.founded  # only a decided ring names the ring that it came from
+        if is_bootstrapped and self._expected not in (0, len(view.members)):
             self._node.log(
                 "warning",
                 f"--bootstrap-expect is {self._expected} here, and the ring has "
                 f"{len(view.members)} members: start all founders with the same number",
             )
-        self._agreement.change_driver.enter(view, driver, ctx.now())
-        told = self._ring_for_peers() if is_own else None
-        self._agreement.enter(ctx, view.spec, told, founded=state.is_founder)
-        self._tell_ring(ctx, state)
 
     def _record(self, ctx: _Context, view: RingView) -> None:
-        """Record a new ring; of a change, only the members that differ."""
+        """Record a new ring in the trace; of a change, only the members that differ."""
         trace = self._node.trace
         adopts = f"adopts ring {view.epoch}"
         members = [each.id for each in view.members]
@@ -514,9 +565,9 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             record_decision(trace, ctx, f"{adopts}, a change that moves copies among", members)
 
     def _report_void(self, ctx: _Context, view: RingView) -> None:
-        """Say once for each member that has become void what that costs."""
+        """Count, log and trace each member that has become void since the last ring."""
         for member in sorted(view.void - self._void):
-            self._voided.value += 1
+            self._metrics.voided.value += 1
             text = void_text(member)
             self._node.log("warning", text, peer=member)
             self._node.happened("ring", member, text)
@@ -528,7 +579,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         """Publish the current ring in this node, and whether the node is confirmed."""
         if state.view is None:
             return
-        changed = self._changed(state, state.view)
+        changed = self._ring_changed(state, state.view)
         self._confirmed = changed.confirmed
         refs = self._node.refs
         subscribers: tuple[Ref[RingChanged] | None, ...] = (
@@ -544,6 +595,6 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             if subscriber is not None:
                 subscriber.tell_control(changed, cause=ctx.message_id)
 
-    def _changed(self, state: RingTracker, view: RingView) -> RingChanged:
+    def _ring_changed(self, state: RingTracker, view: RingView) -> RingChanged:
         founding = tuple(state.founding.items())
         return RingChanged(view, founding, self._agreement.register.confirmed)

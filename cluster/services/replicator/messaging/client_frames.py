@@ -53,13 +53,15 @@ class ClientFrames:
     ) -> None:
         """Serve the direct requests of a frame at once, and then submit the others together.
 
+        A direct request asks only for this node's copy: the client collects the quorum itself.
         `before_change` is called before the first request that is not a direct read.
         """
-        batch.on_taken()
+        batch.on_taken()  # the session may now send further frames
         session_id = batch.session_id
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
             return  # the connection has ended: an answer would not arrive
         is_clock_sure = self._dispatcher.hear_client(batch.header.clock)
+        # Without a trusted clock, direct requests are refused like those for another ring.
         same_ring = is_clock_sure and batch.header.digest == self._mail.ring.header.digest
         to_coordinate: list[ClientRequest | Settled] = []
         unanswered = 0
@@ -80,7 +82,7 @@ class ClientFrames:
         if to_coordinate:
             unanswered += self._submit(ctx, batch, to_coordinate)
         if unanswered:
-            batch.on_unanswered(unanswered)
+            batch.on_unanswered(unanswered)  # so that the session expects no replies to these
 
     def _serve_direct(
         self,
@@ -94,6 +96,7 @@ class ClientFrames:
         reply = self._direct.serve(session_id, request, same_ring=same_ring)
         chain = chain_of(session_id, request.request_id)
         name = type(request).__name__
+        # In the trace of a request, the field `bytes` has the number of keys.
         ctx.note(name, chain=chain, cause=chain, outcome=outcome_of(reply), bytes=len(request.keys))
         if reply is None:
             return False
@@ -114,7 +117,7 @@ class ClientFrames:
         ]
         ctx.notes("ClientRequest", chains, message_id=None, cause=ctx.message_id)
         if batch.is_ordered and self._reserved is not None:
-            self._reserved.asked(session_id, requests)
+            self._reserved.asked(session_id, requests)  # their replies may wait for the disk
         return self._coordinator.submit(
             session_id, requests, wants_early=batch.wants_early, is_ordered=batch.is_ordered
         )

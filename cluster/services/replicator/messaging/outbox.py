@@ -27,6 +27,7 @@ def outcome_of(answer: NodeReply | None) -> str:
         return "expired"
     if answer.refused:
         return "refused"
+    # The answer to a write lists in `higher` the keys for which the owner has something newer.
     return "newer" if getattr(answer, "higher", None) else "ok"
 
 
@@ -86,10 +87,11 @@ class ReplicatorOutbox:
         self._output.replies = {}
         if output is None and self._pushes.untold:
             output = Effects()  # so that reports which met a full mailbox are tried again
-        if self._reserved is not None:
+        if self._reserved is not None:  # only replies about reserved keys wait for the disk
             if self._reserved.sessions:
-                self._reserved.hold_own(output, replies, self._time.now)
+                self._reserved.hold_own(output, replies, self._time.now)  # takes them out
         elif self._held is not None and self._held.hold_all(answers, replies, self._time.now):
+            # All wait for the disk; `send_released` sends them later.
             answers = {}
             replies = {}
         header = mail.header()
@@ -100,7 +102,7 @@ class ReplicatorOutbox:
             self._send_replies(header, replies)
         if output is not None:
             self._report(ctx, output)
-        for node, remaining in answers.items():
+        for node, remaining in answers.items():  # those that did not go along with requests
             mail.send(node, Outgoing(header, remaining))
 
     def send_released(self, ctx: Context[Any], batch: ReplyBatch, disk_s: float) -> None:
@@ -130,7 +132,7 @@ class ReplicatorOutbox:
         for node, requests in output.sends.items():
             for sent in requests:
                 name = type(sent).__name__
-                keys = len(sent.keys)
+                keys = len(sent.keys)  # traced in the field `bytes`
                 ctx.notes(name, sent.chains, message_id=sent.round_id, outcome=node, bytes=keys)
             self._mail.send(node, Outgoing(header, [*answers.pop(node, ()), *requests]))
 
@@ -140,7 +142,9 @@ class ReplicatorOutbox:
         """Hand each connected session its replies, which have waited `disk_s` for the disk."""
         for session_id, replies in by_session.items():
             session = self._reply_routes.get(session_id)
-            if session is not None and not session.hand_over(Replies(header, replies, 0, disk_s)):
+            if session is not None and not session.hand_over(
+                Replies(header, replies, disk_s=disk_s)
+            ):
                 # The session's mailbox is full. Replies without their values may still fit.
                 refusals = [without_values(reply) for reply in replies]
                 if not session.hand_over(Replies(header, refusals)):
@@ -149,14 +153,14 @@ class ReplicatorOutbox:
                 self._spans.answered(session_id, replies, self._time.now)
 
     def _report(self, ctx: Context[Any], output: Effects) -> None:
-        """Report missed writes and finished requests."""
+        """Tell the actors that repair copies what they need, and count finished requests."""
         if output.delivered or output.missed or output.doubtful or self._pushes.untold:
             self._pushes.tell(output)
             record_missed(self._node, ctx, output)
         for done in output.finished:
             chain = done.chain
             outcome = done.outcome
-            keys = len(done.keys)
+            keys = len(done.keys)  # traced in the field `bytes`
             self._metrics.finished(done, outcome, self._time.wall_ms)
             ctx.note(
                 done.op, chain=chain, cause=chain, outcome=outcome, took=done.took_s, bytes=keys

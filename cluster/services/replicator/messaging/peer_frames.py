@@ -70,10 +70,11 @@ class PeerFrames:
         same_ring = header.digest == own_digest
         does_count = dispatcher.hear(sender, batch.boot, header.clock, same_ring)
         if not same_ring and dispatcher.note_other_ring(sender, header.digest, own_digest):
+            # The ring keeper finds out which of the two nodes is behind.
             observed = FrameObserved(sender, header.epoch, header.digest)
             ctx.tell(self._node.refs.ring_keeper, observed)
         if not does_count:
-            return
+            return  # the sender is fenced: the other owners have gone on without its writes
         for message in batch.messages:
             if isinstance(message, _REPLIES):
                 ctx.note(type(message).__name__, cause=message.round_id, outcome=sender)
@@ -102,7 +103,7 @@ class PeerFrames:
             self._outbox.answer_peer(sender, request, answer)
         outcome = outcome_of(answer)
         name = type(request).__name__
-        keys = len(request.keys)
+        keys = len(request.keys)  # traced in the field `bytes`
         ctx.notes(name, request.chains, cause=request.round_id, outcome=outcome, bytes=keys)
         if self._spans is not None and request.traces:
             self._spans.served(request, sender, self._coordinator.time.now, ctx.now(), outcome)
@@ -115,7 +116,7 @@ class PeerFrames:
         *,
         same_ring: bool,
     ) -> None:
-        """Serve an actor of a peer that repairs copies."""
+        """Take a peer's report of writes that an owner missed, or its question for digests."""
         if isinstance(message, DirectMissed):
             self._dispatcher.direct.report_missed(message, same_ring=same_ring)
         else:

@@ -64,7 +64,7 @@ class PopularityReports:
 
     def report(self) -> None:
         """Send the keys whose popularity has risen to their other owners."""
-        assert self._popularity is not None, "only such a node sets the timer"
+        assert self._popularity is not None, "only a node that evicts sets the timer"
         self._timer.fired()
         risen = self._popularity.take_risen(KEYS_MAX)
         if not risen or self._routes.view is None:
@@ -73,5 +73,5 @@ class PopularityReports:
         header = self._mail.header()
         for node, report in reports_for(self._routes.view, risen).items():
             peer = self._mail.peers.up.get(node)
-            if peer is not None and peer.tag_max >= POPULAR_KEYS_TAG:
+            if peer is not None and peer.tag_max >= POPULAR_KEYS_TAG:  # its release knows reports
                 self._mail.send(node, Outgoing(header, [report]))

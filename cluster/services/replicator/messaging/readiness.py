@@ -24,7 +24,7 @@ class Readiness:
             return
         view = self._coordinator.view
         if view is not None and self._coordinator.settings.node_id in view.void:
-            return
+            return  # this node was away for so long that its copies no longer count
         if self._coordinator.serving:
             self._has_reported = True
             self._on_serving()

@@ -1,0 +1,35 @@
+"""Metrics of the rebalancer: what it has pulled, how long that took, and the time left."""
+
+from collections.abc import Callable
+from typing import Final
+
+from cluster.core.rebalancer.pulls import Pulls
+from cluster.core.telemetry.metrics import Registry
+
+_COUNTERS: Final = {
+    "keys": ("transfer_keys", "Records pulled from other owners."),
+    "bytes": ("transfer_bytes", "Bytes of keys and records pulled from other owners."),
+    "pages": ("transfer_pages", "Pages pulled from other owners."),
+    "retries": ("transfer_retries", "Pages requested again because no answer came."),
+    "failures": ("transfer_failures", "Pages that were refused, malformed or could not be merged."),
+    "throttled": (
+        "transfer_throttled",
+        "Pages delayed in favour of clients or by --rebalance-rate.",
+    ),
+}
+
+
+class RebalancerMetrics:
+    """Publishes the counters of the core, and the duration of recoveries."""
+
+    def __init__(self, registry: Registry, pulls: Pulls, left_s: Callable[[], float]) -> None:
+        registry.follow(pulls.counters, _COUNTERS)
+        self.seconds: Final = registry.histogram(
+            "hypercache_dist_transfer_seconds",
+            "Duration of recoveries, until all copies were here.",
+        ).labels()
+        registry.gauge(
+            "hypercache_dist_transfer_left_seconds",
+            "Estimated time until all missing copies are here; it grows while no data arrives. "
+            "0: unknown or none missing.",
+        ).follow(left_s)

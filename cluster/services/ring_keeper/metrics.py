@@ -1,0 +1,41 @@
+"""Metrics of the ring keeper: the epoch of its ring, void members, and rings that it refused."""
+
+from collections.abc import Callable
+from typing import Final
+
+from cluster.core.telemetry.metrics import Registry
+
+
+class RingKeeperMetrics:
+    """Has the counters of the ring keeper; the gauges read its state through the callables."""
+
+    def __init__(
+        self,
+        registry: Registry,
+        *,
+        epoch: Callable[[], int],
+        is_confirmed: Callable[[], bool],
+        void_count: Callable[[], int],
+    ) -> None:
+        registry.gauge(
+            "hypercache_dist_ring_epoch", "Epoch of the current ring; 0: the node has none."
+        ).follow(epoch)
+        registry.gauge(
+            "hypercache_dist_ring_confirmed",
+            "1 once this node knows that no earlier boot of it used a later ring. Until then "
+            "its copies have no vote.",
+        ).follow(lambda: int(is_confirmed()))
+        registry.gauge(
+            "hypercache_dist_members_void",
+            "Ring members whose copies are void, since they have been away for long.",
+        ).follow(void_count)
+        self.voided: Final = registry.counter(
+            "hypercache_dist_members_voided_total", "Times that a ring member has become void."
+        ).labels()
+        self.conflicts: Final = registry.counter(
+            "hypercache_dist_ring_conflicts_total",
+            "Rings received that contradict the ring of this node.",
+        ).labels()
+        self.refused: Final = registry.counter(
+            "hypercache_dist_rings_refused_total", "Malformed rings received."
+        ).labels()
