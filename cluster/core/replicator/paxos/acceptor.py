@@ -95,8 +95,10 @@ class Acceptor:
         self._shift: Final = partition_shift(table.partitions)
         self._all: Final = promises
         self._promises: Final = promises.open
-        self._given_up: Final = table.retired_registers
+        self._retired: Final = table.retired_registers
+        """The last ballots of registers whose records were purged."""
         self._watermarks: Final = table.watermarks if isinstance(table, EvictingTable) else None
+        """Stand for the evicted keys, of which the table has no records."""
         self._floors: dict[int, Stamp] = {}
         self._ancestries: dict[bytes, tuple[Stamp, bytes]] = {}
         self._keep_replaced: Final = keep_replaced
@@ -134,9 +136,9 @@ class Acceptor:
             open; other owners may have room.
         """
         before, held = self.promise_and_record(key)
-        bar = self._least_allowed(key, before, held)
-        if bar > ballot:
-            return bar, held
+        blocking = self._least_allowed(key, before, held)
+        if blocking > ballot:
+            return blocking, held
         if not self._all.make(key, ballot, settles=settles):
             return None
         return before, held
@@ -168,18 +170,19 @@ class Acceptor:
         are_unpromised = self._are_unpromised(keys)
         held_records = RecordTable.get_many(self._table, keys)
         for at, (key, record, held) in enumerate(zip(keys, records, held_records, strict=True)):
-            # Usually nothing is promised but the successor of the held record.
+            # Usually nothing is promised but the successor of the held record, and the new record
+            # is not below that. Only the other records need the full check.
             if not (are_unpromised and (held is None or record >= successor(held))):
-                bar = self._blocking_ballot(key, record)
-                if bar is not None:
-                    if bar:
-                        against.append((at, bar))
-                    else:  # the record came before as a copy, without its ancestry
+                blocking = self._blocking_ballot(key, record)
+                if blocking is not None:
+                    if blocking:  # a higher ballot
+                        against.append((at, blocking))
+                    else:  # it is held already, but may have come without its ancestry
                         self._ancestries[key] = (record[:STAMP_BYTES], ancestries[at])
                     skipped.add(at)
                     continue
-                self._all.drop(key)
-            if held is not None and held < LOWEST_BALLOT:
+                self._all.drop(key)  # the record replaces the promise to accept it
+            if held is not None and held < LOWEST_BALLOT:  # an ordinary record becomes a register
                 self._keep_replaced(key, held, record)
         if skipped:
             taken = [at for at in range(len(keys)) if at not in skipped]
@@ -191,7 +194,7 @@ class Acceptor:
 
     def _are_unpromised(self, keys: Iterable[bytes]) -> bool:
         """Whether no promise or retired register can block a successor ballot of these keys."""
-        if self._floors or self._given_up.count:
+        if self._floors or self._retired.count:
             return False
         return not self._promises or self._promises.keys().isdisjoint(keys)
 
@@ -211,12 +214,12 @@ class Acceptor:
         """The ballot that blocks a record; empty if it is held already, None if nothing does."""
         ballot = stamp_of(record)
         before, held = self.promise_and_record(key)
-        if stamp_of(held) == ballot:  # a resend, or the record came as a copy
-            if not before and key in self._promises:
+        if stamp_of(held) == ballot:  # a resend, or another owner has passed it on
+            if not before and key in self._promises:  # that promise is not above the record
                 self._all.drop(key)
             return before
-        bar = self._least_allowed(key, before, held)
-        return bar if bar > ballot else None
+        blocking = self._least_allowed(key, before, held)
+        return blocking if blocking > ballot else None
 
     def ancestry_of(self, key: bytes, held: bytes) -> bytes:
         """The ancestry of the held record; empty if it is not remembered."""
@@ -250,7 +253,7 @@ class Acceptor:
         known = set[Stamp]()
         for key, ballot in promised:
             known.add(ballot)
-            if ballot > (self._table.get(key) or NOTHING):
+            if ballot > (self._table.get(key) or NOTHING):  # else the held record replaces it
                 self._all.recover(key, ballot)
         for partition, ballot in floors:
             if ballot not in known:
@@ -263,6 +266,7 @@ class Acceptor:
             del self._floors[partition]
 
     def _promised(self, key: bytes) -> Stamp:
+        """The highest ballot promised for a key, by itself or by the floor of its partition."""
         promised = self._promises.get(key, NOTHING)
         if not self._floors:
             return promised
@@ -276,5 +280,5 @@ class Acceptor:
         """
         if held and is_ballot(held):
             promised = max(promised, successor(held))
-        given_up = self._given_up.of(key) if self._given_up.count else NOTHING
-        return max(promised, successor(given_up)) if given_up else promised
+        retired = self._retired.of(key) if self._retired.count else NOTHING
+        return max(promised, successor(retired)) if retired else promised

@@ -18,6 +18,9 @@ was found to be a register. That write must not be done a second time if the reg
 it. A ballot is above the reading of the record that its own record is made from, so no record has
 an ancestor of a later reading. A touch keeps its stamp, so the expiry of the first ancestor is
 noted, too (`expiry_note`).
+
+A stamp is 8 bytes of clock reading, then 8 bytes of boot id. A new expiry raises the stamp of an
+ordinary record a little (a *renewal*), and an eviction raises it by `EVICTED_ABOVE`.
 """
 
 from collections.abc import Collection, Sequence
@@ -65,28 +68,41 @@ def ancestry_after(stamp: Stamp, ancestry: bytes) -> bytes:
     """
     if not stamp or not is_ballot(stamp):
         return _NOTHING + stamp
-    boot = stamp[8:]
-    if len(ancestry) == 2 * STAMP_BYTES and ancestry.endswith(boot) and ancestry[16] & 0x80:
-        return ancestry[:STAMP_BYTES] + stamp  # one coordinator writes the key alone
-    horizon = ancestry[:STAMP_BYTES] or stamp
+    boot = stamp[READING_BYTES:]
+    # Usually one coordinator writes the key alone: the only ancestor is a ballot (top bit set) of
+    # the same boot, and the new one takes its place.
+    if (
+        len(ancestry) == 2 * STAMP_BYTES
+        and ancestry.endswith(boot)
+        and ancestry[STAMP_BYTES] & 0x80
+    ):
+        return ancestry[:STAMP_BYTES] + stamp
+    horizon = ancestry[:STAMP_BYTES] or stamp  # without an ancestry, all before `stamp` is unknown
     oldest_ms = (hlc_of(stamp) >> COUNTER_BITS) - AGE_MAX_MS
-    ballots, ordinary = [stamp], list[Stamp]()
+    ballots = [stamp]
+    ordinary: list[Stamp] = []
     for at in range(STAMP_BYTES, len(ancestry), STAMP_BYTES):
         each = ancestry[at : at + STAMP_BYTES]
-        if each[8:] == boot and is_ballot(each):
-            continue
-        found, most = (ballots, ANCESTORS_MAX) if is_ballot(each) else (ordinary, ORDINARY_MAX)
-        # A touch or expire that is under way has the reading of its value, however old that is.
-        if len(found) < most and (found is ordinary or hlc_of(each) >> COUNTER_BITS >= oldest_ms):
-            found.append(each)
+        if each[READING_BYTES:] == boot and is_ballot(each):
+            continue  # `stamp` is the latest ancestor of this boot now
+        # Only ballots age out. A touch or expire that is under way has the ordinary stamp of its
+        # value, however old that is.
+        if is_ballot(each):
+            kept = ballots
+            is_kept = len(ballots) < ANCESTORS_MAX and hlc_of(each) >> COUNTER_BITS >= oldest_ms
         else:
+            kept = ordinary
+            is_kept = len(ordinary) < ORDINARY_MAX
+        if is_kept:
+            kept.append(each)
+        else:  # it is left out, so the horizon moves up to it
             horizon = max(horizon, ballot(hlc_of(each), boot_of(each)))
     return horizon + b"".join(ballots + ordinary)
 
 
 def adopting(ancestry: bytes, stamps: Sequence[Stamp]) -> bytes:
     """The ancestry of a record that also includes the ordinary writes with these stamps."""
-    at = STAMP_BYTES
+    at = STAMP_BYTES  # skip the horizon, then the ballots
     while at < len(ancestry) and is_ballot(ancestry[at : at + STAMP_BYTES]):
         at += STAMP_BYTES
     ordinary = [
@@ -106,12 +122,13 @@ def latest_of(tried: Collection[Stamp], ancestry: bytes) -> Stamp | None:
     Returns:
         None if none of them is an ancestor. Empty bytes if that is unknown.
     """
-    boot = next(iter(tried))[8:]
+    boot = next(iter(tried))[READING_BYTES:]
     for at in range(STAMP_BYTES, len(ancestry), STAMP_BYTES):
         each = ancestry[at : at + STAMP_BYTES]
-        if each[8:] == boot and is_ballot(each):
+        if each[READING_BYTES:] == boot and is_ballot(each):
             return each if each in tried else None
-    return None if min(tried) > ancestry[:STAMP_BYTES] else b""
+    horizon = ancestry[:STAMP_BYTES]
+    return None if min(tried) > horizon else b""
 
 
 def ordinary_of(tried: Sequence[Stamp], newest: Stamp, ancestry: bytes) -> Stamp | None:
@@ -132,13 +149,15 @@ def ordinary_of(tried: Sequence[Stamp], newest: Stamp, ancestry: bytes) -> Stamp
         None if the write was not done, and no client can have read it. Empty bytes if that is
         unknown.
     """
+    # No record has an ancestor of a later reading.
     earlier = [stamp for stamp in tried if newest and hlc_of(stamp) <= hlc_of(newest)]
     if not earlier:
         return None
     for each in _ordinary_in(ancestry):
         for stamp in earlier:
             if is_of(each, stamp):
-                # An evicted guess may be below a complete write; its marker is not.
+                # The write is an ancestor. If it is an evicted guess, its own stamp may be below a
+                # complete write, so the stamp just below its eviction marker is reported.
                 is_evicted = each >= above(stamp, EVICTED_ABOVE) and not is_final(stamp)
                 return above(each, -1) if is_evicted else stamp
     last = tried[-1]  # a majority has refused the others, so no client has read them
@@ -146,7 +165,8 @@ def ordinary_of(tried: Sequence[Stamp], newest: Stamp, ancestry: bytes) -> Stamp
         return None
     if is_replaced(last, ancestry):
         return _place_before_newer(last, ancestry)
-    return None if hlc_of(last) > hlc_of(ancestry[:STAMP_BYTES]) else b""
+    horizon = ancestry[:STAMP_BYTES]
+    return None if hlc_of(last) > hlc_of(horizon) else b""
 
 
 def is_replaced(stamp: Stamp, ancestry: bytes) -> bool:
@@ -178,9 +198,11 @@ def _ordinary_in(ancestry: bytes) -> list[Stamp]:
 
 
 def _place_before_newer(written: Stamp, ancestry: bytes) -> Stamp:
-    """The stamp to report for a replaced write; empty if the newer one may have been first.
+    """The stamp to report for a write that a newer ordinary ancestor has replaced.
 
-    A guess may be below a complete write, which the writer's session must not read again.
+    A final stamp stays. A guess may be below a complete write, which the writer's session must not
+    read again. So it is placed just below a later write of the same boot. Without one the result is
+    empty: the newer write may have been first.
     """
     if is_final(written):
         return written
@@ -196,4 +218,5 @@ def is_of(stamp: Stamp, written: Stamp) -> bool:
 
 
 def _is_renewal(raised_by: int) -> bool:
+    """Whether new expiries, an eviction, or nothing at all raise a stamp by this much."""
     return 0 <= raised_by < 2 * EVICTED_ABOVE and raised_by % EVICTED_ABOVE <= RENEWALS_MAX

@@ -7,6 +7,10 @@ clock reading below, and so on. No other proposal uses these readings (`acceptor
 
 All functions are pure: they depend on records and on the wall clock, which decides what has
 expired.
+
+A *seal* is the record without a value by which the owners agree that a value has ended. A *claim*
+marks an absent key for a client that is about to load its value. A *lease* is a value with an
+expiry that may be a lock.
 """
 
 import enum
@@ -129,29 +133,33 @@ def steps_of(
     pending: PendingRequest, request: ClientRequest, wall_ms: int, settings: Settings
 ) -> list[AtomicStep]:
     """The steps of a request of level LINEARIZABLE, one for each of its keys."""
-    size = range(len(request.keys))
+    indices = range(len(request.keys))
     if isinstance(request, Read | Delete):
         act = Act.GET if isinstance(request, Read) else Act.DELETE
-        return [AtomicStep(pending, at, act) for at in size]
+        return [AtomicStep(pending, at, act) for at in indices]
     expiry_ms = rec.expiry_after(wall_ms, request.ttl_ms) if request.ttl_ms else 0
     if isinstance(request, Write):
-        rows = zip(size, request.bodies, strict=True)
+        rows = zip(indices, request.bodies, strict=True)
         return [AtomicStep(pending, at, Act.SET, body, b"", expiry_ms) for at, body in rows]
     if isinstance(request, Touch):
-        return [AtomicStep(pending, at, Act.TOUCH, expiry_ms=expiry_ms) for at in size]
+        return [AtomicStep(pending, at, Act.TOUCH, expiry_ms=expiry_ms) for at in indices]
     if isinstance(request, Expire):
-        return [AtomicStep(pending, at, Act.EXPIRE, expiry_ms=expiry_ms) for at in size]
-    act, nothing = _ACTS[AtomicKind(request.kind)], [b""] * len(request.keys)
+        return [AtomicStep(pending, at, Act.EXPIRE, expiry_ms=expiry_ms) for at in indices]
+    act = _ACTS[AtomicKind(request.kind)]
+    nothing = [b""] * len(request.keys)
     bodies = request.bodies or nothing
-    columns = zip(size, bodies, request.conditions or nothing, strict=True)
+    columns = zip(indices, bodies, request.conditions or nothing, strict=True)
     if act is Act.COMMAND:
         assert settings.commands is not None, "admission refuses commands otherwise"
-        prepare, value_max = settings.commands.prepare, settings.value_max
+        prepare = settings.commands.prepare
+        value_max = settings.value_max
         return [
-            AtomicStep(pending, at, act, body, calls=prepare(body, given, value_max))
-            for at, body, given in columns
+            AtomicStep(pending, at, act, body, calls=prepare(body, condition, value_max))
+            for at, body, condition in columns
         ]
-    return [AtomicStep(pending, at, act, body, given, expiry_ms) for at, body, given in columns]
+    return [
+        AtomicStep(pending, at, act, body, condition, expiry_ms) for at, body, condition in columns
+    ]
 
 
 def step_of(
@@ -166,13 +174,14 @@ def step_of(
         tried: the stamps under which another owner may have stored that record.
     """
     if request.stage is RequestStage.WRITING_EXPIRIES:
-        act, expiry_ms = ACT_OF_ENDING[request.op], request.expiry_ms
-        return AtomicStep(request, index, act, expiry_ms=expiry_ms, tried=tried)
-    if request.op == GET or request.op in ACT_OF_ENDING:
+        act = ACT_OF_ENDING[request.op]
+        return AtomicStep(request, index, act, expiry_ms=request.expiry_ms, tried=tried)
+    if request.op == GET or request.op in ACT_OF_ENDING:  # a touch or expire still reads
         return AtomicStep(request, index, Act.GET, is_blocked=bool(record))
     if rec.is_tombstone(record):
         return AtomicStep(request, index, Act.DELETE, tried=tried)
-    body, expiry_ms = rec.body_of(record), rec.expiry_of(record)
+    body = rec.body_of(record)
+    expiry_ms = rec.expiry_of(record)
     return AtomicStep(request, index, Act.SET, body, b"", expiry_ms, tried)
 
 
@@ -210,23 +219,24 @@ def execute_steps(
     Returns:
         The record to write (None: the steps write nothing), and the result of each step.
     """
-    now = held
+    current = held
     results: list[tuple[AtomicStep, StepResult]] = []
-    for at, step in enumerate(steps, 1 - len(steps)):  # the last step has the ballot itself
+    for at, step in enumerate(steps, 1 - len(steps)):  # counts up to 0 for the last step
         stamp = below(ballot, -at) if at else ballot
-        if step.calls is not None:
-            after, told = step.calls(now, stamp, wall_ms)
-            results.append((step, StepResult(_written(now, after), told)))
-            now = after
+        if step.calls is not None:  # commands of Redis
+            after, answers = step.calls(current, stamp, wall_ms)
+            results.append((step, StepResult(_written(current, after), answers)))
+            current = after
             continue
-        after, problem = _after(step, now, stamp, wall_ms)
-        if after is not now and after is not None:
-            after = _noted(step, now, after, wall_ms)
-        results.append((step, StepResult(_written(now, after), after, problem)))
-        now = after
-    if now is held or now is None:
+        after, problem = _after(step, current, stamp, wall_ms)
+        if after is not current and after is not None:
+            after = _with_lock_note(step, current, after, wall_ms)
+        results.append((step, StepResult(_written(current, after), after, problem)))
+        current = after
+    if current is held or current is None:
         return None, results
-    return now if now.startswith(ballot) else rec.rewritten_as(now, ballot), results
+    # The proposed record must carry the ballot, even if the last step wrote nothing.
+    return current if current.startswith(ballot) else rec.rewritten_as(current, ballot), results
 
 
 def _written(held: bytes | None, after: bytes | None) -> Stamp:
@@ -234,14 +244,16 @@ def _written(held: bytes | None, after: bytes | None) -> Stamp:
     return b"" if after is held or after is None else after[:STAMP_BYTES]
 
 
-def _noted(step: AtomicStep, held: bytes | None, after: bytes, wall_ms: int) -> bytes:
+def _with_lock_note(step: AtomicStep, held: bytes | None, after: bytes, wall_ms: int) -> bytes:
     """The record that a step has written, with the note whether it is a lock; see `locks`."""
     if step.act is Act.TOUCH or not rec.is_token(after):  # a touch keeps the stamp of the value
         return after
     if held is not None and rec.is_visible(held, wall_ms):
+        # A lock stays one if it is replaced on a condition, or written again with its token.
         is_conditional = step.act in (Act.REPLACE, Act.UPDATE)
         is_lock = rec.is_lock(held) if is_conditional else locks.is_renewal(held, after)
     else:
+        # An `add` of an absent key takes a lock, unless its client says that it is none.
         is_lock = step.act is Act.ADD and step.condition != NO_LOCK
     return locks.noted(after, is_lock=is_lock)
 
@@ -261,7 +273,8 @@ def _after(
         The record after the step, the same object if the step writes nothing. Then why the held
         value does not allow the step; empty if it does.
     """
-    act, expiry_ms = step.act, step.expiry_ms
+    act = step.act
+    expiry_ms = step.expiry_ms
     if act in _PUTS:
         return _put(step, held, stamp), ""
     if held is None or not rec.is_visible(held, wall_ms):
@@ -291,6 +304,7 @@ def _after_absent(
         return _sum(step, 0, held, stamp, step.expiry_ms)
     if act is Act.CLAIM:
         return claims.claimed(held, stamp, wall_ms), ""
+    # Whether the step names the open claim on this key: a zero byte, then its token.
     has_claim = claims.is_open(held, wall_ms) and step.condition == b"\0" + claims.token_of(held)
     if act is Act.ADD or (act is Act.REPLACE and has_claim):
         return rec.make(stamp, step.body, step.expiry_ms), ""
@@ -300,10 +314,12 @@ def _after_absent(
 
 
 def _with_end(step: AtomicStep, held: bytes, stamp: Stamp) -> bytes:
-    before, expiry_ms = rec.expiry_of(held), step.expiry_ms
+    """The record after a touch or expire; `held` itself if its expiry does not change."""
+    before = rec.expiry_of(held)
+    expiry_ms = step.expiry_ms
     if step.condition and not is_of(step.condition, rec.value_stamp_of(held)):
-        return held
-    if step.act is Act.TOUCH:  # a value without expiry keeps none
+        return held  # the step is meant for a value that was replaced since
+    if step.act is Act.TOUCH:  # it only prolongs, and a value without expiry keeps none
         return rec.rewritten_as(held, stamp, expiry_ms) if 0 < before < expiry_ms else held
     if before == expiry_ms:
         return held
@@ -326,6 +342,10 @@ def _put(step: AtomicStep, held: bytes | None, stamp: Stamp) -> bytes | None:
 def _sum(
     step: AtomicStep, before: int | None, held: bytes | None, stamp: Stamp, expiry_ms: int
 ) -> tuple[bytes | None, str]:
+    """Add the amount of an increment to the count `before`; returns as `_after`.
+
+    `before` is None if the held value is no integer.
+    """
     amount = integer_of_body(step.body)
     assert amount is not None, "checked when the request came"
     if before is None:
@@ -345,6 +365,6 @@ def _meets(held: bytes, condition: bytes) -> bool:
     """Whether a held value is the expected one, or any is."""
     if not condition:
         return True
-    if condition[0]:
+    if condition[0]:  # a body begins with its encoding, a stamp follows a zero byte
         return rec.body_of(held) == condition
     return rec.value_stamp_of(held) == condition[1:]

@@ -12,6 +12,9 @@ So a key that many clients change costs one round of messages for all of them, n
     ASKING           `pause`                                  PAUSED
     PAUSED           `resume_due`                             ASKING
     ASKING, PAUSED   `end`                                    READY if steps wait, else no queue
+
+A read of an expired register has to write a *seal*. Only so many keys may do that at a time: each
+needs a *place* (`SealingPlaces`).
 """
 
 import heapq

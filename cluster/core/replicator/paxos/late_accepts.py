@@ -58,7 +58,8 @@ class LateAccepts:
         """Start with nothing to bring.
 
         `push` starts the round of a batch and returns its id, and `is_under_way` tells whether it
-        is still open. The peers that lack records are kept in `behind`.
+        is still open. The peers that lack records are kept in `behind`. That set is shared with
+        `PeerLatency`, which asks these peers last: their answers would differ, and cost a round.
         """
         self._settings: Final = settings
         self._time: Final = time
@@ -95,21 +96,21 @@ class LateAccepts:
         waiting.keys += keys
         waiting.records += records
         waiting.size_bytes += size
-        self.behind.add(node)
+        self.behind.add(node)  # other owners are asked before it from now on
         if self.wake_at is None:
             self.wake_at = self._time.now + GATHER_S
 
     def tick(self) -> None:
-        """Send the records that have waited long enough."""
+        """Send the next batch to each peer whose last one has ended, once `GATHER_S` has passed."""
         if self.wake_at is None or self._time.now < self.wake_at:
             return
         for node, waiting in self._waiting.items():
             if self._is_under_way(waiting.round_id):
                 continue
             if waiting.keys:
-                self._waiting[node] = _Waiting(round_id=self._bring(node, waiting))
+                self._waiting[node] = _Waiting(round_id=self._send_batch(node, waiting))
             else:
-                self.behind.discard(node)
+                self.behind.discard(node)  # it has caught up, and is asked in its turn again
         self.wake_at = self._time.now + GATHER_S if self.behind else None
 
     def ring_changed(self) -> None:
@@ -125,9 +126,9 @@ class LateAccepts:
         """Send all waiting records at once, since this node is about to stop."""
         for node, waiting in self._waiting.items():
             if waiting.keys:
-                self._waiting[node] = _Waiting(round_id=self._bring(node, waiting))
+                self._waiting[node] = _Waiting(round_id=self._send_batch(node, waiting))
 
-    def _bring(self, node: NodeId, waiting: _Waiting) -> int:
+    def _send_batch(self, node: NodeId, waiting: _Waiting) -> int:
         """Push the newest record of each key to a peer.
 
         Returns:
@@ -137,7 +138,8 @@ class LateAccepts:
         for key, record in zip(waiting.keys, waiting.records, strict=True):
             if record > newest.get(key, b""):
                 newest[key] = record
-        keys, records = list(newest), list(newest.values())
+        keys = list(newest)
+        records = list(newest.values())
         if not self._routes.is_reachable(node) and node != self._settings.node_id:
             self._output.missed(node, keys, records)
             return 0

@@ -77,6 +77,7 @@ class OpenSteps:
         """End a step whose outcome is noted in its request."""
         request = step.request
         self.release(step)
+        # Its deadline stays in the heap for a while, and keeps the record of its reply in memory.
         if request.records:  # writes of other levels have none
             self._kept_bytes += len(request.records[step.index] or b"")
         on_written = self._upkeep.pop(request, None)

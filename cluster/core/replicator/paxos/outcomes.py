@@ -64,7 +64,8 @@ class StepOutcomes:
             if step.open:
                 self._report_result(proposal, step, result)
             if step.act is Act.CLAIM and proposal.ballot and not result.stamp:
-                # A later claim can only succeed under a ballot from this reading on.
+                # The claim was not made. No two claims of a key may be stamped in the same
+                # millisecond, so the clock moves on to where the next one can succeed.
                 self._clock.advance_to(claims.next_reading(proposal.ballot))
 
     def _report_result(self, proposal: Proposal, step: AtomicStep, result: StepResult) -> None:
@@ -85,7 +86,7 @@ class StepOutcomes:
         request = step.request
         _note_record(step, result)
         if result.stamp:
-            if request.level == Level.LINEARIZABLE:
+            if request.level == Level.LINEARIZABLE:  # at other levels, other keys need its stamp
                 request.stamp = result.stamp
             if request.restamped is None:
                 request.restamped = {}
@@ -107,7 +108,11 @@ class StepOutcomes:
                 self._open_steps.close(step)
 
     def _recount(self, step: AtomicStep) -> None:
-        """Return a set or delete to the quorum rules, now that its register is chosen."""
+        """Send a set or delete to the owners again, to learn whether they have held it.
+
+        It was tried as an ordinary write, and its register was made from a newer record. Now that
+        the register is chosen, the quorum rules can decide whether the write took effect.
+        """
         assert step.act in (Act.SET, Act.DELETE), "other steps yield to a newer record"
         stamp = step.tried[-1]
         guess = rec.make(stamp, step.body, step.expiry_ms) if step.body else rec.tombstone(stamp)
@@ -129,7 +134,7 @@ class StepOutcomes:
             step.request.deadline,
             need=joint.need if joint else len(proposal.owners),
             acked=proposal.accepted.values(),
-            parts=[RequestPart(step.request, 0, (step.index,))],
+            parts=[RequestPart(step.request, start=0, indices=(step.index,))],
             joint=joint,
         )
         self._agenda.append(push)
@@ -183,8 +188,11 @@ def _note_record(step: AtomicStep, result: StepResult) -> None:
         request.stage is RequestStage.WRITING_EXPIRIES and request.records[step.index] is not None
     )
     if was_read and _has_come_too_late(result):
+        # The reply must show that the value is gone, and no stamp for it.
         was_read = False
         (request.restamped or {}).pop(step.index, None)
+    # A step that wrote returns a record only for some acts. Any other step returns the record that
+    # it found, unless the request has read one before.
     needs_record = step.act in _RETURN_A_RECORD if result.stamp else not was_read
     if needs_record:
         is_absent = result.record is None or is_watermark(result.record)

@@ -98,7 +98,7 @@ class Proposal:
     """Steps on one key, until their record is chosen."""
 
     __slots__ = (
-        "_from_elsewhere",
+        "_has_ordinary_attempts",
         "_looks",
         "_lost_ballot",
         "_need",
@@ -141,8 +141,10 @@ class Proposal:
         """The ancestry of `record`."""
         self.results: Results = ()
         self.told: QuorumTally[OwnerAnswer] = QuorumTally()
+        """The answers to the look or the prepare of this attempt."""
         self.accepted: QuorumTally[None] = QuorumTally()
         self.refused: set[NodeId] = set()
+        """The owners at which a higher ballot blocks this attempt."""
         self.is_contended = False
         """Whether another coordinator wrote the key so recently that it could do so again without a
         prepare."""
@@ -150,7 +152,7 @@ class Proposal:
         """The highest ballot that blocked this attempt."""
         self.listens = True
         """Whether answers count; not during a pause, nor once the proposal is complete."""
-        self._from_elsewhere = bool([step for step in steps if step.tried])
+        self._has_ordinary_attempts = bool([step for step in steps if step.tried])
         """Whether steps were tried at another level before."""
         self._tried: dict[Stamp, Results] = {}
         """Results of the steps, by the ballot under which they were proposed."""
@@ -203,6 +205,7 @@ class Proposal:
         return {node: answer.content for node, answer in self.told.items()}
 
     def _is_enough(self, nodes: Collection[NodeId]) -> bool:
+        """Whether these owners would be a quorum for this attempt."""
         answers = self.accepted if self.record else self.told
         return answers.is_quorum(self._need, self.joint, nodes)
 
@@ -241,7 +244,7 @@ class Proposal:
 
     def look(self) -> None:
         """Ask the owners again which records they hold."""
-        if self.ballot:
+        if self.ballot:  # a reader gives up its attempt, and leaves the seal to another proposer
             assert self.reads_expired, "only a prepare shows the outcome of a write"
             self._lost_ballot = self.ballot
             self.ballot = NOTHING
@@ -277,8 +280,11 @@ class Proposal:
 
     def _write(self, record: bytes, ancestry: bytes, results: Results) -> Next:
         """Make this the record that the owners are asked to accept under the current ballot."""
-        if self._from_elsewhere:
-            adopted = [step.tried[-1] for step, to in results if step.act is Act.ADOPT and to.stamp]
+        if self._has_ordinary_attempts:
+            # Late ordinary writes that the record takes in become its ancestors.
+            adopted = [
+                step.tried[-1] for step, result in results if step.act is Act.ADOPT and result.stamp
+            ]
             ancestry = adopting(ancestry, adopted) if adopted else ancestry
         self.record = record
         self.ancestry = ancestry
@@ -315,8 +321,9 @@ class Proposal:
             return Next.WAIT
         answers = self.accepted if self.record else self.told
         if len(answers) < self._need or not answers.is_quorum(self._need, self.joint):
-            others = () if is_all else {*self.owners} - self.refused
-            is_lost = bool(self.refused) and not self._is_enough(others)
+            # The attempt is lost if one owner has refused it, and the rest can be no quorum.
+            possible = () if is_all else {*self.owners} - self.refused
+            is_lost = bool(self.refused) and not self._is_enough(possible)
             return Next.AGAIN if is_lost else Next.WAIT
         if self.record:
             return Next.DONE
@@ -328,9 +335,10 @@ class Proposal:
     # ------------------------------------------------------------------ decisions
 
     def _voted(self, newest: bytes) -> bytes | None:
-        """The record that a quorum votes for, empty if it votes for none; None if no quorum agrees.
+        """Find the record that a quorum votes for: empty for "absent", None without a quorum.
 
-        It is the newest record that was chosen when the owners were asked. A higher record at
+        An owner votes for the record that it holds, unless it has promised a higher ballot. The
+        result is the newest record that was chosen when the owners were asked. A higher record at
         another owner may be chosen by now, but was not chosen before.
 
         If this node has retired the register of the newest record, then every owner has held that
@@ -339,12 +347,13 @@ class Proposal:
         """
         answers = self.held
         is_given_up = any(told.given_up >= rec.stamp_of(newest) for told in answers.values())
+        # The version for which an owner without a record votes.
         nothing = rec.version(newest) if newest and is_ballot(newest) and is_given_up else NOTHING
         votes: dict[bytes, dict[NodeId, bytes]] = {}
         for node, told in answers.items():
             if not told.promised:
-                same = rec.version(told.record) if told.record else nothing
-                votes.setdefault(same, {})[node] = told.record
+                version = rec.version(told.record) if told.record else nothing
+                votes.setdefault(version, {})[node] = told.record
         return next((max(held.values()) for held in votes.values() if self._is_enough(held)), None)
 
     def _looked(self, newest: bytes, wall_ms: int, *, is_all: bool) -> Next:
@@ -353,7 +362,7 @@ class Proposal:
         The look is enough if a quorum votes for one record, on which the steps write nothing.
         """
         if any(step.act in ENDINGS and step.tried for step in self.steps):
-            return Next.PREPARE  # only the ancestry shows whether it was done before
+            return Next.PREPARE  # only the ancestry shows whether that new expiry was set before
         voted = self._voted(newest)
         if voted is not None:
             record, self.results = self._execute(voted, _ANY_BALLOT, wall_ms)
@@ -361,15 +370,16 @@ class Proposal:
             if record is None and voted >= self._lost_ballot:
                 return Next.DONE
         elif not is_all:
-            return Next.WAIT
+            return Next.WAIT  # further answers may still make a quorum for one record
         self.note_newest(newest, wall_ms)
         if self.gives_way_to(max(told.promised for told in self.held.values()), wall_ms):
             return Next.GIVE_WAY
         if self.reads_expired and not is_seal(newest):
-            return Next.PREPARE
+            return Next.PREPARE  # to write the seal
         if voted is not None or any(step.act is not Act.GET for step in self.steps):
-            return Next.PREPARE
-        # Only reads are left, and the owners disagree.
+            return Next.PREPARE  # the steps write, or may have to
+        # Only reads are left, and the owners disagree. On a register a writer may be active, and
+        # finish soon. Any other key is read as at QUORUM, unless a ballot has blocked that before.
         if any(told.promised for told in self.held.values()) or (newest and is_ballot(newest)):
             return Next.LOOK if self._looks < LOOKS_MAX else Next.PREPARE
         return Next.PREPARE if any(step.is_blocked for step in self.steps) else Next.READ
@@ -384,15 +394,17 @@ class Proposal:
         if newest and hlc_of(stamp) > hlc_of(self.ballot) - STRIDE:
             return Next.PREPARE  # the ballot has to be at least `STRIDE` later
         if newest and is_ballot(newest) and boot_of(stamp) != boot_of(self.ballot):
-            self.is_contended = wall_ms - (hlc_of(stamp) >> COUNTER_BITS) <= SUCCESSOR_MAX_MS
+            age_ms = wall_ms - (hlc_of(stamp) >> COUNTER_BITS)  # of another coordinator's write
+            self.is_contended = age_ms <= SUCCESSOR_MAX_MS
         # An owner that got the record as a copy does not know its ancestry; another one may.
         known = max(t.ancestry for t in self.held.values() if rec.stamp_of(t.record) == stamp)
         ancestry = ancestry_after(stamp, known)
         if newest and not is_ballot(newest) and rec.expiry_of(newest):
+            # A touch keeps the stamp, so only this note shows whether the register includes it.
             ancestry += expiry_note(stamp, rec.expiry_of(newest))
         if self._tried:
             happened = latest_of(self._tried, ancestry)
-            if happened:
+            if happened:  # the ballot of the attempt that took effect
                 return self._write(
                     rec.rewritten_as(newest, self.ballot), ancestry, self._tried[happened]
                 )
@@ -418,13 +430,14 @@ class Proposal:
             As `atomic.execute_steps`.
         """
         steps = self.steps = [step for step in self.steps if step.open]
-        known: Results = ()
-        if self._from_elsewhere and ancestry is not None:
+        known: Results = ()  # of steps that must not be executed a second time
+        if self._has_ordinary_attempts and ancestry is not None:
             known = _done_before(steps, rec.stamp_of(held), ancestry)
             before = {step for step, _ in known}
             steps = [step for step in steps if step not in before]
         record, results = execute_steps(steps, held or None, ballot, wall_ms)
-        # A value can be expired when it is written, so later steps may also find that one expired.
+        # If the last step only reads and finds the value expired, a seal is written instead. That
+        # also holds for a value that an earlier step has just written with an expiry in the past.
         is_read_last = record is None or not results[-1][1].stamp
         if is_read_last and self._must_seal(record or held, wall_ms):
             record = seal(ballot, rec.expiry_of(record or held))
@@ -448,25 +461,29 @@ def _show_seal(results: Results, sealed: bytes) -> None:
 
 
 def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) -> Results:
-    """Results of steps that were done at another level before, or for which that is unknown."""
+    """Results of steps that were done at another level before, or for which that is unknown.
+
+    `newest` is the stamp of the newest record, and `ancestry` that of the record to be made from
+    it. Steps without a result here are still to be executed.
+    """
     found: list[tuple[AtomicStep, StepResult]] = []
     continued = {stamp for step in steps if step.act in _REWRITING for stamp in step.tried}
     for step in steps:
         if not step.tried:
             continue
         is_left_to_other_step = step.act is Act.ADOPT and step.tried[-1] in continued
-        if is_left_to_other_step or (
-            step.act in _YIELDING and is_replaced(step.tried[-1], ancestry)
-        ):
-            found.append((step, StepResult(NOTHING, None)))
-        elif step.act is not Act.TOUCH or not lacks_touch(step.tried[-1], step.expiry_ms, ancestry):
-            stamp = ordinary_of(step.tried, newest, ancestry)
-            if stamp:
-                found.append((step, StepResult(stamp, None)))
-            elif stamp is not None:
-                is_below = is_replaced(step.tried[-1], ancestry)
-                unknown = StepResult(NOTHING, None, is_unknown=True, needs_recount=is_below)
-                found.append((step, unknown))
+        was_replaced = is_replaced(step.tried[-1], ancestry)
+        if is_left_to_other_step or (step.act in _YIELDING and was_replaced):
+            found.append((step, StepResult(NOTHING, record=None)))  # it has nothing left to do
+            continue
+        if step.act is Act.TOUCH and lacks_touch(step.tried[-1], step.expiry_ms, ancestry):
+            continue  # the register has its value, but not its expiry
+        stamp = ordinary_of(step.tried, newest, ancestry)
+        if stamp:  # it was done under this stamp
+            found.append((step, StepResult(stamp, record=None)))
+        elif stamp is not None:  # empty: the ancestry cannot tell
+            unknown = StepResult(NOTHING, record=None, is_unknown=True, needs_recount=was_replaced)
+            found.append((step, unknown))
     return found
 
 

@@ -7,6 +7,9 @@ under which ballot, and `rounds` which owners are asked. `outcomes` tells the re
 **Duels.** A proposer that meets a higher ballot pauses for a time that is drawn from its own
 ballot, longer with every attempt. Readers of an expired register do not duel: they wait for the
 seal of the higher ballot.
+
+A *look* asks the owners for their records without a ballot. A *seal* is the record by which they
+agree that a value has expired.
 """
 
 from collections.abc import Sequence
@@ -103,7 +106,7 @@ class Proposer:
         self._queues.begin(proposal)
         has_vote = route.local and route.votes
         held = self._copies.table.get(key) or b""
-        if steps[0].act is Act.GET:
+        if steps[0].act is Act.GET:  # the local copy may show that the value has expired
             proposal.note_newest(held, self._time.wall_ms)
         if self._finds_rival(proposal):
             self._give_way(proposal)
@@ -159,7 +162,7 @@ class Proposer:
     def _attempt_again(self, proposal: Proposal) -> None:
         """Make the next attempt of a proposal, after a pause or a change of the ring."""
         if proposal.reads_expired:
-            # It gives way only as long as that delays no write.
+            # The read waits for the seal of another proposer only while no write queues behind it.
             must_prepare = not _are_reads(self._queues.waiting(proposal.key))
         else:
             # Only a prepare shows the outcome of an attempt that had a ballot.
@@ -213,7 +216,7 @@ class Proposer:
     def _finish(self, proposal: Proposal) -> None:
         """End a proposal that has its results. After a write, the next may skip the prepare."""
         self._outcomes.report_results(proposal)
-        if proposal.record and proposal.steps[0].act is not Act.EVICT:
+        if proposal.record and proposal.steps[0].act is not Act.EVICT:  # no next write is likely
             self._ballots.note_chosen(proposal)
         self._agenda.append(EndProposal(proposal))
 

@@ -15,6 +15,9 @@ asked to accept, since each has an open promise.
 
 A round of accepts stays open until all owners that were asked have answered, or until it would be
 resent.
+
+A *look* is a prepare without a ballot: it only reads. A round is *mixed*, and has `shares`, if its
+keys have different owners. An answer is `uncounted` where its copy has no vote, as during recovery.
 """
 
 from bisect import bisect_left
@@ -96,7 +99,7 @@ class PaxosRound(Round):
 
     def join(self, proposal: Proposal, size: int) -> None:
         """Add a proposal in its present state."""
-        proposal.refusal_codes = self.refused
+        proposal.refusal_codes = self.refused  # shared, so that its errors name later refusals
         self.proposals.append(proposal)
         self.keys.append(proposal.key)
         self.ballots.append(proposal.ballot)
@@ -104,17 +107,19 @@ class PaxosRound(Round):
             self.records.append(proposal.record)
             self.ancestries.append(proposal.ancestry)
         self.size_bytes += size
-        for step in proposal.steps:
+        for step in proposal.steps:  # the round lasts until the last deadline of a step
             if step.request.deadline != self.deadline:
                 self.deadline = max(self.deadline, step.request.deadline)
 
     def current(self, node: NodeId | None = None) -> list[int]:
-        """Positions whose proposals still have the ballot that they joined with.
+        """Positions whose proposals still have the ballot and the phase that they joined with.
 
         Args:
             node: only those in the share of this owner; None: all.
         """
-        proposals, ballots, accepts = self.proposals, self.ballots, self.accepts
+        proposals = self.proposals
+        ballots = self.ballots
+        accepts = self.accepts
         return [
             at
             for at in (range(len(proposals)) if node is None else self.positions_of(node))
@@ -138,9 +143,11 @@ class PaxosRound(Round):
         chains = [request.chain for request in dict.fromkeys([step.request for step in steps])]
         keys = self.share(node, self.keys)
         if self.accepts:
-            records, ancestries = self.share(node, self.records), self.share(node, self.ancestries)
+            records = self.share(node, self.records)
+            ancestries = self.share(node, self.ancestries)
             return RegisterAccept(self.round_id, self.deadline, keys, records, ancestries, chains)
         versions = [rec.version(held) if held else b"" for held in self.share(node, self.held)]
+        # An owner that is full of promises still makes those that clear an abandoned one.
         settles = int(any(step.act is Act.SETTLE for step in steps))
         ballots = self.share(node, self.ballots)
         return RegisterPrepare(
@@ -180,9 +187,9 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         frees_memory = has_limit and accepts and not record[FLAGS_AT] & ENCODING_MASK
         reserved = reserved_prefix(proposal.key)
         bytes_max = SPARED_HEAD_BYTES_MAX if reserved else SPARED_BYTES_MAX
-        if accepts:
+        if accepts:  # `told` has the answers to a prepare, if there was one
             is_thrifty = not (proposal.told or frees_memory or len(record) > bytes_max)
-        else:
+        else:  # a look is thrifty, a prepare is not
             is_thrifty = not proposal.ballot
         route = self._routes.of_key(proposal.key)
         mixes = mixes and route.mixes and joint is None and route.owners == owners
@@ -204,12 +211,12 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if round_.is_mixed:
             round_.spread([proposal.owners for proposal in round_.proposals])
         need = quorum(len(round_.owners_at(0)))
-        if not round_.accepts:
+        if not round_.accepts:  # the owners then leave out the records that this node has, too
             round_.held = [held or b"" for held in self._copies.table.read_many(round_.keys)]
         round_.early_at = self._time.now + SILENCE_MAX_S
         asked: Sequence[NodeId] = self._routes.reached(round_.owners)
         if round_.is_thrifty and not (round_.accepts and len(round_.keys) > SPARED_KEYS_MAX):
-            asked, round_.not_asked = self._chosen_of(round_, asked, need)
+            asked, round_.not_asked = self._choose_owners(round_, asked, need)
             if round_.not_asked:
                 round_.early_at = min(round_.early_at, self._hedging.due_at(self._time.now))
         self._rounds.open(round_)
@@ -222,10 +229,13 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if not round_.accepts or need == 1 or len(round_.answered) != 1:
             self._go_on(round_)
 
-    def _chosen_of(
+    def _choose_owners(
         self, round_: PaxosRound, others: Sequence[NodeId], need: int
     ) -> tuple[Sequence[NodeId], Sequence[NodeId]]:
-        """The other owners to ask, and those to spare; see the module."""
+        """Split the other owners of a thrifty round into those to ask now, and those to spare.
+
+        None is spared if too many late accepts wait for one, the ring changes, or one recovers.
+        """
         latency = self._rounds.peer_latency
         own = self._settings.node_id
         needed = need - 1 if own in round_.owners else need
@@ -235,10 +245,12 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         is_changing = view is not None and view.target_table is not None
         if is_changing or any(map(self._routes.warming_of, others)):
             return others, ()
+        # The ids after this node's come first, then those before it.
         following = sorted(others, key=lambda node: (node < own, node))
         order = latency.order(following, 0)
         spared = order[needed:] if round_.shares is None else round_.shares.spare(order, own, need)
         asked = [node for node in order if node not in spared]
+        # Now and then a slow owner is asked as well, to see whether it is quick again.
         if latency.any_slow and (node := latency.to_try(spared, self._time.now)) is not None:
             return [*asked, node], [each for each in spared if each != node]
         return asked, spared
@@ -250,18 +262,18 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         records = round_.share(node, round_.records) if round_.accepts else []
         is_closed = self._routes.closed and self._routes.is_closed(keys)
         if is_closed or self._copies.is_above_ceiling(records):
-            return
+            return  # a new owner takes no writes yet, or the disk could forget a lock; see `repeat`
         own = QuorumAnswer(node, self._settings.boot, self._copies.uncounted(keys), None)
         round_.answered.add(own)
-        if round_.accepts and not own.uncounted:
-            self._accept_own(round_, own, keys, records)
+        if round_.accepts and not own.uncounted:  # the usual case: all keys at once
+            self._accept_share(round_, own, keys, records)
             return
         for proposal in [round_.proposals[at] for at in round_.current(node)]:
             answer = own
             if own.uncounted:  # that may concern only some of the keys
                 answer = own._replace(uncounted=self._copies.uncounted((proposal.key,)))
             if not counts(node, answer.uncounted, round_.joint):
-                if round_.accepts:
+                if round_.accepts:  # the copy has no vote, and only stores the record
                     self._copies.table.apply(proposal.key, proposal.record)
             elif round_.accepts:
                 self._accept_one(round_, proposal, answer)
@@ -275,7 +287,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             told = self._acceptor.prepare(key, proposal.ballot)
         else:
             told = self._acceptor.promise_and_record(key)
-        if told is None:
+        if told is None:  # too many promises are open
             self._counters.register_prepares_refused += 1
             round_.refused[own.node] = FailureCode.OVERLOADED
             return
@@ -287,7 +299,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
 
     def _accept_one(self, round_: PaxosRound, proposal: Proposal, own: QuorumAnswer[None]) -> None:
         """Let the local copy accept the record of one proposal."""
-        key, record = proposal.key, proposal.record
+        key = proposal.key
+        record = proposal.record
         limit = self._copies.memory_limit
         if limit is not None and not limit.has_room_for([key], [record], Origin.CLIENT):
             round_.refused[own.node] = FailureCode.FULL
@@ -296,7 +309,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         else:
             proposal.accepted.add(own)
 
-    def _accept_own(
+    def _accept_share(
         self, round_: PaxosRound, own: QuorumAnswer[None], keys: list[bytes], records: list[bytes]
     ) -> None:
         """Let the local copies accept their whole share of a round, in which they all vote."""
@@ -336,13 +349,14 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         """
         others = self._routes.reached(round_.owners)
         silent = {n for n in others if n not in round_.answered and n not in round_.refused}
-        waiting = [] if round_.is_over else self._advance(round_, set() if is_all else silent)
+        awaited = set() if is_all else silent
+        waiting = [] if round_.is_over else self._advance(round_, awaited)
         have_asked_answered = silent.issubset(round_.not_asked)
         if not waiting:
             round_.is_over = True
             if not round_.accepts or have_asked_answered:
-                self.expire(round_)
-        elif silent and have_asked_answered:
+                self.expire(round_)  # else it stays open to learn which owners lack the records
+        elif silent and have_asked_answered:  # only the spared owners can still help
             self._ask_remaining(round_)
         return waiting
 
@@ -365,7 +379,11 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         return waiting
 
     def _note_evicted(self, proposal: Proposal, table: EvictingTable) -> None:
-        """Log an eviction if a proposal ignores an owner's record only because of it."""
+        """Log an eviction if a proposal ignores an owner's value only because of it.
+
+        That is so if the newest answer is a watermark, which stands for an evicted key, while
+        another owner still holds a value.
+        """
         held = [told.record for told in proposal.held.values() if told.record]
         if (
             len(held) > 1
@@ -391,17 +409,17 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     def on_answer(self, round_: PaxosRound, sender: NodeId, reply: NodeReply) -> bool:
         """Pass an owner's answer to the proposals."""
         if isinstance(reply, RegisterAccepted) and round_.accepts:
-            makes_sense = self._take_accepted(round_, sender, reply)
+            is_valid = self._take_accepted(round_, sender, reply)
         elif isinstance(reply, RegisterPromise) and not round_.accepts:
-            makes_sense = self._take_promise(round_, sender, reply)
+            is_valid = self._take_promise(round_, sender, reply)
         else:
             return False
-        if makes_sense:
+        if is_valid:
             if sender in round_.asked:
                 self._rounds.peer_latency.answered(sender, self._time.now - round_.asked[sender])
             if not round_.is_too_early:
                 self._go_on(round_)
-        return makes_sense
+        return is_valid
 
     def _take_accepted(self, round_: PaxosRound, sender: NodeId, reply: RegisterAccepted) -> bool:
         """Count the answer to an accept; False if it is invalid."""
@@ -412,7 +430,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         round_.answered.add(answer)
         if not counts(sender, reply.warming, round_.joint):
             self._counters.acks_warming += 1
-        elif higher or not round_.is_over:
+        elif higher or not round_.is_over:  # a late refusal still shows who lacks a record
             self._count(round_, answer, dict(higher))
         return True
 
@@ -425,16 +443,17 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if not counts(sender, reply.warming, round_.joint):
             round_.refused[sender] = FailureCode.WARMING
             return True
-        covered, positions = len(reply.records), round_.positions_of(sender)
+        covered = len(reply.records)
+        positions = round_.positions_of(sender)
         if not 0 < covered <= len(positions):
             return False
         pairs = zip(reply.records, round_.share(sender, round_.held)[:covered], strict=True)
         records = [held if record is None else record for record, held in pairs]
         if not self._believes([record for record in records if record]):
-            return True
+            return True  # it is ignored, and `_believes` has counted why
         round_.answered.add(QuorumAnswer(sender, reply.boot, reply.warming, None))
         for at in round_.current(sender):
-            index = bisect_left(positions, at)
+            index = bisect_left(positions, at)  # in the share of this owner
             if index < covered:
                 told = OwnerAnswer(reply.promised[index], records[index], reply.ancestries[index])
                 round_.proposals[at].on_answer(
@@ -454,7 +473,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if round_.not_asked:
             self._note_missed(round_)
             self._ask_remaining(round_)
-            if round_.shares is not None:
+            if round_.shares is not None:  # proposals with enough answers wait no longer
                 self._go_on(round_)
         else:
             self._go_on(round_, is_all=True)
@@ -474,7 +493,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         if not any(each.listens and not each.is_chosen for each in proposals):
             self.expire(round_)
             return
-        round_.not_asked = ()
+        round_.not_asked = ()  # from now on no owner is spared
         round_.early_at = inf
         super().repeat(round_)
         own = self._settings.node_id
@@ -508,8 +527,9 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             lacking = [
                 each for at in round_.current(node) if (each := round_.proposals[at]).is_chosen
             ]
-            if node in round_.answered:
+            if node in round_.answered:  # it lacks only the records that it has refused
                 lacking = [each for each in lacking if node in each.refused]
             if lacking:
-                keys, records = [each.key for each in lacking], [each.record for each in lacking]
+                keys = [each.key for each in lacking]
+                records = [each.record for each in lacking]
                 self._late_accepts.note(node, keys, records)

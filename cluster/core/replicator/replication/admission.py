@@ -46,6 +46,8 @@ TRIED_MAX: Final = 4
 """Most stamps under which a client has tried a write before a coordinator continues it."""
 
 _FIXED_EXPIRIES: Final = range(rec.FIXED_EXPIRY + 1, rec.FIXED_EXPIRY + WALL_MS_MAX + 1)
+"""Values of `ttl_ms` that name a moment on the wall clock instead of a duration."""
+
 _KINDS: Final = frozenset(AtomicKind)
 _ENCODINGS: Final = frozenset(bytes((n,)) for n in range(rec.BYTES, rec.CUSTOM + 1))
 
@@ -74,7 +76,7 @@ class Admission:
             self._counters.requests_expired += 1
             text = "the deadline had passed when the request was read: nothing was done"
             return Refused(
-                request.request_id, FailureCode.TIMEOUT, text, 0, FailureDetail.NOT_BEGUN.value
+                request.request_id, FailureCode.TIMEOUT, text, detail=FailureDetail.NOT_BEGUN.value
             )
         if self._routes.view is None:
             self._counters.requests_unavailable += 1
@@ -150,7 +152,11 @@ def _invalid(request: ClientRequest, settings: Settings) -> tuple[FailureCode, s
     if 0 in sizes or max(sizes) > KEY_BYTES_MAX:
         bad = 0 if 0 in sizes else max(sizes)
         return FailureCode.INVALID, f"a key has 1 to {KEY_BYTES_MAX} bytes, not {bad}"
-    if isinstance(request, (Write, Delete)) and request.tried and not _is_tried(request):
+    if (
+        isinstance(request, (Write, Delete))
+        and request.tried
+        and not _has_valid_tried_stamps(request)
+    ):
         return FailureCode.INVALID, f"a write was tried with 1 to {TRIED_MAX} stamps"
     if type(request) is Write:
         return _invalid_write(request, settings.value_max)
@@ -172,7 +178,7 @@ def _invalid_reserved(keys: Sequence[bytes], *, is_ordered: bool) -> tuple[Failu
     return None
 
 
-def _is_tried(request: Write | Delete) -> bool:
+def _has_valid_tried_stamps(request: Write | Delete) -> bool:
     """Whether the `tried` stamps of a request can be those of a client."""
     tried = stamps_in(request.tried)
     is_whole = len(request.tried) % STAMP_BYTES == 0
@@ -180,6 +186,7 @@ def _is_tried(request: Write | Delete) -> bool:
 
 
 def _invalid_write(request: Write, value_max: int) -> tuple[FailureCode, str] | None:
+    """The error of an invalid set, or None."""
     bodies = request.bodies
     if len(bodies) != len(request.keys):
         return FailureCode.INVALID, f"{len(bodies)} bodies for {len(request.keys)} keys"
@@ -191,6 +198,7 @@ def _invalid_write(request: Write, value_max: int) -> tuple[FailureCode, str] | 
 
 
 def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCode, str] | None:
+    """The error of invalid bodies, or None. A body is one byte of encoding, then the value."""
     if not {body[:1] for body in bodies} <= _ENCODINGS:
         return FailureCode.INVALID, "a body begins with its encoding, 1 to 4"
     longest = max(map(len, bodies)) - 1
@@ -201,6 +209,7 @@ def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCod
 
 
 def _invalid_atomic(request: Atomic, settings: Settings) -> tuple[FailureCode, str] | None:
+    """The error of an invalid atomic operation, or None."""
     if request.level != Level.LINEARIZABLE:
         return FailureCode.INVALID, "an atomic operation has level 4 LINEARIZABLE"
     if len(set(request.keys)) != len(request.keys):
@@ -236,6 +245,8 @@ def _invalid_calls(request: Atomic, settings: Settings) -> tuple[FailureCode, st
 
 def _is_condition(condition: bytes) -> bool:
     """Whether a condition is empty, a zero byte and a stamp, or a body."""
-    return not condition or (
-        condition[:1] in _ENCODINGS if condition[0] else len(condition) == STAMP_BYTES + 1
-    )
+    if not condition:
+        return True
+    if condition[0] == 0:
+        return len(condition) == STAMP_BYTES + 1
+    return condition[:1] in _ENCODINGS

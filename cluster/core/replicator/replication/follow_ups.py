@@ -133,7 +133,7 @@ class PushRecords(FollowUp):
             parts=list(self.parts),
             size_bytes=size_of(self.keys, self.records),
             deadline=self.deadline,
-            done=not self.need,
+            done=not self.need,  # then it is open only for its stragglers
             joint=self.joint,
         )
         for answer in self.acked:

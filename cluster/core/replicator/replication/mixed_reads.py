@@ -6,6 +6,9 @@ that lack an answer when an owner refuses or becomes unreachable.
 
 Requests are answered together when the round is complete. Once a hedge is due, each is answered as
 soon as its own keys are, so that slow owners delay only the keys that need them.
+
+A write that must not guess its stamp reads, too (`stamps_only`): it asks the owners for their
+highest stamps, and goes on as `WriteFinal` once the clock has observed them.
 """
 
 from collections.abc import Sequence
@@ -35,7 +38,7 @@ class MixedReadRound(RequestRound):
     copies: list[bytes | None]
     """The local copies; None also for keys that this node does not own."""
     stamps_only: bool
-    """See `ReadRound`."""
+    """Whether writes wait for the round, which need only the highest stamp."""
     waits: dict[NodeId, float] = attrs.field(factory=dict)
     """Nodes whose answer is missing, each with the time of the question."""
     boots: dict[NodeId, BootId] = attrs.field(factory=dict)
@@ -85,8 +88,9 @@ class MixedReads(RequestHandler[MixedReadRound]):
         """Start a mixed round for the keys and requests that a round has gathered."""
         keys = gathered.keys
         read = MixedRead(self._routes.owners_of(keys), gathered.need)
+        no_copies: list[bytes | None] = [None] * len(keys)
         round_ = MixedReadRound(
-            gathered.round_id, read.shares.nodes, gathered.need, read, [None] * len(keys),
+            gathered.round_id, read.shares.nodes, gathered.need, read, no_copies,
             gathered.stamps_only, keys=keys, parts=gathered.parts, deadline=gathered.deadline,
         )  # fmt: skip
         round_.shares = read.shares
@@ -98,6 +102,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         own = self._settings.node_id
         if own in round_.owners:
             self._read_own(round_)
+        # `_read_own` notes the boot only if the local copies vote.
         has_lost_vote = own in round_.owners and own not in round_.boots
         if read.is_complete or has_lost_vote:
             self._finish(round_)
@@ -105,6 +110,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._turn += 1
         order = self._order(round_)
         chosen = read.choose(order)
+        # Now and then a slow node is asked as well, to see whether it is quick again.
         if self._rounds.peer_latency.any_slow:
             spared = [node for node in order if node not in read.asked]
             if (slow := self._rounds.peer_latency.to_try(spared, self._time.now)) is not None:
@@ -134,6 +140,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         round_.boots[own] = self._settings.boot
 
     def _order(self, round_: MixedReadRound) -> Sequence[NodeId]:
+        """The reachable other owners, in the order in which they are to be asked."""
         return self._rounds.peer_latency.order(self._routes.reached(round_.owners), self._turn)
 
     def _ask(self, round_: MixedReadRound, nodes: Sequence[NodeId]) -> None:
@@ -159,21 +166,22 @@ class MixedReads(RequestHandler[MixedReadRound]):
         found = [record for record in reply.records if record is not None]
         is_same_boot = round_.boots.setdefault(sender, reply.boot) == reply.boot
         if reply.warming or not is_same_boot or (found and not self._believes(found)):
-            self._finish(round_)
+            self._finish(round_)  # the answer cannot count: rounds by owners read the open keys
             return True
         took_s = self._time.now - round_.waits.pop(sender)
         self._rounds.peer_latency.answered(sender, took_s)
         self._hedging.answered(took_s)
+        # The reply has only the records that differ from the local copies.
         records = [round_.copies[position] for position in rest[: reply.covered]]
         for index, record in zip(reply.indices, reply.records, strict=True):
             records[index] = record
         read.answer(sender, records, reply.promised, reply.left_out)
         if read.is_complete:
-            if round_.hedges and round_.waits:
+            if round_.hedges and round_.waits:  # complete without a node that was asked
                 self._counters.read_hedges_won += 1
             self._finish(round_)
             return True
-        if reply.covered < len(rest):
+        if reply.covered < len(rest):  # the reply was full
             self._ask(round_, (sender,))
         if round_.is_late:
             self._answer_complete(round_)
@@ -190,18 +198,19 @@ class MixedReads(RequestHandler[MixedReadRound]):
             self._rounds.peer_latency.note_unanswered(
                 node, round_.round_id, asked_at, self._time.now
             )
-        self._let_go(round_, self._unsettled(round_), waiting=set())
+        self._release_keys(round_, self._unsettled(round_), waiting=set())
 
     def _answer_complete(self, round_: MixedReadRound) -> None:
         """Go on with the keys that have enough answers, and answer requests that have no others."""
-        self._let_go(round_, self._unsettled(round_), waiting=round_.read.unanswered())
+        self._release_keys(round_, self._unsettled(round_), waiting=round_.read.unanswered())
 
-    def _let_go(self, round_: MixedReadRound, unsettled: set[int], waiting: set[int]) -> None:
+    def _release_keys(self, round_: MixedReadRound, unsettled: set[int], waiting: set[int]) -> None:
         """Take all keys out of a round, except those that wait for answers.
 
-        The unsettled ones are read again. For the others, their requests get the records.
+        The unsettled ones are read again. For the others, their requests get the records, or go
+        on to write if they asked only for stamps.
         """
-        stay = waiting | round_.left
+        skipped = waiting | round_.left
         found = without_watermarks(round_.read.found)
         for part in round_.parts:
             if not part.open:
@@ -209,7 +218,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
             to_read: list[int] = []
             to_write: list[int] = []
             for position, index in enumerate(part.indices, part.start):
-                if position in stay:
+                if position in skipped:
                     continue
                 if position in unsettled:
                     to_read.append(index)
@@ -223,13 +232,16 @@ class MixedReads(RequestHandler[MixedReadRound]):
                 self._counters.reads_apart += len(to_read)
                 self._agenda.append(ReadApart(part.request, to_read))
         parts = round_.parts
-        if waiting:
+        if waiting:  # the round stays open, with the parts that have such keys
             round_.left = set(range(len(found))) - waiting
             parts = [part for part in parts if waiting.isdisjoint(part.positions)]
         self._settle(round_, parts=parts)
 
     def _unsettled(self, round_: MixedReadRound) -> set[int]:
-        """The keys without an outcome, among them those of nodes that have restarted since."""
+        """The keys to read again: those without an outcome, or answered by an earlier boot.
+
+        For a write that asks only for stamps, it does not matter whether the copies differ.
+        """
         read = round_.read
         unsettled = read.unanswered() if round_.stamps_only else read.unsettled()
         for node, boot in round_.boots.items():
@@ -251,7 +263,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._note_missed(round_)
         self._answer_complete(round_)
         if round_.need == len(round_.owners_at(0)):
-            return
+            return  # all owners were asked already
         if not self._hedging.take():
             self._counters.read_hedges_refused += 1
             return
@@ -263,12 +275,14 @@ class MixedReads(RequestHandler[MixedReadRound]):
             self._ask(round_, more)
 
     def _note_missed(self, round_: MixedReadRound) -> None:
+        """Register silent owners as slow, so that others are asked first from now on."""
         for node, asked_at in round_.waits.items():
             self._rounds.peer_latency.missed(node, self._time.now - asked_at)
 
     def repeat(self, round_: MixedReadRound) -> None:
         """Resend to nodes that are slow, and ask one more owner of their keys."""
         round_.is_late = True
+        # If this node itself was busy, the delay is not the fault of its peers.
         if self._time.now <= round_.repeat_at + self._hedging.delay_s:
             self._note_missed(round_)
         self._answer_complete(round_)
@@ -284,7 +298,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
     def restart(self, round_: MixedReadRound) -> None:
         """Ask the owners of the current ring instead."""
         self._rounds.close(round_)
-        self._let_go(round_, unsettled=set(range(len(round_.keys))), waiting=set())
+        self._release_keys(round_, unsettled=set(range(len(round_.keys))), waiting=set())
 
     def expire(self, round_: MixedReadRound) -> None:
         """Fail the keys of due requests that lack answers; see `RequestHandler`."""
@@ -292,6 +306,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         super().expire(round_)
 
     def _time_out(self, round_: MixedReadRound, part: RequestPart) -> None:
+        """Fail the keys of a request that too few owners have answered in time."""
         late = [at for at in part.positions if round_.read.votes[at] < round_.need]
         text = f"{why_late(round_, part.request, late[0])}: try again"
         part.request.fail([part.indices[at - part.start] for at in late], FailureCode.TIMEOUT, text)

@@ -14,6 +14,10 @@ is answered only after it is at a write quorum. `resolve` says which keys need a
 which owners hold their newest records already.
 
 `owners.tally` says where an answer counts, also after restarts and while the owners change.
+
+A *guess* is a write that was stamped without asking the owners, and may be restamped. A *register*
+is a record of level LINEARIZABLE, whose stamp is a ballot. A *position* is the place of a key in a
+round, an *index* its place in a request or in one owner's share.
 """
 
 from abc import ABC, abstractmethod
@@ -158,6 +162,7 @@ class RequestRound(Round):
         """The trace ids of the requests that have a key at these positions; None: of all."""
         parts = self.parts
         if positions is not None and len(parts) > 1:
+            # Parts are sorted by their start: a position lies in the one before where it sorts.
             found = dict.fromkeys([bisect_right(parts, at, key=_START_OF) for at in positions])
             parts = [parts[after - 1] for after in found]
         return [part.request.chain for part in parts]
@@ -208,7 +213,11 @@ class WriteRound(RequestRound):
     """Whether its requests no longer wait for each other."""
 
     def take(self, answer: QuorumAnswer[Refusals]) -> dict[WriteVerdict, list[int]]:
-        """Count the answer of an owner; returns the positions that move now, by their verdict."""
+        """Count the answer of an owner.
+
+        Returns the positions that leave the round now, by their verdict. Only keys that an owner
+        has refused need a verdict; the others are done with enough acks.
+        """
         self.answers.add(answer)
         if self.done:
             return {}
@@ -251,6 +260,7 @@ class WriteRound(RequestRound):
         assert not (self.kind is WriteKind.GUESS and is_final(record)), (
             "a final stamp never changes"
         )
+        # A final record is never restamped, so its write-back need not be held by a majority.
         kind = WriteKind.FINAL if self.kind is WriteKind.READ and is_final(record) else self.kind
         return verdict(kind, owners, need, joint, said)
 
@@ -260,14 +270,16 @@ class WriteRound(RequestRound):
             return self.kind
         joint = self.joint and self.joint.at_level(Level.QUORUM)
         need = joint.need if joint else quorum(len(self.owners_at(position)))
-        return (
-            WriteKind.FINAL
-            if self.verdict_at(position, need, joint) is WriteVerdict.DONE
-            else WriteKind.GUESS
-        )
+        if self.verdict_at(position, need, joint) is WriteVerdict.DONE:
+            return WriteKind.FINAL
+        return WriteKind.GUESS
 
     def undecided_readings(self) -> dict[int, int]:
-        """The guesses below `ALL` that wait despite enough answers, with their highest readings."""
+        """Find the guesses that have enough answers, and still no verdict.
+
+        Returns the highest clock reading that the answers show for each, by position. The result is
+        empty at level ALL.
+        """
         current = self.joint.current if self.joint else self.owners_at(0)
         if self.kind is not WriteKind.GUESS or self.need > quorum(len(current)):
             return {}
@@ -470,7 +482,7 @@ class ReadRound(RequestRound):
         differing = dict(zip(reply.indices, reply.records, strict=True)) if reply.indices else {}
         told = _Copies(reply.covered, differing, reply.promised)
         uncounted = reply.warming
-        if first := self.begun.pop(node, None):
+        if first := self.begun.pop(node, None):  # the reply continues a large answer
             assert first.boot == reply.boot, "a newer boot voids the parts of an older one"
             told = first.content.followed_by(told)
             uncounted |= first.uncounted  # it counts only where all its parts do
@@ -519,15 +531,18 @@ class ReadRound(RequestRound):
         told = {node: each.content for node, each in self.answers.items()}
         answers = {node: each.differing for node, each in told.items()}
         promised = {node: set(each.promised) for node, each in told.items() if each.promised}
-        outcome = ReadOutcome(list(self.copies) or [None] * total, {}, {}, [])
+        outcome = ReadOutcome(
+            records=list(self.copies) or [None] * total, write_back={}, repair={}, unsettled=[]
+        )
         if not (self.copies or promised or self.joint or self.left_out):
             # Without a local copy the owners have sent all their records. Usually these are equal.
             first, *others = answers.values()
             if all(each == first for each in others) and are_plain(first.values()):
                 outcome.records[:] = map(first.get, range(total))
                 return outcome
-        # All other keys have the local copy at every owner that has answered.
+        # Only keys that an answer names can differ: for the rest, all owners have the local copy.
         doubted = set[int]().union(*answers.values(), *promised.values())
+        # While release 0.2.0 leaves owners out, even equal copies may be too few.
         for position in range(total) if self.left_out else sorted(doubted):
             voteless = {node for node, positions in promised.items() if position in positions}
             own = self.copies[position] if self.copies else None
@@ -555,14 +570,15 @@ class ReadRound(RequestRound):
         wanted = _version_of(newest)
         holders = tuple(node for node, copy in copies.items() if _version_of(copy) == wanted)
         is_register = voteless or (newest and is_ballot(newest))
+        # A register is never written back: unless a quorum votes for it, Paxos has to decide.
         if is_register and self.need >= self.write_quorum:
             voters = [node for node in holders if node not in voteless]
             if not self._is_at_quorum(voters):
                 outcome.unsettled.append(position)
                 return
         if not newest or self.need < self.write_quorum:
-            return
-        if is_watermark(newest) and any(map(_has_value, copies.values())):
+            return  # the key is absent, or the level is ONE: nothing is written back
+        if is_watermark(newest) and any(map(_has_value, copies.values())):  # evicted at one owner
             outcome.evicted[position] = newest
         counted = self.left_out.counted(holders, newest) if self.left_out else holders
         if not self._is_at_quorum(counted):

@@ -95,20 +95,22 @@ class ReadRepair:
                 self._counters.read_repairs_dropped += 1
 
     def _repair_own(self, key: bytes, record: bytes) -> None:
+        """Merge a record into the local copy, unless that is full or takes no writes yet."""
         is_full = (
             self._copies.memory_limit is not None
             and not self._copies.memory_limit.has_room_for([key], [record], Origin.REPAIR)
         )
         if is_full or (self._routes.closed and self._routes.is_closed([key])):
             self._counters.read_repairs_dropped += 1
-        else:
-            if is_ballot(record):
-                self._copies.check_replaced([key], [record])
-            is_outdated = self._copies.table.apply_many([key], [record])
-            if not is_outdated:
-                self._counters.read_repairs += 1
+            return
+        if is_ballot(record):  # a register must not silently replace an ordinary write
+            self._copies.check_replaced([key], [record])
+        lost = self._copies.table.apply_many([key], [record])
+        if not lost:
+            self._counters.read_repairs += 1
 
     def _add(self, node: NodeId, key: bytes, record: bytes) -> None:
+        """Queue a repair for a peer, in place of an older one of that key; send a full batch."""
         queue = self._queues.get(node)
         if queue is None:
             queue = self._queues[node] = _Queue()

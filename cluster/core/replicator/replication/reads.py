@@ -7,6 +7,9 @@ whose copies differ, have rounds by owners.
 Quick owners are asked in turn, so that the read load spreads over replicas. Slow owners are asked
 last (`peer_latency`). When the answers take long, one more owner is asked, as far as the budget
 allows (`hedging`): a replica that is slow or hangs costs a hedge, not a stall.
+
+A write that must not guess its stamp reads, too (stage ASKING_FIRST, `stamps_only`): it asks the
+owners for their highest stamps, and goes on as `WriteFinal` once the clock has observed them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -65,6 +68,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if not request.records:  # else some of its keys were read in another way
             request.records = [None] * len(request.keys)
         found = self._admitted(request, groups)
+        # Each lot is a route, the indices of its keys, and whether these have different owners.
         lots = mixed(found) if mixes else [(*each, False) for each in found]
         stamps_only = request.stage is RequestStage.ASKING_FIRST
         alike = reserved_prefix(request.keys[0]), stamps_only, request.refusers
@@ -89,8 +93,9 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         for group, indices in groups.items():
             route = self._routes.route(group)
             if route.current_only is not None and request.level == Level.ONE:
+                # While the owners change, one of the current owners is enough for level ONE.
                 route = route.current_only
-            if self._copies.is_disk_stuck:
+            if self._copies.is_disk_stuck:  # then local copies of reserved keys have no vote
                 route = self._copies.route_for(request.keys[0], route)
             if route.serves[request.level]:
                 found.append((route, indices))
@@ -111,7 +116,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             joint=joint,
         )
         for node in route.warming:
-            if joint is None or node not in joint.target:
+            if joint is None or node not in joint.target:  # a target owner may count all the same
                 round_.refused[node] = FailureCode.WARMING
         return round_
 
@@ -140,13 +145,14 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._ask_first_owners(round_)
         self._rounds.open(round_)
         if round_.refused or round_.joint:  # the local copy may have lost its vote since `submit`
-            self._end_hopeless(round_)
+            self._fail_if_hopeless(round_)
 
     def _ask_first_owners(self, round_: ReadRound) -> None:
         """Ask as many owners as the round still needs, and plan a hedge if there are more."""
         now = self._time.now
         others = self._rounds.peer_latency.order(self._others(round_), self._turns.next(now))
-        # Without these owners, a read that begins again could find the same record for ever.
+        # A read that begins again first asks the owners that refused its write-back. Without
+        # their newer record it could find the same outdated one for ever.
         refusers = round_.parts[0].request.refusers
         if refusers:
             others = sorted(others, key=lambda node: node not in refusers)
@@ -155,7 +161,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             first = others[: round_.need - len(round_.answers)]
         elif awaits_refuser:
             first = others[:1]  # the others follow its answer: they may be enough without it
-        else:
+        else:  # the owners change, so the read needs a quorum of the old and of the new ones
             answered = self._settings.node_id if round_.answers else None
             recovering = self._routes.of_key(round_.keys[0]).warming
             chosen = round_.joint.choose(others, answered, recovering)
@@ -166,7 +172,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if len(others) > len(first) and not awaits_refuser:
             round_.early_at = self._hedging.due_at(now)
             if self._rounds.peer_latency.any_slow:
-                self._time_slow(round_, [node for node in others if node not in first])
+                self._probe_slow_owner(round_, [node for node in others if node not in first])
 
     def _read_own(self, round_: ReadRound, own: NodeId) -> None:
         """Count the local copies as the first answer, unless they have no vote."""
@@ -183,7 +189,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if left_out := self._old_peers.left_out(keys, self._time.now):
             round_.left_out.note(left_out, self._time.wall_ms)
 
-    def _time_slow(self, round_: ReadRound, others: Sequence[NodeId]) -> None:
+    def _probe_slow_owner(self, round_: ReadRound, others: Sequence[NodeId]) -> None:
         """Also ask a slow owner that was not asked for a while: it may be quick again."""
         node = self._rounds.peer_latency.to_try(others, self._time.now)
         if node is not None:
@@ -195,11 +201,11 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def _ask_another(self, round_: ReadRound) -> None:
         """Ask one more reachable owner that was not asked yet, if there is one."""
-        node = self._another(round_)
+        node = self._next_unasked(round_)
         if node is not None:
             self._ask(round_, node)
 
-    def _another(self, round_: ReadRound) -> NodeId | None:
+    def _next_unasked(self, round_: ReadRound) -> NodeId | None:
         others = self._rounds.peer_latency.order(self._others(round_), self._turns.current)
         return next((node for node in others if node not in round_.asked), None)
 
@@ -213,7 +219,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def refused(self, round_: ReadRound) -> None:
         """Ask another owner after a refusal; fail at once if too few are left."""
         self._ask_another(round_)
-        self._end_hopeless(round_)
+        self._fail_if_hopeless(round_)
 
     def on_answer(self, round_: ReadRound, sender: NodeId, reply: NodeReply) -> bool:
         """Count the answer of an owner, and finish the round if it was the last one needed."""
@@ -232,53 +238,61 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if found and not self._believes(found):
             self._ask_another(round_)
             return True
-        if not reply.after:
+        if not reply.after:  # only the first part of a large answer is timed
             took_s = self._time.now - round_.asked[sender]
             self._rounds.peer_latency.answered(sender, took_s)
             self._hedging.answered(took_s)
         if not round_.answer(sender, reply, self._time.wall_ms):
-            self._ask(round_, sender)
+            self._ask(round_, sender)  # for the keys that did not fit into its reply
         elif round_.complete:
             self._rounds.close(round_)
             self._finish(round_)
         elif round_.joint is not None and not any(map(round_.awaits, round_.asked)):
             self._ask_another(round_)  # an owner's answer counts for less than expected
-            self._end_hopeless(round_)
+            self._fail_if_hopeless(round_)
         return True
 
     def _finish(self, round_: ReadRound) -> None:
-        """Give the requests of a complete round their records, or let their writes go on."""
+        """Close the parts of a complete round: reads get their records.
+
+        Writes that have asked for stamps first are sent next: the clock has observed the answers.
+        """
         if not round_.asked.keys() <= round_.answers.keys():
             self._note_missing(round_)
         if round_.stamps_only:
-            self._settle(round_, self._let_write)
+            self._settle(round_, self._continue_write)
             return
         if round_.confirms_copies:  # as nearly always
             round_.found = without_watermarks(round_.copies)
         else:
             round_.found = without_watermarks(self._compare(round_).records)
-        self._settle(round_, self._tell)
+        self._settle(round_, self._give_records)
 
-    def _let_write(self, _round: ReadRound, part: RequestPart) -> None:
-        """Let keys of a write go on that have asked their owners first."""
+    def _continue_write(self, _round: ReadRound, part: RequestPart) -> None:
+        """Write the keys of a request whose owners have told their highest stamps."""
         self._agenda.append(WriteFinal(part.request, part.indices))
 
-    def _tell(self, round_: ReadRound, part: RequestPart) -> None:
+    def _give_records(self, round_: ReadRound, part: RequestPart) -> None:
         """Give a request the records of its keys."""
         request = part.request
         found = round_.found
-        if len(part.indices) == len(found) == len(request.keys):
+        if len(part.indices) == len(found) == len(request.keys):  # the round is just this request
             request.records = found
         else:
             for position, index in enumerate(part.indices, part.start):
                 request.records[index] = found[position]
 
     def _compare(self, round_: ReadRound) -> ReadOutcome:
-        """Compare the answers, and follow up the keys whose copies differ."""
+        """Compare the answers, and follow up the keys whose copies differ.
+
+        A record that no write quorum has is written back before the read answers. Other owners that
+        lack a record are repaired later. A register without a quorum goes on through Paxos.
+        """
         outcome = round_.resolve()
         for push in write_backs(round_, outcome, self._settings.round_bytes_max):
             self._counters.write_backs += len(push.keys)
             left_out = round_.left_out
+            # Owners are left out only while release 0.2.0 is in the cluster.
             self._agenda.append(PushLeavingOut(push, left_out) if left_out else push)
         for behind, positions in outcome.repair.items():
             for position in positions:
@@ -313,7 +327,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             return
         round_.early_at = inf
         self._note_missed(round_)
-        node = self._another(round_)
+        node = self._next_unasked(round_)
         if node is None:
             return
         if not self._hedging.take():
@@ -341,6 +355,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
 
     def repeat(self, round_: ReadRound) -> None:
         """Resend to owners that are slow, and ask another owner."""
+        # If this node itself was busy, the delay is not the fault of its peers.
         if self._time.now <= round_.repeat_at + self._hedging.delay_s:
             self._note_missed(round_)
         asked = list(filter(self._routes.is_reachable, round_.asked))
@@ -360,13 +375,14 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             if node in round_.asked and round_.awaits(node):
                 del round_.asked[node]
                 self._ask_another(round_)
-                self._end_hopeless(round_)
+                self._fail_if_hopeless(round_)
 
-    def _end_hopeless(self, round_: ReadRound) -> None:
+    def _fail_if_hopeless(self, round_: ReadRound) -> None:
         """Fail a round if too few owners have answered or can still answer."""
         able = {*round_.answers, *self._others(round_)}
         if round_.answers.is_quorum(round_.need, round_.joint, able):
             return
+        # This route is only for the error text: it has the owners as this round has found them.
         route = attrs.evolve(
             self._routes.to(round_.owners),
             reachable=len(able),
@@ -374,9 +390,9 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             joints=(round_.joint,) * (1 + len(Level)),
         )
 
-        def tell(_: ReadRound, part: RequestPart) -> None:
+        def fail(_: ReadRound, part: RequestPart) -> None:
             text = why_unavailable(part.request, round_.need, route)
             part.request.fail(part.indices, FailureCode.UNAVAILABLE, text)
 
         self._rounds.close(round_)
-        self._settle(round_, tell)
+        self._settle(round_, fail)

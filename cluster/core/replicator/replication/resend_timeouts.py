@@ -72,26 +72,27 @@ class ResendTimeouts:
         peer = self._slow.get(node)
         if peer is None:
             if took_s > self._quick_s:
-                self._slow[node] = _Slow(took_s, took_s / 2)
+                self._slow[node] = _Slow(round_trip_s=took_s, deviation_s=took_s / 2)
             return
-        peer.doubled, peer.silent_since = 0, None
-        peer.deviation_s += (
-            abs(took_s - peer.round_trip_s) - peer.deviation_s
-        ) * SHARE_OF_DEVIATION
+        peer.doubled = 0
+        peer.silent_since = None
+        error_s = abs(took_s - peer.round_trip_s)
+        peer.deviation_s += (error_s - peer.deviation_s) * SHARE_OF_DEVIATION
         peer.round_trip_s += (took_s - peer.round_trip_s) * SHARE
         if peer.round_trip_s + DEVIATIONS * peer.deviation_s <= self._least_s:
             del self._slow[node]
 
     def asked_again(self, node: NodeId, now: float) -> None:
-        """Note a resend to a peer that has not answered in time."""
+        """Note a resend to a peer, and double its timeout if it was silent for all of that."""
         peer = self._slow.get(node)
         if peer is None:
-            peer = self._slow[node] = _Slow(0.0, 0.0)
+            peer = self._slow[node] = _Slow(round_trip_s=0.0, deviation_s=0.0)
         if peer.silent_since is None:
             peer.silent_since = now
         elif now >= peer.silent_since + self.wait_s(node):
             peer.silent_since = now
-            peer.doubled += self.wait_s(node) < self._most_s
+            if self.wait_s(node) < self._most_s:
+                peer.doubled += 1
 
     def forget(self, node: NodeId) -> None:
         """Forget an unreachable peer: when it is back it may be as quick as any."""

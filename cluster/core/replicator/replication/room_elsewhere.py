@@ -73,17 +73,20 @@ class RoomElsewhere(RequestHandler[RoomRound]):
             write: begins the write. By then the clock has observed the stamps of those owners.
         """
         keys = [request.keys[index] for index in indices]
-        if self._copies.evicts or any_reserved(keys):
+        if self._copies.evicts or any_reserved(keys):  # such writes cannot skip the local copy
             self._fail_as_full(request, indices)
             return
         round_ = RoomRound(self._rounds.new_id(), route.owners, route.needed[request.level], write)
         round_.joint = route.joints[request.level]
         size = record_bytes + sum(map(len, keys)) + RECORD_OVERHEAD_BYTES * len(keys)
         round_.join(request, indices, size)
-        self._rounds.gather(round_.round_id, round_)
+        self._rounds.gather(round_.round_id, round_)  # in a slot of its own: no request joins it
 
     def start(self, round_: RoomRound) -> None:
-        """Ask the other owners, behind the writes that may take their last room."""
+        """Ask the other owners for their room, or fail the keys if too few can answer.
+
+        Writes that were held back are sent first, so that the answers take account of them.
+        """
         self._counters.rounds += 1
         self._rounds.open(round_)
         if self._can_succeed(round_):
@@ -104,8 +107,8 @@ class RoomElsewhere(RequestHandler[RoomRound]):
             self._end(round_)
             self._agenda.append(round_.write)
             self._settle(round_)
-        else:
-            self.refused(round_)
+        elif not self._can_succeed(round_):
+            self._give_up(round_)
         return True
 
     def refused(self, round_: RoomRound) -> None:
@@ -123,6 +126,7 @@ class RoomElsewhere(RequestHandler[RoomRound]):
         self._give_up(round_)
 
     def _can_succeed(self, round_: RoomRound) -> bool:
+        """Whether the owners that have room, and those that may still answer, are enough."""
         awaited = filter(round_.awaits, self._routes.reached(round_.owners))
         return round_.answers.is_quorum(round_.need, round_.joint, [*round_.answers, *awaited])
 

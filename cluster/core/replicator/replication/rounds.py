@@ -7,6 +7,9 @@ answers are enough: `writes`, `reads`, `paxos.rounds`. The coordinator passes ea
 handler.
 
 A round is one entry in one dict, its timer one entry in one heap. Nothing else exists per request.
+
+Requests share a round if they have the same *slot*: a key that each handler makes of all that they
+must have in common, such as the owners and the number of answers needed.
 """
 
 import heapq
@@ -187,7 +190,10 @@ class Rounds:
         return bool(late)
 
     def answered_by(self, sender: NodeId, reply: NodeReply) -> Round | None:
-        """The open round that a reply belongs to; None if the reply does not count."""
+        """The open round that a reply belongs to; None if the reply does not count.
+
+        The time that the reply took adjusts the resend timeout of its sender.
+        """
         round_ = self._open.get(reply.round_id)
         if round_ is None:
             self._counters.answers_late += 1
@@ -201,12 +207,16 @@ class Rounds:
             self._counters.answers_invalid += 1
             return None
         if not reply.refused and not self._routes.is_current(sender, reply.boot):
-            self._counters.answers_void += 1
+            self._counters.answers_void += 1  # the sender has restarted since
             return None
         return round_
 
     def plan_after_refusal(self, round_: Round, node: NodeId, code: int) -> None:
-        """Decide when an owner that has refused is asked again, and whether it is still calm."""
+        """Decide when an owner that has refused is asked again.
+
+        Another ring (`NOT_OWNER`) passes in a moment. After any other refusal the owner is not
+        *calm* for a while: writes ask for its stamps first, instead of guessing.
+        """
         self._counters.answers_refused += 1
         if code == FailureCode.NOT_OWNER:
             self._resend_soon(round_)
@@ -257,7 +267,7 @@ class Rounds:
                 yield self._open[round_id]
 
     def plan_next_resend(self, round_: Round) -> None:
-        """Pauses double with the age of a round, however many early resends there were."""
+        """Set the next resend: pauses double with the age of a round, up to `RESEND_MAX_S`."""
         now = self._time.now
         round_.repeat_at = now + min(self._first_s + now - round_.opened_at, RESEND_MAX_S)
 
@@ -279,7 +289,8 @@ class Rounds:
     def void(self, node: NodeId, boot: BootId) -> None:
         """Drop the answers of a node's older boots, since a newer one is known."""
         for round_ in self.gathered:  # proposals bring the votes of earlier rounds along
-            self._counters.answers_void += round_.void(node, boot)
+            if round_.void(node, boot):
+                self._counters.answers_void += 1
         for round_ in list(self._open.values()):
             if round_.void(node, boot):
                 self._counters.answers_void += 1
@@ -288,6 +299,7 @@ class Rounds:
 
 
 def _travel_s(round_: Round) -> float:
+    """The extra time that a large round needs on the network, in seconds."""
     return max(0, round_.size_bytes - USUAL_BYTES) / TRAVEL_BYTES_PER_S
 
 
@@ -320,16 +332,19 @@ class RoundHandler(ABC, Generic[RoundT]):
         """React to the refusal of an owner; `Round.refused` has the reason."""
 
     def _believes(self, records: Sequence[bytes]) -> bool:
-        """Whether records of an owner may be answered and written; if not, that is counted."""
+        """Whether an owner's records are well-formed, and not too far ahead of the clock.
+
+        The clock observes their stamps. A failure is counted.
+        """
         try:
             check_many(records)
         except CoreError:
             self._counters.answers_invalid += 1
             return False
-        if (
-            records
-            and self._clock.observe(highest_reading(records), self._time.wall_ms) is not None
-        ):
+        skew = (
+            self._clock.observe(highest_reading(records), self._time.wall_ms) if records else None
+        )
+        if skew is not None:
             self._counters.stamps_skewed += 1
             return False
         return True
@@ -397,7 +412,7 @@ class RequestHandler(RoundHandler[RequestRoundT]):
 
 
 def why_late(round_: RequestRound, request: PendingRequest, position: int = 0) -> str:
-    """The error text for keys, like that at a position, that too few owners answered in time."""
+    """The error text for a key, by position, that too few owners have answered in time."""
     answered = round_.answered_at(position)
     needed = f"{answered} of {round_.need} needed owners answered in time"
     if round_.joint is not None:

@@ -42,12 +42,12 @@ class Shares:
         self.nodes: Final = tuple(sorted(positions))
 
     def lacking(self, answered: Collection[NodeId], need: int) -> Iterator[int]:
-        """The keys of which fewer than `need` owners are among these nodes; some come twice.
+        """Yield the keys of which fewer than `need` owners have answered; some come twice.
 
-        While at most one node is missing, every key has two of three: no key is looked at.
+        While too few nodes are missing for any key to lack answers, no key is looked at.
         """
         missing = [node for node in self.nodes if node not in answered]
-        spare = len(self.owners[0]) - need
+        spare = len(self.owners[0]) - need  # how many of its owners a key can do without
         if len(missing) <= spare:
             return
         among_missing = set(missing).intersection
@@ -105,6 +105,7 @@ class MixedRead:
         self._missing = need * len(owners)
         """How many answers all keys together still lack."""
         self._doubted: Final[set[int]] = set()
+        """The keys whose copies differ, or have an open promise."""
         self._left_out: Final[set[NodeId]] = set()
 
     @property
@@ -113,7 +114,10 @@ class MixedRead:
         return not self._missing
 
     def choose(self, order: Iterable[NodeId]) -> list[NodeId]:
-        """Give these nodes, in turn, the keys that need more owners; returns those that got any."""
+        """Assign to these nodes, in turn, their keys that need more owners.
+
+        Returns the nodes that got any keys.
+        """
         wanted = self._wanted
         chosen = []
         for node in order:
@@ -155,8 +159,10 @@ class MixedRead:
         Args:
             node: the owner.
             records: its copies; None or an eviction marker where it has none.
-            promised: the indices of those that do not vote, because of a promise.
-            left_out: the owners that it reports as left out: see `release_0_2`.
+            promised: the indices of the copies with an open Paxos promise. They count as answers,
+                but their keys have to be read again.
+            left_out: the owners that a write of release 0.2.0 has skipped. Their answers count,
+                too, but all their keys have to be read again.
         """
         positions = self.rest(node)
         found = self.found
@@ -168,7 +174,7 @@ class MixedRead:
         for position, record in zip(positions, records, strict=False):
             count = votes[position]
             if count == need:
-                continue
+                continue  # enough other owners were quicker
             votes[position] = count + 1
             self._missing -= 1
             known = found[position]

@@ -37,13 +37,13 @@ class Stragglers:
     def keep(self, round_: WriteRound) -> None:
         """Keep a completed round open for its stragglers, within limits."""
         if self.have_all_answered(round_):
-            self._let_go(round_)
+            self._stop_waiting(round_)
             return
         self._kept[round_.round_id] = round_
         self._kept_bytes += round_.size_bytes
         while len(self._kept) > KEPT_MAX or self._kept_bytes > KEPT_BYTES_MAX:
             oldest = next(iter(self._kept.values()))
-            self._let_go(oldest)
+            self._stop_waiting(oldest)
 
     def have_all_answered(self, round_: WriteRound) -> bool:
         """Whether every reachable owner has answered, so that a resend would reach no other."""
@@ -52,20 +52,23 @@ class Stragglers:
     def peer_down(self) -> None:
         """End the rounds that wait only for unreachable owners."""
         for round_ in list(filter(self.have_all_answered, self._kept.values())):
-            self._let_go(round_)
+            self._stop_waiting(round_)
 
-    def _let_go(self, round_: WriteRound) -> None:
+    def _stop_waiting(self, round_: WriteRound) -> None:
         """End a completed round although an owner is still behind."""
         self._counters.rounds_let_go += 1
         self.end(round_)
 
     def end(self, round_: WriteRound) -> None:
-        """Close a round, and report which owners missed it or, if it is not complete, its keys."""
+        """Close a round, and report the owners that have missed its completed records.
+
+        Keys without an outcome are reported as doubtful, so that their copies are compared soon.
+        """
         self._rounds.close(round_)
         if self._kept.pop(round_.round_id, None) is not None:
             self._kept_bytes -= round_.size_bytes
         if not round_.tells_missed or round_.is_over:
-            return
+            return  # nothing is to be reported, or no owner lacks anything
         if not round_.done:
             doubtful = [key for at, key in enumerate(round_.keys) if round_.is_open_at(at)]
             self._output.effects.doubtful.extend(doubtful)

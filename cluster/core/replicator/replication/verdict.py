@@ -1,7 +1,8 @@
 """The verdict on the record of one key: what follows from the answers of its owners.
 
-Coordinators and clients decide by this function alone. It knows neither the time nor which owners
-are reachable. docs/protocol/quorum-rules.md has the rules, and the argument why they hold.
+Coordinators and clients decide by this function alone once an owner has refused a record. It knows
+neither the time nor which owners are reachable. docs/protocol/quorum-rules.md has the rules, and
+the argument why they hold.
 """
 
 from collections.abc import Sequence
@@ -81,17 +82,23 @@ def verdict(
     votes = [said[node] for node in current if answers.has_vote(node)]
     is_answered = answers.is_quorum(need, joint)
     if kind not in (WriteKind.GUESS, WriteKind.RECOUNT):
+        # The record keeps its stamp, so enough answers complete it, whatever they say. Only a read
+        # needs more: a guess that no majority has held may still be restamped.
         if not is_answered:
             return WriteVerdict.WAIT
         is_doubtful = kind is WriteKind.READ and votes.count(Said.HELD) < majority
         return WriteVerdict.REREAD if is_doubtful else WriteVerdict.DONE
-    # So many owners meet every majority: one of them would have had a higher complete write.
+    # A guess is done once so many owners have held it that they overlap every majority: one of
+    # them would have had any higher complete write. A level that needs fewer is done with fewer.
     if is_answered and votes.count(Said.HELD) >= min(need, len(current) - majority + 1):
         return WriteVerdict.DONE
+    # It is restamped only if a majority never held it, so that no read can return it.
     if votes.count(Said.REFUSED) < majority:
         return WriteVerdict.WAIT
     if joint is not None:  # else the guess could be read once the target owners have taken over
-        newer = sum(said.get(node) in (Said.REFUSED, Said.UNSURE) for node in joint.target)
-        if newer < quorum(len(joint.target)):
+        with_newer = [
+            node for node in joint.target if said.get(node) in (Said.REFUSED, Said.UNSURE)
+        ]
+        if len(with_newer) < quorum(len(joint.target)):
             return WriteVerdict.WAIT
     return WriteVerdict.RESTAMP

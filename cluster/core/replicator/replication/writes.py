@@ -13,7 +13,12 @@ otherwise take pages without a limit. So it waits for all reachable owners, unti
 
 In a stream of small writes, only the `quickest` owners get each round at once.
 
-`verdict` decides what follows from the answers; this module carries that out.
+Enough plain acks complete a round (`WriteRound.take`). For a key that an owner refuses, because it
+has a newer record or a promise (`higher`), `verdict` decides; this module carries that out.
+
+A *guess* is a write that was stamped without asking the owners; it is restamped if a majority
+refuses it. A *final* stamp never changes. A round is *mixed*, and has `shares`, if its keys have
+different owners. A *delivery* brings existing records to one peer in the background.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -126,6 +131,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         deletes = self._copies.memory_limit is not None and request.op == DELETE
         request.size_bytes = request.size_bytes or sum(map(len, filter(None, records)))
         found = self._admitted(request, groups, records, begun=begun)
+        # Each lot is a route, the indices of its keys, and whether these have different owners.
         lots = mixed(found) if mixes else [(*each, False) for each in found]
         alike = kind, deletes, origin, reserved_prefix(request.keys[0])
         for route, indices, is_mixed in lots:
@@ -157,9 +163,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def admit_to_ask(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]]
     ) -> Mapping[int, Sequence[int]]:
-        """The keys of a write that may ask first; others fail for lack of room.
+        """Return the keys of a write that may ask their owners for stamps; fail the others.
 
-        A node that evicts decides now. If peers take the room meanwhile, the write waits for more.
+        Only a node that evicts checks for room this early. If peers take the room meanwhile, the
+        write waits for more.
         """
         if not self._copies.evicts:
             return groups
@@ -168,7 +175,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         return self._routes.groups_among(request.keys, admitted) if admitted else {}
 
     def write_final(self, request: PendingRequest, indices: Sequence[int]) -> None:
-        """Write keys that have asked first: the clock has observed the stamps of other owners."""
+        """Stamp and write keys whose owners were asked for their highest stamps first.
+
+        The clock has observed the answers, and observes the local copies here. So its next stamp is
+        above every complete write, and is final.
+        """
         copies = RecordTable.get_many(self._copies.table, [request.keys[at] for at in indices])
         held = list(filter(None, copies))
         unsent = {index: request.unsent[index] for index in indices}
@@ -224,14 +235,14 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         found: list[tuple[Route, Sequence[int]]] = []
         for group, indices in groups.items():
             route = self._routes.route(group)
-            if self._copies.is_disk_stuck:
+            if self._copies.is_disk_stuck:  # then local copies of reserved keys have no vote
                 route = self._copies.route_for(request.keys[0], route)
-            if begun:
+            if begun:  # it may have taken effect, so it cannot fail with "nothing was done"
                 found.append((route, indices))
             elif not route.serves[request.level]:
                 fail_as_unavailable(request, indices, route)
             elif self._copies.memory_limit is None or not route.local or request.op != SET:
-                found.append((route, indices))
+                found.append((route, indices))  # it needs no room at this node
             elif fitting := self._find_room(request, route, indices, records):
                 found.append((route, fitting))
         return found
@@ -267,16 +278,16 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self._counters.rounds += 1
         if round_.is_mixed:
             round_.spread(self._routes.owners_of(round_.keys))
-        if round_.shares is not None:
+        if round_.shares is not None:  # its requests wait for each other only until then
             round_.early_at = self._time.now + TOGETHER_S
         self._rounds.open(round_)
-        if len(round_.keys) >= LARGE_KEYS:
+        if len(round_.keys) >= LARGE_KEYS:  # the other owners work on it while this node does
             self._send(round_)
             self.unapplied.append(round_)
             return
         own = self._apply(round_)
         if own is not None and own.content.higher and self._hand_over_registers(round_, own):
-            return
+            return  # all its keys have left the round
         self._send(round_)
         if own is not None:
             self._count(round_, own)
@@ -284,14 +295,14 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def _send(self, round_: WriteRound) -> None:
         """Send a round to the reachable owners; slower ones may get it a moment later."""
         others = self._routes.reached(round_.owners)
-        if round_.answers:
+        if round_.answers:  # a push may know of owners that have the records already
             others = list(filter(round_.awaits, others))
         if not others:
             return
         quickest: Sequence[NodeId] = ()
         if _may_be_held(round_, others):
             quickest = self._quickest.choose(round_.round_id, round_.owners, self._time.now)
-        if not quickest:
+        if not quickest:  # no owner is held back
             self._rounds.send(round_, others)
             return
         message = round_.message()
@@ -339,19 +350,21 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         origin = round_.origin
         memory_limit = self._copies.memory_limit
         if self._routes.closed and self._routes.is_closed(keys):
-            return None
+            return None  # as a new owner, this node takes no writes yet
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, origin):
             round_.refused[own] = FailureCode.FULL  # the other owners may be enough
             self._rounds.calm.note_refusal(own, self._time.now)
             return None
-        if origin != Origin.CLIENT:
+        if origin != Origin.CLIENT:  # a register among these may replace an ordinary write
             self._copies.check_replaced(keys, records)
         refused = ACK
+        # This is the local write: `promises` stores each record unless a Paxos promise blocks it.
         if round_.kind is WriteKind.RECOUNT:
             higher = self._copies.promises.recount(keys, records)
         else:
             higher = self._copies.promises.apply(keys, records, origin)
         if higher:
+            # A record that this copy held before a newer one replaced it counts as acked.
             higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
             refused = Refusals(dict(round_.located(own, higher) or ()), forgotten)
         return QuorumAnswer(own, self._settings.boot, self._copies.uncounted(keys), refused)
@@ -367,7 +380,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return False
         round_.move(registers)
         self._leave_to_registers(round_, registers, was_sent=False)
-        self._continue(round_, filter(round_.is_open_at, range(len(round_.keys))))
+        self._move_to_new_rounds(round_, filter(round_.is_open_at, range(len(round_.keys))))
         self._rounds.close(round_)
         self._settle(round_)
         return True
@@ -383,33 +396,34 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             higher = round_.blocked(sender, reply.higher)
             if higher is None:
                 return False
+            # Owners of release 0.2.0 do not say what they may have forgotten, so it is estimated.
             forgotten = reply.forgotten or self._old_peers.forgotten(reply.boot, self._time.wall_ms)
             refused = Refusals(higher, forgotten)
         uncounted = reply.warming
         if uncounted and round_.kind is WriteKind.COPY and len(round_.owners) == 1:
-            uncounted = 0  # see `PushRecords.owners`
+            uncounted = 0  # a push to one owner needs no vote, only its arrival
         self._count(round_, QuorumAnswer(sender, reply.boot, uncounted, refused))
         return True
 
     def refused(self, round_: WriteRound) -> None:
         """End a round that cannot succeed after this refusal; otherwise it is resent."""
-        self._output.send_held()
+        self._output.send_held()  # the round may need the slower owners now
         is_delivery = _is_delivery(round_)
         if is_delivery and (code := round_.refused[round_.owners[0]]) in _FOR_GOOD:
             self._fail_delivery(round_, FailureCode(code), "refuses it for good")
         elif round_.is_full and is_delivery:
             self._fail_delivery(round_, FailureCode.FULL, "has no memory left for it")
-        elif _asks_for_room(round_) and FailureCode.FULL in round_.refused.values():
+        elif _writes_room_keys(round_) and FailureCode.FULL in round_.refused.values():
             full = min(node for node, code in round_.refused.items() if code == FailureCode.FULL)
             self._fail(round_, FailureCode.FULL, f"{full} has reached its --memory-max")
-        elif round_.is_full and not self._copies.evicts:  # else the owners make room
+        elif round_.is_full and not self._copies.evicts:  # owners that evict will make room
             self._settle(round_, self._time_out)
             self._end(round_)
-        elif round_.is_late and not round_.done:
+        elif round_.is_late and not round_.done:  # the refusal must not delay other keys
             self._answer_complete(round_)
 
     def _count(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
-        """Count an answer, move the keys on that it turns away, and answer what is complete."""
+        """Count an answer, pass on the keys that leave the round, and answer what is complete."""
         is_plain_ack = not answer.content.higher and not answer.uncounted
         if not is_plain_ack:
             self._output.send_held()  # the round may need the slower owners now
@@ -422,7 +436,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._read_again(round_, leaving.get(WriteVerdict.REREAD, ()))
             self._restamp_guesses(round_, leaving.get(WriteVerdict.RESTAMP, ()))
         if round_.done:
-            self._go_on_done(round_, was_done=was_done)
+            self._finish(round_, was_done=was_done)
         elif round_.is_late or (round_.contested and round_.shares is None):
             self._answer_complete(round_)  # keys that wait for one more owner delay no others
 
@@ -436,7 +450,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         return True
 
     def _note_objections(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
-        """Count an ack without a vote, and look for registers that a write at ONE meets late."""
+        """Handle an answer that is no plain ack: it has no vote, or refuses records.
+
+        A write at level ONE may have been answered before this owner reported a register.
+        """
         if answer.uncounted:
             reach(Rare.ACK_WITHOUT_VOTE)
             if not counts(answer.node, answer.uncounted, round_.joint):
@@ -449,15 +466,15 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         round_.move(positions)
         self._answer_complete(round_)
 
-    def _go_on_done(self, round_: WriteRound, *, was_done: bool) -> None:
+    def _finish(self, round_: WriteRound, *, was_done: bool) -> None:
         """Answer the requests of a round that is done, and end it once no straggler is left."""
-        if _asks_for_room(round_):  # it waits for all reachable owners, until its first resend
+        if _writes_room_keys(round_):  # it waits for all reachable owners, until its first resend
             if round_.attempt or self._stragglers.have_all_answered(round_):
                 self._settle(round_)
                 self._rounds.close(round_)
             return
         if not was_done:
-            if len(round_.answers) >= round_.need:
+            if len(round_.answers) >= round_.need:  # these owners were the quickest
                 self._quickest.note_complete(round_.round_id, round_.answers)
             self._settle(round_)
             self._offer_early_replies(round_)
@@ -477,15 +494,15 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if refusing and round_.shares is not None:
             reach(Rare.SHARE_REFUSED)
             apart = [at for at in sorted(waiting) if not refusing.isdisjoint(round_.owners_at(at))]
-            self._continue(round_, apart, mixes=False)
+            self._move_to_new_rounds(round_, apart, mixes=False)
             round_.move(apart)
             waiting.difference_update(apart)
         if not waiting:
             round_.done = True
-            self._go_on_done(round_, was_done=False)
+            self._finish(round_, was_done=False)
             return
-        if _asks_for_room(round_) and not round_.is_late:
-            return
+        if _writes_room_keys(round_) and not round_.is_late:
+            return  # a full owner may still fail all its keys
         parts = [part for part in round_.parts if waiting.isdisjoint(part.positions)]
         self._settle(round_, parts=parts)
         self._offer_early_replies(round_)
@@ -508,7 +525,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             if round_.is_done_at(position)
         ]
         if stamps:
-            early = EarlyWriteReply(request.request_id, b"", stamps, [], 0, 0)
+            early = EarlyWriteReply(
+                request.request_id, stamp=b"", restamped=stamps, failures=[], asked=0, answered=0
+            )
             self._output.answer(request.session_id, early)
 
     def _is_skewed(self, stamps: Sequence[bytes]) -> bool:
@@ -532,8 +551,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._agenda.append(AdoptLateWrite(key, round_.records[position], part.request.op))
 
     def _restamp_guesses(self, round_: WriteRound, positions: Iterable[int]) -> None:
-        """Give guesses a final stamp that a majority has refused."""
-        for request, records in self._tried(round_, positions).items():
+        """Give a new and final stamp to guesses that a majority has refused."""
+        for request, records in self._note_tried(round_, positions).items():
             reach(Rare.GUESS_RESTAMPED)
             self._counters.restamps += len(records)
             self._agenda.append(Restamp(request, records))
@@ -559,26 +578,31 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 record = round_.records[position]
                 tried = [*(part.request.earlier or {}).get(index, ())]
                 if tried or was_sent:
-                    tried.append(stamp_of(record))  # it shows that the others were given up
+                    # The last stamp is the current one: it shows that the others were given up.
+                    tried.append(stamp_of(record))
                     reach(Rare.REGISTER_MET)
                 self._agenda.append(GoOnAsRegister(part.request, index, record, tried))
 
-    def _continue(
+    def _move_to_new_rounds(
         self, round_: WriteRound, positions: Iterable[int], *, mixes: bool = True
     ) -> None:
-        """Put keys into new rounds, under the same stamps."""
+        """Put keys into new rounds, under the same stamps. A write-back is read again instead."""
         by_kind: dict[WriteKind, list[int]] = {}
         for position in positions:
             by_kind.setdefault(round_.kind_at(position), []).append(position)
         self._read_again(round_, by_kind.pop(WriteKind.READ, ()))
         for kind, some in by_kind.items():
-            for request, records in self._tried(round_, some).items():
+            for request, records in self._note_tried(round_, some).items():
                 self._agenda.append(WriteAgain(request, records, kind, round_.origin, mixes))
 
-    def _tried(
+    def _note_tried(
         self, round_: WriteRound, positions: Iterable[int]
     ) -> dict[PendingRequest, dict[int, bytes]]:
-        """Note that owners may have stored some records; returns them by open request and index."""
+        """Note in their requests that owners may have stored the records at these positions.
+
+        Returns the records by request and index. If a request has ended already, its key is
+        reported as doubtful instead, so that its copies are compared soon.
+        """
         found: dict[PendingRequest, dict[int, bytes]] = {}
         for position in positions:
             part, index = locate(round_, position)
@@ -641,20 +665,19 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
         The local copy may have been closed for writes (see `Routes.closed`).
         """
-        if round_.done and _asks_for_room(round_):
-            self._go_on_done(round_, was_done=True)
+        if round_.done and _writes_room_keys(round_):
+            self._finish(round_, was_done=True)  # it waits no longer for the remaining owners
             return
         is_open_recount = round_.kind is WriteKind.RECOUNT and round_.contested
-        if is_open_recount and self._stragglers.have_all_answered(
-            round_
-        ):  # no further answer can decide it
+        if is_open_recount and self._stragglers.have_all_answered(round_):
+            # No further answer can decide the contested keys, so they fail as unknown.
             round_.complete_some()
             self._settle(round_, self._time_out)
             self._end(round_)
             return
         super().repeat(round_)
         self.apply_own(round_)
-        if round_.contested:
+        if round_.contested:  # a read may show that later writes have overtaken these guesses
             self._agenda.append(CheckGuesses(round_))
 
     def early(self, round_: WriteRound) -> None:
@@ -675,7 +698,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._fail_delivery(round_, FailureCode.UNAVAILABLE, text)
         elif any(part.open for part in round_.parts):
             reach(Rare.WRITE_IN_NEW_RING)
-            self._continue(round_, sorted(round_.complete_some()))
+            self._move_to_new_rounds(round_, sorted(round_.complete_some()))
             self._settle(round_)
             self._rounds.close(round_)
             self._stragglers.report_missed(round_)
@@ -701,11 +724,11 @@ def _may_be_held(round_: WriteRound, others: Sequence[NodeId]) -> bool:
         and 1 < round_.need < len(round_.owners)
         and len(round_.keys) <= SMALL_KEYS_MAX
         and round_.size_bytes <= SMALL_BYTES_MAX
-        and not _asks_for_room(round_)
+        and not _writes_room_keys(round_)
     )
 
 
-def _asks_for_room(round_: WriteRound) -> bool:
+def _writes_room_keys(round_: WriteRound) -> bool:
     """Whether a round writes room keys, and so fails if a single owner is full."""
     return round_.keys[0].startswith(ROOM_PREFIX) and round_.origin == Origin.CLIENT
 

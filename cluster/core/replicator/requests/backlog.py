@@ -111,7 +111,7 @@ class Backlog:
         """Writes that had to wait, since the start."""
 
     def queue_if_full(self, session: SessionReplies, request: ClientRequest) -> bool:
-        """Whether a request has to wait; if so, it is in the backlog now."""
+        """Queue a write for which there is no memory yet; False if it may begin at once."""
         memory_limit = self._copies.memory_limit
         if (
             memory_limit is None
@@ -121,26 +121,28 @@ class Backlog:
         ):
             return False
         size = sum(map(len, request.bodies)) + sum(map(len, request.keys))
-        most = size + (RECORD_OVERHEAD_BYTES + _HEAD_BYTES) * len(request.keys)
-        is_strict = request.level == Level.LINEARIZABLE
+        grows_max = size + (RECORD_OVERHEAD_BYTES + _HEAD_BYTES) * len(request.keys)
+        is_linearizable = request.level == Level.LINEARIZABLE
         # An upper bound is usually enough, and needs no look at the table.
-        if not self.waiting and self._claim(most, memory_limit, is_strict=is_strict):
+        if not self.waiting and self._claim(
+            grows_max, memory_limit, is_linearizable=is_linearizable
+        ):
             return False
         grows = self._growth(request)
         if grows <= 0 or grows > memory_limit.begins_max // FILLS_SHARE:
-            return False
-        if not self.waiting and self._claim(grows, memory_limit, is_strict=is_strict):
+            return False  # it needs no memory, or more than waiting would free
+        if not self.waiting and self._claim(grows, memory_limit, is_linearizable=is_linearizable):
             return False
         bytes_max = max(BYTES_MAX, VALUES_MAX * self._settings.value_max)
         if len(self.waiting) >= COUNT_MAX or self._bytes + size > bytes_max:
-            return False
+            return False  # too much waits already
         self._add(WaitingWrite(session, request, self._time.now, grows, size), memory_limit)
         return True
 
-    def _claim(self, grows: int, memory_limit: MemoryLimit, *, is_strict: bool) -> bool:
+    def _claim(self, grows: int, memory_limit: MemoryLimit, *, is_linearizable: bool) -> bool:
         """Count so many bytes for a write that begins now; False if they are not free."""
         begins_max = memory_limit.begins_max
-        if is_strict:
+        if is_linearizable:
             begins_max -= memory_limit.bytes_max // SPARED_SHARE
         if memory_limit.taken_bytes + self._begun + grows > begins_max:
             return False
@@ -150,11 +152,11 @@ class Backlog:
     def _add(self, write: WaitingWrite, memory_limit: MemoryLimit) -> None:
         """Let a write wait, and the evictor know how much memory it needs."""
         request = write.request
-        is_strict = request.level == Level.LINEARIZABLE
+        is_linearizable = request.level == Level.LINEARIZABLE
         lead_s = min(LEAD_S, (request.deadline - self._time.now) / LEAD_SHARE)
         number = next(self._numbers)
         self.waiting[number] = write
-        self._queues.setdefault((write.session.session_id, is_strict), deque()).append(number)
+        self._queues.setdefault((write.session.session_id, is_linearizable), deque()).append(number)
         heapq.heappush(self._ends, (request.deadline - lead_s, number))
         self._bytes += write.size
         memory_limit.wanted += write.grows
@@ -163,29 +165,31 @@ class Backlog:
     def take_fitting(self) -> Iterator[WaitingWrite]:
         """Yield the writes for which there is enough memory now. The caller has to begin each."""
         memory_limit = self._copies.memory_limit
-        passed: dict[tuple[int, bool], deque[int]] = {}
+        skipped: dict[tuple[int, bool], deque[int]] = {}
         while self._queues and memory_limit is not None:
-            whose, queue = next(iter(self._queues.items()))
+            queue_key, queue = next(iter(self._queues.items()))
             first = self.waiting.get(queue[0])
-            if first is not None:
-                _, is_strict = whose
-                if not self._claim(first.grows, memory_limit, is_strict=is_strict):
-                    if not is_strict:
-                        break  # the others wait with it
-                    passed[whose] = self._queues.pop(whose)  # it keeps its turn
+            if first is not None:  # else it was refused as overdue
+                _, is_linearizable = queue_key
+                if not self._claim(first.grows, memory_limit, is_linearizable=is_linearizable):
+                    if not is_linearizable:
+                        break  # all others wait, too, so that none overtakes it
+                    skipped[queue_key] = self._queues.pop(queue_key)  # it keeps its turn
                     continue
                 yield self._take(queue[0], memory_limit)
             queue.popleft()
-            del self._queues[whose]
+            del self._queues[queue_key]
             if queue:  # it goes to the end of the line
-                self._queues[whose] = queue
-        if passed:
-            self._queues = passed | self._queues
+                self._queues[queue_key] = queue
+        if skipped:
+            # The skipped queues come first next time.
+            self._queues = skipped | self._queues
 
     def reserve(self, pending: PendingRequest, request: Write) -> None:
         """Keep the memory for a set that reaches the table only after a round trip."""
         if self._copies.memory_limit is not None and self._copies.memory_limit.evicts:
-            self._asking[pending] = grows = max(0, self._growth(request))
+            grows = max(0, self._growth(request))
+            self._asking[pending] = grows
             self._asking_bytes += grows
 
     def release(self, pending: PendingRequest) -> None:
@@ -213,7 +217,8 @@ class Backlog:
             and (wake_at := self.wake_at) is not None
             and wake_at <= self._time.now
         ):
-            each = self._take(self._ends[0][1], memory_limit)
+            _, number = self._ends[0]
+            each = self._take(number, memory_limit)
             memory_limit.refusals.value += 1
             why = memory_limit.why_full(each.grows)
             text = f"nothing was done, as {self._settings.node_id} {why}"
@@ -242,10 +247,10 @@ class Backlog:
         head = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
         increments = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
         held = RecordTable.get_many(self._copies.table, request.keys)
-        markers_count = self._copies.table.counted_marker_bytes > 0
+        do_markers_count = self._copies.table.counted_marker_bytes > 0
         for key, body, before in zip(request.keys, request.bodies, held, strict=False):
-            if before is None or not (before[FLAGS_AT] & ENCODING_MASK or markers_count):
-                # Nothing that counts for the limit is replaced.
+            if before is None or not (before[FLAGS_AT] & ENCODING_MASK or do_markers_count):
+                # The key is absent, or has a marker without a value that the limit does not count.
                 if self._routes.of_key(key).local:
                     grows += RECORD_OVERHEAD_BYTES + len(key) + head + len(body)
             elif not increments:  # an existing counter grows by a few bytes at most

@@ -48,7 +48,8 @@ class BootGossip:
     ) -> None:
         """Use `learn` to take over a boot that is believed.
 
-        `on_fenced` is called with a peer that names a fence or later boot of this node, and that.
+        `on_fenced` is called if a peer names a later boot of this node itself: the cluster then
+        counts no answer of the running boot. It gets the peer and that boot.
         """
         self._settings: Final = settings
         self._time: Final = time
@@ -64,19 +65,19 @@ class BootGossip:
         Returns:
             Whether all were; if not, the message that named them must not count.
         """
-        is_all = True
+        are_all_believed = True
         for node, boot in boots:
             if boot <= self._routes.known_boot(node):
                 continue
-            is_later = node == self._settings.node_id and boot > self._settings.boot
-            if is_later and (is_fence(boot) or self._routes.view is not None):
+            supersedes_this_boot = node == self._settings.node_id and boot > self._settings.boot
+            if supersedes_this_boot and (is_fence(boot) or self._routes.view is not None):
                 self._on_fenced(sender, boot)
             if self._is_believed(sender, node, boot):
                 self._learn(node, boot)
             else:
                 self._counters.boots_refused += 1
-                is_all = False
-        return is_all
+                are_all_believed = False
+        return are_all_believed
 
     def _is_believed(self, sender: NodeId, node: NodeId, boot: BootId) -> bool:
         """Whether a boot that a peer names is near the clock, and there is room for it."""
@@ -84,8 +85,10 @@ class BootGossip:
         if node in {sender, routes.node_id}:
             return True
         reached = max(self._clock.read(self._time.wall_ms), routes.known_boots.latest(node))
-        if (boot - reached) >> COUNTER_BITS > self._clock.offset_max_ms + BOOT_SLACK_MS:
+        ahead_ms = (boot - reached) >> COUNTER_BITS
+        if ahead_ms > self._clock.offset_max_ms + BOOT_SLACK_MS:
             return False
         view = routes.view
         is_member = view is not None and view.member(node) is not None
-        return is_member or bool(routes.known_boot(node)) or routes.names < MEMBERS_MAX
+        is_known = bool(routes.known_boot(node))
+        return is_member or is_known or routes.names < MEMBERS_MAX

@@ -21,6 +21,11 @@ result. `StepDone` then closes the part of the request.
 
 Messages and replies gather in `output`, and `wake_at` says when `tick` is needed next. See `quorum`
 for how answers count, `reply_cache` for retries of a client, and `admission` for what is refused.
+
+A write usually *guesses* its stamp: it takes one from the local clock, and is restamped if a
+majority of the owners has newer records. Only all owners together can settle every guess. So if one
+may not answer, the write *asks first* for their highest stamps, and then takes a *final* stamp
+above these. A *register* is a key that was written at level LINEARIZABLE.
 """
 
 import random
@@ -184,7 +189,7 @@ class Coordinator:
                 self._reply_cache.settle(session, request.below)
             elif isinstance(request, Read):
                 self._admit(session, request, is_ordered=is_ordered)
-            elif request.request_id in session.outcomes:
+            elif request.request_id in session.outcomes:  # a retry
                 if not self._repeat(session, request):
                     unanswered += 1
             elif request.request_id < session.settled_below:
@@ -193,7 +198,7 @@ class Coordinator:
             elif self._reply_cache.begin(session, request.request_id):
                 self._admit(session, request, is_ordered=is_ordered)
             else:
-                self._too_many(session, request)
+                self._refuse_as_overloaded(session, request)
         return unanswered
 
     def _admit(self, session: SessionReplies, request: ClientRequest, *, is_ordered: bool) -> None:
@@ -227,9 +232,9 @@ class Coordinator:
         elif isinstance(request, Read):
             pending.known = request.known
             self._parts.reads.submit(pending, groups)
-        elif not isinstance(request, (Write, Delete)):
+        elif not isinstance(request, (Write, Delete)):  # a touch or expire
             self._begin_touch(pending, groups, request.ttl_ms)
-        elif request.tried:
+        elif request.tried:  # the client has begun it on the direct path
             self._take_over(pending, groups, request)
         else:
             self._begin_write(pending, groups, request)
@@ -264,6 +269,7 @@ class Coordinator:
         wall_ms = self.time.wall_ms
         reading = self.clock.tick(wall_ms)
         if pending.level == Level.ONE and self._is_above_own_copies(reading, groups):
+            # The write needs only the local copy, so it knows all that asking would tell.
             pending.stamp = final_stamp(reading, self.settings.boot)
             records = _records_of(request, pending.stamp, wall_ms)
             parts.writes.submit(pending, groups, records, WriteKind.FINAL)
@@ -278,22 +284,32 @@ class Coordinator:
             pending.unsent = records
             if isinstance(request, Write):
                 parts.backlog.reserve(pending, request)
-            parts.reads.submit(pending, parts.writes.admit_to_ask(pending, asking))
+            admitted = parts.writes.admit_to_ask(pending, asking)
+            parts.reads.submit(pending, admitted)  # `WriteFinal` follows the answers
+            # The keys of the other groups are guessed all the same.
             groups = {group: each for group, each in groups.items() if group not in asking}
         parts.writes.submit(pending, groups, records, WriteKind.GUESS)
 
     def _is_above_own_copies(self, reading: int, groups: Iterable[int]) -> bool:
-        """Whether this node is the one owner that a write at ONE would ask, and need not."""
+        """Whether this node is a voting owner of all keys, and the reading is new enough.
+
+        It has to be above the stamps that clients have handed over, which the clock may not have
+        followed.
+        """
         routes = map(self.routes.route, groups)
         return reading > self._taken_over and all(each.local and each.mixes for each in routes)
 
     def _must_ask(self, group: int, pending: PendingRequest) -> bool:
-        """Whether an owner is away, recovers, is being replaced or has lately refused messages."""
+        """Whether a write has to ask the owners of a group for their stamps instead of guessing.
+
+        It has to if an owner is unreachable, recovers, is being replaced or has lately refused
+        messages. A route `mixes` only if no owner recovers or is being replaced.
+        """
         route = self.routes.route(group)
-        if self.copies.is_disk_stuck:
+        if self.copies.is_disk_stuck:  # then local copies of reserved keys have no vote
             route = self.copies.route_for(pending.keys[0], route)
         if not route.mixes or route.reachable < len(route.owners):
-            return route.serves[pending.level]  # else the write fails at once
+            return route.serves[pending.level]  # with too few owners it fails without asking
         if self._rounds.calm.holds_among(route.owners, self.time.now):
             return False
         reach(Rare.ASKED_AFTER_REFUSAL)
@@ -314,8 +330,8 @@ class Coordinator:
         reach(Rare.CLIENT_HANDED_OVER)
         self._taken_over = max(self._taken_over, hlc_of(stamps[-1]))
         pending.stamp = stamps[-1]
-        pending.earlier = {index: [*stamps] for index in indices}
-        # The time to live began with that stamp, as far as a clock can be ahead of this one.
+        pending.earlier = {index: [*stamps] for index in indices}  # owners may hold any of these
+        # The time to live began at the client's stamp, unless that is implausibly far ahead.
         latest_ms = self.time.wall_ms + 2 * self.clock.offset_max_ms
         written_ms = min(hlc_of(pending.stamp) >> COUNTER_BITS, latest_ms)
         records = _records_of(request, pending.stamp, written_ms)
@@ -334,8 +350,11 @@ class Coordinator:
             self.output.answer(session.session_id, outcome)
         return outcome is not None
 
-    def _too_many(self, session: SessionReplies, request: ClientRequest) -> None:
-        """Refuse a write without noting it: a write that is not noted must not be begun."""
+    def _refuse_as_overloaded(self, session: SessionReplies, request: ClientRequest) -> None:
+        """Refuse a write for which the reply cache of its session has no room.
+
+        Without an entry there, a retry could not be recognised, and would be executed again.
+        """
         self._counters.requests += 1
         self._counters.requests_overloaded += 1
         text = f"{session.under_way} writes of this client are under way: wait for their outcomes"
@@ -351,7 +370,7 @@ class Coordinator:
     # ------------------------------------------------------------------ 2. its rounds start
 
     def flush(self) -> bool:
-        """Send everything that was taken.
+        """Begin the writes that now have memory, and start all rounds that were gathered.
 
         Returns:
             Whether large writes are still to be applied to the local copies. The next call does
@@ -361,7 +380,9 @@ class Coordinator:
         if self._agenda:  # `pusher` and the evictor start their rounds by themselves
             self._follow_agenda()
         overwritten = self.copies.table.overwritten
-        if overwritten.is_due(self.time.now):  # of two clocks, either may be far ahead
+        if overwritten.is_due(self.time.now):
+            # The table remembers overwritten guesses only for a while. The hybrid clock or the
+            # wall clock may be far ahead, so the lower one says how late it is.
             reading = min(self.clock.last, self.time.wall_ms << COUNTER_BITS)
             overwritten.forget(self.time.now, reading)
         memory_limit = self.copies.memory_limit
@@ -376,9 +397,11 @@ class Coordinator:
             if queues.ready:
                 parts.proposer.propose()
             for round_ in self._rounds.take_gathered():
+                # Usually `WriteCoordinator.start`, `ReadCoordinator.start` or `PaxosRounds.start`.
                 parts.handlers[type(round_)].start(round_)
                 self._follow_agenda()
         if memory_limit is not None:
+            # The writes that are in the table now need no reserved memory any more.
             parts.backlog.started()
             memory_limit.begun = 0 if memory_limit.evicts else parts.writes.unapplied_growth()
         return bool(parts.writes.unapplied)
@@ -395,7 +418,7 @@ class Coordinator:
         """Pass the answer of an owner to the handler of its round."""
         self.learn_boot(sender, reply.boot)
         if reply.boots and not self.boot_gossip.learn_from(sender, reply.boots):
-            return
+            return  # a reply that names an implausible boot must not count
         round_ = self._rounds.answered_by(sender, reply)
         if round_ is None:
             return
@@ -421,10 +444,10 @@ class Coordinator:
                 parts.proposer.time_out(step)
                 self._follow_agenda()
             parts.proposer.resume_due()
-        self._restart_some()
+        self._restart_some()  # of the rounds that a ring change has outdated
         for round_ in self._rounds.take_due():
             self._check_round(round_)
-        if (self.output.held_until or inf) <= self.time.now:
+        if (self.output.held_until or inf) <= self.time.now:  # writes held back for slower owners
             self.output.send_held()
         parts.late_accepts.tick()
         parts.repairs.tick()
@@ -437,12 +460,12 @@ class Coordinator:
             handler.expire(round_)
             self._follow_agenda()
             if round_.round_id not in self._rounds:
-                return
+                return  # no request with a later deadline was left in it
         if now >= round_.repeat_at:
             round_.attempt += 1
             handler.repeat(round_)
             self._rounds.plan_next_resend(round_)
-        elif now >= round_.early_at:
+        elif now >= round_.early_at:  # such as the time for a hedge
             handler.early(round_)
         self._follow_agenda()
         self._rounds.look_again(round_)
@@ -587,12 +610,12 @@ class Coordinator:
         If the ring has changed, open rounds begin again: owners answer at one epoch only.
         """
         known = self.routes.view
-        while self.flush():
+        while self.flush():  # what was gathered for the old ring starts under that ring
             pass
         self.routes.set_view(view)
         if known is None or known.digest == view.digest:
             return
-        if view.table_number != known.table_number:
+        if view.table_number != known.table_number:  # keys may have other owners now
             self.old_peers.note_change(self.clock.read(self.time.wall_ms))
         self.output.send_held()
         self.output.effects.sends.clear()  # they would be sent as if made for the new ring
@@ -653,9 +676,9 @@ class Coordinator:
 
     def take_unresponsive(self) -> tuple[NodeId, ...]:
         """Take the nodes that needed a resend since the last call."""
-        doubted = tuple(self._rounds.unresponsive)
+        nodes = tuple(self._rounds.unresponsive)
         self._rounds.unresponsive.clear()
-        return doubted
+        return nodes
 
     def client_gone(self, session_id: int) -> None:
         """Note that a client's connection has ended; its outcomes are kept for a while."""

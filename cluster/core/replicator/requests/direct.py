@@ -55,7 +55,7 @@ from cluster.core.values import COUNTER_BITS, KEY_BYTES_MAX, CoreError, Stamp
 AGE_MAX_MS: Final = 10_000
 """Greatest age of a client's stamp when an owner reads it."""
 
-_WITHOUT_END: Final = frozenset((rec.BYTES, rec.STR, rec.MSGPACK, rec.CUSTOM, rec.TOMBSTONE))
+_WITHOUT_EXPIRY: Final = frozenset((rec.BYTES, rec.STR, rec.MSGPACK, rec.CUSTOM, rec.TOMBSTONE))
 """Flags of records that do not expire."""
 
 BEGUN_MAX_MS: Final = 60_000
@@ -112,11 +112,12 @@ class DirectOwner:
             else:
                 counters.direct_reads += 1
             reply = replica.look_up(message.request_id, message.deadline, message.keys, refused)
-            if message.known and reply is not None:
+            if message.known and reply is not None:  # values that the client has are not sent
                 reply.records = rec.without_known(reply.records, message.known)
         if reply is not None:
             if reply.refused:
                 counters.direct_refused += 1
+            # The client needs the latest boots to discard answers of owners that have restarted.
             reply.boots = self._routes.boots_unlike(message.heard, self._settings.boot)
         return reply
 
@@ -138,9 +139,10 @@ class DirectOwner:
         return replica.write_checked(message.request_id, keys, records)
 
     def report_missed(self, message: DirectMissed, *, same_ring: bool) -> None:
-        """Report owners that missed local records, as if this node had coordinated the write.
+        """Report the local records of keys as missed by the owners that a client names.
 
-        Coordinators that own no copy ask for this, too.
+        They are then repaired as if this node had coordinated the write. Coordinators that own no
+        copy ask for this, too.
         """
         if not same_ring or self._bad_keys(message.keys):
             return
@@ -156,7 +158,7 @@ class DirectOwner:
 
     def _bad_keys(self, keys: Sequence[bytes]) -> int:
         """The `FailureCode` for invalid keys of a client, or 0."""
-        if len(keys) == 1:
+        if len(keys) == 1:  # the same as `_are_valid`, but quicker
             are_valid = 0 < len(keys[0]) <= KEY_BYTES_MAX and not keys[0].startswith(PREFIX)
         else:
             are_valid = _are_valid(keys)
@@ -185,8 +187,8 @@ class DirectOwner:
             if not wall_ms - self._age_max_ms <= hlc_of(each) >> COUNTER_BITS <= latest_ms:
                 return FailureCode.CLOCK_SKEW
         flags = set(map(rec.flags_of, records))
-        if not flags <= _WITHOUT_END:
-            has_marker = rec.EXPIRES in flags
+        if not flags <= _WITHOUT_EXPIRY:
+            has_marker = rec.EXPIRES in flags  # an expiry without a value: only nodes write that
             if has_marker or max(map(rec.expiry_of, records)) > latest_ms + TTL_MS_MAX:
                 return FailureCode.INVALID
         self._clock.observe(hlc_of(highest), wall_ms)  # not too far ahead, as checked above
@@ -197,9 +199,9 @@ class DirectOwner:
         memory_limit = self._copies.memory_limit
         if memory_limit is None or not memory_limit.evicts:
             return 0
-        most = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
+        grows_max = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
         if (
-            memory_limit.taken_bytes + most <= memory_limit.begins_max
+            memory_limit.taken_bytes + grows_max <= memory_limit.begins_max
             or self._copies.table.growth(keys, records) <= 0
         ):
             return 0
@@ -230,7 +232,8 @@ def may_continue(clock: HybridClock, wall_ms: int, session_id: int, tried: Stamp
     offset_max_ms = clock.offset_max_ms
     ahead_ms = (reading >> COUNTER_BITS) - wall_ms
     set_back_ms = (clock.last >> COUNTER_BITS) - wall_ms
-    if set_back_ms > offset_max_ms:  # the client counts on from the last reading of the nodes
+    if set_back_ms > offset_max_ms:
+        # The wall clock was set back. Clients continue from the last reading of the nodes.
         ahead_max_ms = set_back_ms + BEGUN_MAX_MS
     else:
         ahead_max_ms = offset_max_ms + offset_max_ms // 2

@@ -1,6 +1,9 @@
 """The second stage of requests that read first: new expiries, and seals of expired registers.
 
 docs/protocol/reads-and-writes.md has the rules.
+
+A *register* is a record of level LINEARIZABLE, whose stamp is a ballot. Its *seal* is the record by
+which its owners agree that it has expired; until then a later expiry may still win.
 """
 
 from typing import Final
@@ -38,6 +41,7 @@ class Expiries:
 
     def seal_expired(self, read: PendingRequest) -> None:
         """Let a get seal the registers that it has found expired, so that they stay expired."""
+        # Ballots sort above all other stamps.
         has_registers = max(filter(None, read.records), default=b"") >= LOWEST_BALLOT
         if not has_registers or read.level == Level.ONE:
             return
@@ -64,12 +68,14 @@ class Expiries:
         for index, record in enumerate(request.records):
             if record is None or request.has_failed(index) or self._has_ended(request, record):
                 continue
+            # Only a proposal can change a register, or a value that expired during the read.
             if is_ballot(record) or not rec.is_visible(record, self._time.wall_ms):
                 request.records[index] = None  # the step of the register decides the answer
                 self._intake.continue_as_register(request, index)
                 continue
             after = with_expiry(record, request.expiry_ms)
-            if after is not record or request.level == Level.ALL:  # else enough owners have it
+            # The read has left an unchanged record at enough owners, except for level ALL.
+            if after is not record or request.level == Level.ALL:
                 request.records[index] = after
                 written[index] = rec.stamp_of(after)
         request.restamped = written

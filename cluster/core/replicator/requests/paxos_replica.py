@@ -2,6 +2,9 @@
 
 `Acceptor` has the rules. This module checks the conditions first: the same ring, time left, valid
 records, a copy that votes, and memory.
+
+A *look* is a prepare with an empty ballot: it reads the key, and nothing is promised. A copy that
+is being recovered has no vote; replies say so in `warming`.
 """
 
 from typing import Final
@@ -68,13 +71,13 @@ class PaxosReplica:
             or replica.no_room(keys, records, Origin.CLIENT)
         )
         if refused:
-            return RegisterAccepted(message.round_id, self._boot, [], refused)
+            return RegisterAccepted(message.round_id, self._boot, higher=[], refused=refused)
         if replica.is_write_refused(keys) or self._copies.is_above_ceiling(records):
-            return None
+            return None  # both pass soon, and the proposer resends
         uncounted = replica.non_voting_in(keys)
-        if uncounted and not replica.answers(keys):
+        if uncounted and not replica.answers(keys):  # the copy counts in no quorum
             self._copies.table.apply_many(keys, records)
-            return RegisterAccepted(message.round_id, self._boot, [], warming=uncounted)
+            return RegisterAccepted(message.round_id, self._boot, higher=[], warming=uncounted)
         higher = self._acceptor.accept_many(keys, records, message.ancestries)
         return RegisterAccepted(message.round_id, self._boot, higher, warming=uncounted)
 
@@ -88,7 +91,13 @@ class PaxosReplica:
             replica.counters.replica_refused_warming += 1
             refused = FailureCode.WARMING
         reply = RegisterPromise(
-            message.round_id, self._boot, [], [], [], refused, warming=uncounted
+            message.round_id,
+            self._boot,
+            promised=[],
+            records=[],
+            ancestries=[],
+            refused=refused,
+            warming=uncounted,
         )
         if not refused:
             self._promise_all(message, reply)
@@ -103,8 +112,9 @@ class PaxosReplica:
                 told = self._acceptor.prepare(key, ballot, settles=bool(message.settles))
             else:
                 told = self._acceptor.promise_and_record(key)
-            if told is None:
+            if told is None:  # too many promises are open
                 self._counters.register_prepares_refused += 1
+                # The keys so far are a valid partial answer: the proposer asks again for the rest.
                 reply.refused = 0 if reply.records else FailureCode.OVERLOADED
                 return
             promised, held = told

@@ -72,14 +72,14 @@ class Pusher:
             ring: digest of the ring by which the receiver owns the keys; None: any ring will do.
         """
         request = PendingRequest(
-            DELIVER,
-            0,
-            delivery_id,
-            Level.ONE,
-            deadline,
-            self._time.now,
-            list(keys),
-            RequestStage.DELIVERING,
+            op=DELIVER,
+            session_id=0,  # no client has sent it
+            request_id=delivery_id,
+            level=Level.ONE,
+            deadline=deadline,
+            started=self._time.now,
+            keys=list(keys),
+            stage=RequestStage.DELIVERING,
         )
         view = self._routes.view
         if ring is not None and (view is None or view.digest != ring):
@@ -122,6 +122,6 @@ class Pusher:
                 request.deadline,
                 need=1,
                 origin=origin,
-                parts=[RequestPart(request, 0, some)],
+                parts=[RequestPart(request, start=0, indices=some)],
             )
             self._writes.push(push)

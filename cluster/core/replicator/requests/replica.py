@@ -3,6 +3,10 @@
 It refuses a sender that has another ring, so that no write is acknowledged and then dropped. It
 also refuses malformed records, and stamps too far ahead of its clock. Messages that are past their
 deadline get no answer.
+
+A copy that is being recovered accepts writes, but has no vote; replies say so in `warming`. While
+the ring changes, a copy may count only in the current table of owners, or only in the target table.
+In a reply to a write, `higher` lists the records that lost to a newer record or a promise.
 """
 
 from collections.abc import Sequence
@@ -140,33 +144,34 @@ class Replica:
         if message.deadline <= self._time.now:
             counters.replica_expired += 1
             return None
-        refused = self.refusal(same_ring=same_ring) or self.bad(
-            message.keys, message.records, message.origin
-        )
-        if not refused and self.is_write_refused(message.keys):
-            return None
         keys, records = message.keys, message.records
+        refused = self.refusal(same_ring=same_ring) or self.bad(keys, records, message.origin)
+        if not refused and self.is_write_refused(keys):
+            return None
         fresh: Sequence[int] = ()
         if message.origin == Origin.HINT and not refused:
-            fresh = self._fresh(keys, records, sender)
+            fresh = self._fresh_hints(keys, records, sender)
             if len(fresh) < len(keys):
                 counters.replica_hints_too_old += len(keys) - len(fresh)
-                keys, records = [keys[at] for at in fresh], [records[at] for at in fresh]
+                keys = [keys[at] for at in fresh]
+                records = [records[at] for at in fresh]
         refused = refused or self.no_room(keys, records, message.origin)
         if refused:
-            return ReplicaWriteReply(message.round_id, self._boot, [], refused)
-        if message.left_out:
+            return ReplicaWriteReply(message.round_id, self._boot, higher=[], refused=refused)
+        if message.left_out:  # only coordinators of release 0.2.0 leave owners out
             self._old_peers.note_write(message, self._time.now)
         reply = self._merge(
             message.round_id, keys, records, message.origin, is_recount=message.is_recount
         )
-        if len(keys) < len(message.keys):
+        if len(keys) < len(message.keys):  # hints were skipped: use the positions in the message
             reply.higher = [(fresh[at], newer) for at, newer in reply.higher]
-        if reply.warming or message.origin:
+        if reply.warming or message.origin:  # any origin but a client; also for release 0.2.0
             self._old_peers.note_ack(message, reply, self._time.now)
         return reply
 
-    def _fresh(self, keys: Sequence[bytes], records: Sequence[bytes], sender: NodeId) -> list[int]:
+    def _fresh_hints(
+        self, keys: Sequence[bytes], records: Sequence[bytes], sender: NodeId
+    ) -> list[int]:
         """The positions of hints that cannot restore a value whose delete was purged.
 
         The others are skipped and acknowledged with the batch: their records come from the owners
@@ -189,7 +194,7 @@ class Replica:
         """Merge records of a client that `DirectOwner` has checked."""
         refused = self.no_room(keys, records, Origin.CLIENT)
         if refused:
-            return ReplicaWriteReply(request_id, self._boot, [], refused)
+            return ReplicaWriteReply(request_id, self._boot, higher=[], refused=refused)
         return self._merge(request_id, keys, records, Origin.CLIENT)
 
     def _merge(
@@ -203,18 +208,21 @@ class Replica:
     ) -> ReplicaWriteReply:
         """Merge records that have passed the checks, and make the reply."""
         counters = self.counters
-        if origin != Origin.CLIENT:
+        if origin != Origin.CLIENT:  # a register among these may replace an ordinary write
             self._copies.check_replaced(keys, records)
+        # `promises` writes to the table, except where a Paxos promise blocks the record.
         if is_recount:
             higher = self._copies.promises.recount(keys, records)
         else:
             higher = self._copies.promises.apply(keys, records, origin)
         if higher and origin != Origin.CLIENT and isinstance(self._copies.table, EvictingTable):
+            # The sender still has values that were evicted here, so it gets their markers.
             self._copies.table.queue_markers(keys, records, higher)
         counters.replica_records_merged += len(keys) - len(higher)
         counters.replica_records_behind += len(higher)
         forgotten = b""
         if higher and origin in AWAITED:
+            # A record that this copy held before a newer one replaced it counts as acked.
             higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
         uncounted = self.non_voting_in(keys)
         if uncounted:
@@ -251,9 +259,11 @@ class Replica:
         lost = table.apply_many(keys, records)
         if isinstance(table, EvictingTable):
             table.queue_markers(keys, records, lost)
-        return sum(
-            before is None or before < record for before, record in zip(held, records, strict=True)
-        ) - sum(held[at] is None for at, _ in lost)
+        pairs = zip(held, records, strict=True)
+        newer = sum(1 for before, record in pairs if before is None or before < record)
+        # A record can lose although its key is absent, as it does after an eviction.
+        lost_while_absent = sum(1 for at, _ in lost if held[at] is None)
+        return newer - lost_while_absent
 
     def read(self, message: ReplicaRead, *, same_ring: bool) -> ReplicaReadReply | None:
         """Answer a coordinator with the local records that differ from the versions it sent.
@@ -291,7 +301,7 @@ class Replica:
             refused: the `FailureCode` with which to refuse instead, or 0.
             versions: one for each key, or none at all if the asking node or client has none.
             after: how many keys of the round come before these; repeated in the reply.
-            stamps_only: see `ReplicaRead`.
+            stamps_only: whether a write asks, which needs only the highest stamp and the free room.
 
         Returns:
             The reply; None if the deadline has passed.
@@ -306,11 +316,21 @@ class Replica:
             counters.replica_refused_warming += 1
             refused = FailureCode.WARMING
         if refused:
-            return ReplicaReadReply(round_id, self._boot, 0, [], [], refused, after)
+            return ReplicaReadReply(
+                round_id,
+                self._boot,
+                covered=0,
+                indices=[],
+                records=[],
+                refused=refused,
+                after=after,
+            )
         covered, indices, records = (
-            self._highest(keys) if stamps_only else self._unlike(keys, versions)
+            self._highest(keys) if stamps_only else self._differing(keys, versions)
         )
         promises = self._copies.promises
+        # The reader must know which copies it cannot rely on: those with an open Paxos promise, and
+        # those of owners that a coordinator of release 0.2.0 has left out of a write.
         promised = promises.with_open_promise(keys[:covered]) if promises.open else []
         left_out = self._old_peers.left_out(keys, self._time.now)
         return ReplicaReadReply(
@@ -326,14 +346,17 @@ class Replica:
         return min(max(memory_limit.bytes_max - memory_limit.held_bytes, 0), ROOM_BYTES_MAX)
 
     def _highest(self, keys: Sequence[bytes]) -> tuple[int, list[int], list[bytes | None]]:
-        """Answer for all keys with their highest clock reading, in the form of `_unlike`."""
+        """Answer for all keys with one tombstone that has their highest clock reading.
+
+        The result has the form of `_differing`.
+        """
         copies = zip(keys, RecordTable.get_many(self._copies.table, keys), strict=True)
-        held = [record for key, copy in copies if (record := copy or self._evicted(key))]
+        held = [record for key, copy in copies if (record := copy or self._eviction_marker(key))]
         if not held:
             return len(keys), [], []
         return len(keys), [0], [tombstone(stamp(highest_reading(held), self._boot))]
 
-    def _unlike(
+    def _differing(
         self, keys: Sequence[bytes], versions: Sequence[bytes]
     ) -> tuple[int, list[int], list[bytes | None]]:
         """Find the local records that differ from these versions, as many as fit into a reply.
@@ -354,13 +377,14 @@ class Replica:
             if versions and versions[index] == (b"" if record is None else version(record)):
                 continue
             size += ITEM_BYTES + (0 if record is None else len(record))
-            if size > bytes_max and index:
+            if size > bytes_max and index:  # the first record always fits
                 return index, indices, records
             indices.append(index)
             records.append(record)
         return len(keys), indices, records
 
-    def _evicted(self, key: bytes) -> bytes:
+    def _eviction_marker(self, key: bytes) -> bytes:
+        """The marker that stands for an absent key which may have been evicted; else empty."""
         table = self._copies.table
         return table.watermarks.marker_for(key) if isinstance(table, EvictingTable) else b""
 
@@ -399,7 +423,10 @@ class Replica:
         records: Sequence[bytes],
         origin: int,
     ) -> int:
-        """The `FailureCode` for invalid records of another node, or 0; see `write`."""
+        """The `FailureCode` for malformed, skewed or outdated records of another node, or 0.
+
+        The clock observes their stamps.
+        """
         try:
             lowest, highest = check_many(records)
         except CoreError:
@@ -410,6 +437,8 @@ class Replica:
             return FailureCode.INVALID
         if not records:
             return 0
+        # Ballots sort above ordinary stamps, whatever their readings. So if there are both, the
+        # highest record need not have the highest reading.
         is_mixed = is_ballot(highest) and not is_ballot(lowest)
         reading = highest_reading(records if is_mixed else (highest,))
         if self._clock.observe(reading, self._time.wall_ms) is not None:

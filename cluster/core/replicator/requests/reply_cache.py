@@ -85,7 +85,11 @@ class ReplyCache:
         return session
 
     def begin(self, session: SessionReplies, request_id: int) -> bool:
-        """Note that this write is under way; False if too many are."""
+        """Note that this write is under way; False if too many are.
+
+        If the cache is full, many of its oldest outcomes are dropped at once: one by one, each
+        would search for the front of the dict again.
+        """
         if session.under_way >= UNDER_WAY_MAX:
             return False
         outcomes = session.outcomes
@@ -105,7 +109,7 @@ class ReplyCache:
             if session.outcomes[request_id] is None:
                 session.under_way -= 1
             session.outcomes[request_id] = reply
-            if type(reply) is AtomicReply:
+            if type(reply) is AtomicReply:  # large values would take too much memory here
                 sizes = map(len, filter(None, reply.records))
                 if max(sizes, default=0) > KEPT_RECORD_BYTES_MAX:
                     session.outcomes[request_id] = without_values(reply)
@@ -120,15 +124,18 @@ class ReplyCache:
 
     @staticmethod
     def _drop(session: SessionReplies, request_ids: list[int]) -> None:
-        """Drop outcomes at the front; one by one, each would look for the front again."""
+        """Drop these outcomes of a session."""
         for request_id in request_ids:
             if session.outcomes.pop(request_id) is None:
                 session.under_way -= 1
 
     def session_ended(self, session_id: int, now: float) -> None:
-        """Note the end of a session's connection; forget sessions that ended `IDLE_S` ago."""
+        """Note the end of a session's connection; forget sessions that ended `IDLE_S` ago.
+
+        If the ended sessions still have too many outcomes, the largest of them is forgotten, too.
+        """
         if session_id in self._sessions:
-            ended = self.get(session_id)
+            ended = self.get(session_id)  # this takes back an earlier end of it
             self._gone[session_id] = now
             self._ended_outcomes += len(ended.outcomes)
         idle = itertools.takewhile(lambda one: self._gone[one] + IDLE_S <= now, self._gone)
@@ -156,8 +163,8 @@ def without_values(reply: ReplicaReply) -> ReplicaReply: ...
 def without_values(reply: ClientReply | ReplicaReply) -> ClientReply | ReplicaReply:
     """The reply without large values: the client is told to ask again for them.
 
-    That is safe for keys that were not written. For others a reply has the answers of commands,
-    such as the value that GETDEL has deleted: these stay, however large.
+    Asking again is safe only for keys that were not written. For written keys a reply has the
+    answers of commands, such as the value that GETDEL has deleted: these stay, however large.
     """
     if not isinstance(reply, AtomicReply | ReadReply | ReplicaReadReply):
         return reply
@@ -168,7 +175,9 @@ def without_values(reply: ClientReply | ReplicaReply) -> ClientReply | ReplicaRe
         return reply
     code = FailureCode.OVERLOADED
     if isinstance(reply, ReplicaReadReply):
-        return ReplicaReadReply(reply.round_id, reply.boot, 0, [], [], code)
+        return ReplicaReadReply(
+            reply.round_id, reply.boot, covered=0, indices=[], records=[], refused=code
+        )
     if isinstance(reply, ReadReply):
         return Refused(reply.request_id, code, _ASK_AGAIN, ASK_AGAIN_MS)
     large = [at for at, size in enumerate(sizes) if size > KEPT_RECORD_BYTES_MAX]

@@ -1,5 +1,7 @@
 """Completes guesses that their owners cannot decide, once a later write has overtaken them.
 
+A guess is a write that was stamped without asking the owners for their stamps.
+
 One owner has held a guess, one has refused it, and the third has died. Then the guess may have been
 read, and must not be restamped. Or it may be below a complete write, and must not be acknowledged.
 
@@ -52,17 +54,17 @@ class UndecidedGuesses:
         reach(Rare.GUESS_UNDECIDED)
         keys = [round_.keys[position] for position in readings]
         read = PendingRequest(
-            GET,
-            0,
-            self._new_id(),
-            Level.QUORUM,
-            round_.deadline,
-            self._time.now,
-            keys,
-            RequestStage.CHECKING_GUESSES,
+            op=GET,
+            session_id=0,  # no client has sent it
+            request_id=self._new_id(),
+            level=Level.QUORUM,
+            deadline=round_.deadline,
+            started=self._time.now,
+            keys=keys,
+            stage=RequestStage.CHECKING_GUESSES,
         )
         self._reads.submit(read, self._routes.groups_of(keys))
-        if read.open_parts:
+        if read.open_parts:  # else it has failed at once
             self.reading[read] = round_, readings
 
     def on_read(self, read: PendingRequest) -> None:
@@ -78,7 +80,8 @@ class UndecidedGuesses:
             # A new expiry keeps the reading of its value, and so overtakes nothing.
             if hlc_of(found) > reading and part.open and round_.is_open_at(position):
                 reach(Rare.GUESS_OVERTAKEN)
-                # The writer's session must not accept a record from before that place.
+                # The write is reported with a stamp just below the newer record, so that the
+                # writer's session accepts no record from before that one.
                 part.request.restamp((index,), just_below(found, round_.records[position], _ROOM))
                 overtaken.append(position)
         if overtaken:
