@@ -245,6 +245,8 @@ class Rounds:
 
     def take_outdated(self) -> Iterator[Round]:
         """Yield the next slice of the outdated rounds. The caller has to restart each."""
+        if not self._outdated:  # a dict that was once large is slow to walk even when empty
+            return
         for round_ in list(islice(self._outdated.values(), RESTART_SLICE)):
             self._outdated.pop(round_.round_id, None)
             yield round_

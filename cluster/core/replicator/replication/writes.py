@@ -337,7 +337,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def apply_own(self, round_: WriteRound) -> None:
         """Apply a round to the local copy and count the answer, unless it has answered before."""
-        if (own := self._apply(round_)) is not None:
+        own = self._apply(round_)
+        # A large round is applied after its start, and its deadline may have ended it meanwhile.
+        if own is not None and round_.round_id in self._rounds:
             self._count(round_, own)
 
     def _apply(self, round_: WriteRound) -> QuorumAnswer[Refusals] | None:

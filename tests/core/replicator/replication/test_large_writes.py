@@ -44,3 +44,27 @@ def test_small_ones_that_came_with_it_are_not_left_behind():
     for at, key in enumerate(keys):
         owners = cluster.view.owners_of(key)
         assert all(cluster.nodes[each].table.get(key) for each in owners), at
+
+
+def test_a_large_write_back_that_ends_before_its_local_write_is_not_kept():
+    cluster = Cluster()
+    node = cluster.nodes["n1"]
+    keys = [b"key %d" % at for at in range(LARGE_KEYS)]
+    cluster.cut = {("n2", "n1")}
+    cluster.write("n2", dict.fromkeys(keys, b"v"))
+    cluster.run(3)
+    cluster.cut = set()
+    cluster.sent.clear()
+    cluster.read("n1", keys, timeout_s=1.0)
+    cluster._events.clear()
+    ((_, owner, read),) = cluster.sent
+    answer = cluster.nodes[owner].replica.read(read, same_ring=True)
+
+    cluster.now += 1.0  # the answer and the deadline come in one batch
+    node.coordinator.on_reply(owner, answer)
+    node.coordinator.tick()
+    cluster.pump(node)
+
+    node.coordinator.check_invariants()
+    assert node.coordinator.gauges()["rounds_write"] == 0
+    assert all(node.coordinator.copies.table.get(key) for key in keys)
