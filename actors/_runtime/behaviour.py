@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 M = TypeVar("M")
 
+BATCH_S: Final = 0.002
 GRACE_S: Final = 5.0
 START_TIMEOUT_S: Final = 30.0
 
@@ -34,10 +35,16 @@ class RestartLimits:
 
 
 class Behaviour(Generic[M]):
-    """An actor's code and state for one incarnation. All methods run in the actor's own task."""
+    """An actor's code and state for one incarnation.
+
+    All methods run in the actor's own task, unless it promises `never_waits`.
+    """
 
     child_limits: ClassVar[RestartLimits] = RestartLimits()
     """How often the children started with `Context.start_child` may crash."""
+
+    batch_s: ClassVar[float] = BATCH_S
+    """After so many seconds of handling messages, the actor settles and lets other tasks run."""
 
     never_waits: ClassVar[bool] = False
     """Promises that `receive` never waits while it handles a message that `Ref.hand_over` delivers.

@@ -1,8 +1,8 @@
 """One incarnation of an actor: its behaviour, its task, its helpers, its children.
 
 The actor's task waits for messages and handles up to `BATCH` of them without waiting, or as many as
-take `BATCH_S`. Then it calls `settled` and yields, since an unbounded loop would starve all other
-tasks. The error that ends the incarnation is recorded as data; no exception of an actor ever
+take its `batch_s`. Then it calls `settled` and yields, since an unbounded loop would starve all
+other tasks. The error that ends the incarnation is recorded as data; no exception of an actor ever
 reaches the nursery of its supervisor.
 
 It runs shielded, so that only its own supervisor can end it: by asking for an ordered stop, with a
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 BATCH: Final = 64
-BATCH_S: Final = 0.002
 _ONE_BATCH: Final = range(BATCH)
 
 
@@ -191,7 +190,7 @@ class Incarnation:
         cell, active = self._cell, self._active
         mailbox, trace = cell.mailbox, cell.trace
         began = trace.clock()
-        until = began + BATCH_S
+        until = began + self._behaviour.batch_s
         for _ in _ONE_BATCH:
             item = mailbox.take()
             if type(item) is not tuple:

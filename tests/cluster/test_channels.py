@@ -1,18 +1,22 @@
 """The six subsystems take every message from their memory channel, in their own task."""
 
 from collections import Counter
+from unittest.mock import Mock
 
 import pytest
 import trio
 
 from actors._messaging.mailbox import Mailbox
 from actors.testing import virtual
+from cluster.core.messages.operations import DirectRead
 from cluster.services.anti_entropy.anti_entropy import AntiEntropy
 from cluster.services.failure_detector.failure_detector import FailureDetector
 from cluster.services.hint_queue.hint_queue import HintQueue
+from cluster.services.messages.replicator import ClientBatch
 from cluster.services.rebalancer.rebalancer import Rebalancer
 from cluster.services.replicator.replicator import Replicator
 from cluster.services.ring_keeper.ring_keeper import RingKeeper
+from cluster.wire.client_messages import FrameHeader
 from tests.redis.port.ports import ports, say
 
 SIX = (RingKeeper, Replicator, HintQueue, FailureDetector, AntiEntropy, Rebalancer)
@@ -109,3 +113,18 @@ async def test_a_subsystem_that_lets_others_run_its_handler_is_found(monkeypatch
     async with ports(1):
         await trio.sleep(5)
     assert list(deliveries.past_channel) == [FailureDetector]
+
+
+@virtual()
+async def test_a_reader_hears_of_its_batch_once_that_is_served():
+    """It times requests on the direct path by that."""
+    async with ports(1) as (cluster, _):
+        node = cluster["n1"].node
+        coordinator = node.system.cell("replicator").current._behaviour._coordinator
+        counted = []
+        read = DirectRead(1, trio.current_time() + 1, [b"k"])
+        batch = ClientBatch(7, Mock(), FrameHeader(0, 0, 0), [read], 0)
+        batch.on_taken = lambda: counted.append(coordinator.counters.direct_reads)
+        node.system.ref("replicator").tell(batch)
+        await trio.sleep(0.1)
+        assert counted == [1]

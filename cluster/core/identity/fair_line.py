@@ -3,7 +3,7 @@
 A node does one thing at a time. It begins the work of clients in cycles, and between two cycles it
 finishes begun work and serves its peers. So it never begins more than it can end.
 
-* In its turn, a connection hands over what has arrived as one batch, up to `TURN_WORK`.
+* In its turn, a connection passes on what has arrived as one batch, up to `TURN_WORK`.
 * While the cycle has room, a connection gets its first turn at once.
 * If the cycle is full, or the turn was too short, the connection waits in the fair line.
 * A node that is slow to finish a cycle makes the next one smaller.

@@ -611,7 +611,7 @@ class PeerReader:
             await trio.lowlevel.checkpoint()
 
     async def _gather(self, frame: Frame, size_bytes: int) -> None:
-        """Add a frame to the batch. Its messages for other actors overtake no earlier frame."""
+        """Add a frame to the batch. Its messages for other actors leave after earlier frames."""
         header = frame.header
         is_mixed = not _REPLICA.issuperset(map(type, frame.messages))
         if self._batch is not None and (is_mixed or not self._batch.accepts(header)):

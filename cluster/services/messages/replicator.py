@@ -60,7 +60,7 @@ class ClientBatch:
     on_unanswered: Callable[[int], None] = lambda _: None
     """Called with the number of requests that want an answer and will get none."""
     on_taken: Callable[[], None] = lambda: None
-    """Called when the replicator begins to process the batch, so that more may follow."""
+    """Called when the replicator has served or begun its requests, so that more may follow."""
     wants_early: bool = False
     """Whether the session takes an `EarlyWriteReply`."""
     is_ordered: bool = False

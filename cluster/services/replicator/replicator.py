@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias, assert_never
 import attrs
 
 from actors import Behaviour, Context, Reply
+from cluster.core.identity.fair_line import FINISHING_S
 from cluster.core.journal.turns import BeginTurn, ChangesSaved, ContinueTurn, GetCeiling
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.telemetry.slow_requests import SlowRequest
@@ -136,6 +137,12 @@ _Context: TypeAlias = Context[ReplicatorMessage]
 class Replicator(Behaviour[ReplicatorMessage]):
     """The actor that owns the records, and coordinates requests; see the module."""
 
+    batch_s = FINISHING_S / 4
+    """The ports begin a cycle of new work after four passes of the event loop at the latest. Within
+    these, the replicator has either finished the last cycle, or has taken so long that the next one
+    shrinks. With shorter batches, a flood would pile up in its mailbox, ahead of the peers.
+    """
+
     def __init__(self, node: NodeContext, coordinator: Coordinator, parts: ReplicatorParts) -> None:
         self._node: Final = node
         self._coordinator: Final = coordinator
@@ -172,6 +179,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             # Clients and peers. These two are nearly all mail, so they come first.
             case ClientBatch():
                 parts.clients.serve(ctx, message, self._before_change)
+                message.on_taken()
             case PeerBatch():
                 parts.peers.serve(ctx, message)
             case _Tick():

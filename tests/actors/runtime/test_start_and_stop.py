@@ -258,11 +258,17 @@ async def test_settled_runs_once_per_batch_and_may_wait():
         assert batches == [64, 36]
 
 
+@pytest.mark.parametrize(
+    ("limit_s", "wanted"),
+    [(Behaviour.batch_s, [[0, 1], [2, 3], [4]]), (0.005, [[0, 1, 2, 3], [4]])],
+)
 @virtual()
-async def test_a_batch_ends_when_it_has_taken_long():
+async def test_a_batch_ends_when_it_has_taken_long(limit_s, wanted):
     batches = []
 
     class Slow(Behaviour):
+        batch_s = limit_s
+
         def __init__(self):
             self.out = []
 
@@ -278,4 +284,4 @@ async def test_a_batch_ends_when_it_has_taken_long():
         for n in range(5):
             s.ref("a").tell(n)
         await trio.sleep(1)
-        assert batches == [[0, 1], [2, 3], [4]]
+        assert batches == wanted

@@ -56,7 +56,6 @@ class ClientFrames:
         A direct request asks only for this node's copy: the client collects the quorum itself.
         `before_change` is called before the first request that is not a direct read.
         """
-        batch.on_taken()  # the session may now send further frames
         session_id = batch.session_id
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
             return  # the connection has ended: an answer would not arrive

@@ -37,21 +37,13 @@ class Door:
         self.direct.serve.return_value = REPLY
         self.coordinator.submit.return_value = 0
         self.unanswered = []
-        self.on_taken = Mock()
         mail = SimpleNamespace(ring=SimpleNamespace(header=FrameHeader(0, 1, RING)))
         self.frames = ClientFrames(self.cores, mail, ReplyRoutes(), Mock(), None, None)
 
     def send(self, *requests, connection=1, ring=RING):
         header = FrameHeader(0, 1, ring)
         batch = ClientBatch(
-            SESSION,
-            Mock(),
-            header,
-            list(requests),
-            0,
-            connection,
-            self.unanswered.append,
-            self.on_taken,
+            SESSION, Mock(), header, list(requests), 0, connection, self.unanswered.append
         )
         self.frames.serve(Mock(), batch, self.cores.before_change)
 
@@ -96,11 +88,10 @@ def test_the_connection_learns_how_many_requests_will_get_no_reply():
     door.coordinator.output.answer.assert_not_called()
 
 
-def test_a_frame_of_a_connection_that_has_ended_is_taken_but_not_executed():
+def test_a_frame_of_a_connection_that_has_ended_is_not_executed():
     door = Door()
     door.frames.on_gone(ClientGone(SESSION, 1))
     door.send(WRITE, DELETE)
-    door.on_taken.assert_called_once_with()
     assert door.cores.mock_calls == [call.coordinator.client_gone(SESSION)]
 
 
