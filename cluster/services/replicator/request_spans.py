@@ -19,6 +19,7 @@ from cluster.core.messages.operations import (
     AtomicKind,
     ClientReply,
     ClientRequest,
+    EarlyWriteReply,
     Failure,
     FailureCode,
     Read,
@@ -130,6 +131,8 @@ class RequestSpans:
         for reply in replies:
             if isinstance(reply, ReplicaReply):
                 continue  # requests that a client sends to owners itself are not traced
+            if isinstance(reply, EarlyWriteReply):
+                continue  # the reply for all its keys follows
             chain = chain_of(session_id, reply.request_id)
             done = self._open.pop(chain, None)
             if done is not None:
