@@ -274,11 +274,15 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     # ------------------------------------------------------------------ sending
 
     def start(self, round_: WriteRound) -> None:
-        """Send a round to the other owners, apply it to the local copy, and count the result."""
+        """Apply a round to the local copy, send it to the other owners, and count the local answer.
+
+        A large round is only sent here; the next `flush` applies it.
+        """
         self._counters.rounds += 1
-        if round_.is_mixed:
+        if round_.is_mixed:  # it gets `shares` if its keys turn out to have different owners
             round_.spread(self._routes.owners_of(round_.keys))
-        if round_.shares is not None:  # its requests wait for each other only until then
+        if round_.shares is not None:
+            # After this time, `early` answers each request without waiting for the others.
             round_.early_at = self._time.now + TOGETHER_S
         self._rounds.open(round_)
         if len(round_.keys) >= LARGE_KEYS:  # the other owners work on it while this node does

@@ -93,8 +93,9 @@ class DirectOwner:
 
         Args:
             session_id: the client's session.
-            message: its request.
-            same_ring: whether its frame named the ring that this node has.
+            message: its request; `heard` is a checksum of the boots that the client knows.
+            same_ring: whether its frame named the ring that this node has, and this node trusts its
+                own clock. If not, the request is refused.
 
         Returns:
             The reply; None if the deadline has passed.

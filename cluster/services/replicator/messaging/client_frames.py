@@ -109,6 +109,7 @@ class ClientFrames:
     ) -> int:
         """Give requests to the coordinator. Returns how many will get no reply of their own."""
         session_id = batch.session_id
+        # The trace of each request begins here; its chain is the id under which it is found.
         chains = [
             chain_of(session_id, request.request_id)
             for request in requests
@@ -116,7 +117,7 @@ class ClientFrames:
         ]
         ctx.notes("ClientRequest", chains, message_id=None, cause=ctx.message_id)
         if batch.is_ordered and self._reserved is not None:
-            self._reserved.asked(session_id, requests)  # their replies may wait for the disk
+            self._reserved.asked(session_id, requests)  # its reserved keys wait for the disk
         return self._coordinator.submit(
             session_id, requests, wants_early=batch.wants_early, is_ordered=batch.is_ordered
         )
