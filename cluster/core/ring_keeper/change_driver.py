@@ -1,9 +1,10 @@
 """Decides which node drives a ring change, and when the change is finished or cancelled.
 
-One node is the **change driver**: the node that was asked for the change. If that is unreachable
+One node is the **change driver**: the node whose proposal has decided the change. That is the node
+that was asked for it, unless another one has completed its proposal. If the driver is unreachable
 for a while, it is the reachable member with the lowest id. Two drivers do no harm, since the ring
 that they propose has to be decided, see `ring_consensus`. That member also steps in if the driver
-does not act, since a restarted node has forgotten that it was asked.
+does not act, since a restarted node has forgotten that it was the driver.
 
 The driver finishes the change when every target member has reported, in its current boot, that it
 has all its copies, also on its disk if it has one. It cancels the change when a joining node has
@@ -44,21 +45,21 @@ class ChangeDriver:
         self._own: Final = own
         self._peers: Final[dict[NodeId, _Peer]] = {own: _Peer(boot)}
         self._ring: RingSpec | None = None
-        self.asked: NodeId = ""
-        """The node that was asked for the change; empty if unknown."""
+        self.proposer: NodeId = ""
+        """The node whose proposal has decided the change; empty if unknown."""
         self._began_at = 0.0
         self._due_since = inf
         """Since when the change could be ended."""
         self._told: Final[dict[NodeId, tuple[BootId, int]]] = {}
         self._saving_since: Final[dict[NodeId, float]] = {}
 
-    def enter(self, ring: RingSpec, asked: NodeId, now: float) -> None:
-        """Adopt a ring; `asked` is the node that was asked for the change that begins with it."""
+    def enter(self, ring: RingSpec, proposer: NodeId, now: float) -> None:
+        """Adopt a ring; `proposer` is the node that has decided the change that begins with it."""
         if self._ring is None or ring.epoch != self._ring.epoch:
             self._told.clear()
             self._saving_since.clear()
             self._began_at, self._due_since = now, inf
-            self.asked = asked
+            self.proposer = proposer
         self._ring = ring
 
     def up(self, node: NodeId, boot: BootId) -> None:
@@ -132,7 +133,7 @@ class ChangeDriver:
         ring = self._ring
         if ring is None or not ring.is_changing:
             return ""
-        return self._deputy(ring) if self._is_gone(self.asked, now) else self.asked
+        return self._deputy(ring) if self._is_gone(self.proposer, now) else self.proposer
 
     def _deputy(self, ring: RingSpec) -> NodeId:
         # A void member of an earlier release does not know that it is a member.

@@ -48,7 +48,7 @@ class RingHeard:
     view: list[Any]
     founding: list[tuple[str, int]] = attrs.field(factory=list)
     driver: str = ""
-    """Id of the node that was asked for the ring change under way, as far as the peer knows."""
+    """Id of the node that has proposed the ring change under way, as far as the peer knows."""
 
 
 @attrs.frozen

@@ -84,7 +84,7 @@ class RingAgreement:
         node: NodeContext,
         register: RingConsensus,
         peers: FollowedPeers,
-        adopt: Callable[[Context[Any], RingSpec, NodeId], None],
+        adopt: Callable[[Context[Any], RingSpec], None],
     ) -> None:
         """Start without a ring.
 
@@ -92,9 +92,7 @@ class RingAgreement:
             node: the node that decides.
             register: its votes. They outlive the actor, so that no promise is forgotten.
             peers: the reachable peers; the ring keeper keeps them up to date.
-            adopt: called with a ring that was decided; has to call `enter`. The last argument is
-                the id of this node if the ring begins a change that this node was asked for, or
-                else empty.
+            adopt: called with a ring that was decided; has to call `enter`.
         """
         self._disk_failure = ""
         """Why the journal could not save, by its last report; empty: it could."""
@@ -235,10 +233,7 @@ class RingAgreement:
         self.save_vote(ctx)
         decided = register.decided
         if decided is not None and self._may_adopt_decided(ctx):
-            change = self._pending_change
-            was_asked_here = change is not None and change.wanted.digest == decided.digest
-            driver = self._node.node_id if was_asked_here else ""
-            self._adopt(ctx, decided, driver)
+            self._adopt(ctx, decided)
             return
         if register.question != self._asked:
             self._asked = register.question

@@ -7,7 +7,7 @@ all actors that route by it. The module `ring_agreement` agrees with other nodes
 The first ring of a cluster is *bootstrapped* by its *founders*; all later ones are decided. To
 *place* a ring is to compute the owners of its partitions. A node is *confirmed* once it knows that
 no earlier boot of it used a later ring. A *void* member has been away for so long that its copies
-no longer count. The *driver* of a ring change is the node that ends it: at first the one asked.
+no longer count. The *driver* of a ring change is the node that ends it: at first its proposer.
 """
 
 from collections.abc import Callable
@@ -415,10 +415,11 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._metrics.refused.value += 1
         self._node.log("warning", text)
 
-    def _adopt(self, ctx: _Context, ring: RingSpec, driver: str) -> None:
-        """Use a ring that was decided here."""
+    def _adopt(self, ctx: _Context, ring: RingSpec) -> None:
+        """Use a ring that was decided here. This node drives the change that it begins, if any."""
         if self._state is not None:
-            decided = _Learned(self._node.node_id, ring, founding=[], driver=driver)
+            own = self._node.node_id
+            decided = _Learned(own, ring, founding=[], driver=own)
             self._learn(ctx, self._state, decided)
 
     def _learn(self, ctx: _Context, state: RingTracker, told: "_Learned") -> None:
@@ -458,7 +459,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             ctx: context of this actor.
             output: what the core has returned.
             other: the node whose message has led to the output; empty: none.
-            driver: the node that was asked for the change that a new ring begins; empty: unknown.
+            driver: the node that drives the change that a new ring begins; empty: unknown.
         """
         if output.doubt:
             # This node has bootstrapped a cluster that existed already, so it may have voted.
@@ -495,7 +496,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         if state is None or state.view is None:
             return None
         view = state.view
-        driver = self._agreement.change_driver.asked if view.is_changing else ""
+        driver = self._agreement.change_driver.proposer if view.is_changing else ""
         return RingState(list(view.as_wire()), list(state.founding.items()), driver)
 
     def _enter_ring(self, ctx: _Context, view: RingView, driver: str, *, is_own: bool) -> None:

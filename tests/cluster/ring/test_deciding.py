@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.core.ring.messages import RingAccepted
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.ring_keeper.change_driver import AWAY_S
 from cluster.services.messages.ring_keeper import CancelChange, ChangeRing, GetRing
@@ -131,6 +132,28 @@ async def test_another_member_ends_the_change_if_the_one_that_was_asked_is_gone(
         for fault in cut:
             fault.stop()
         await ring_is(cluster, 3, "n1", "n2", "n3", "n4")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_node_that_completes_the_proposal_of_another_drives_that_change():
+    """Seed 7300014 of the swarm: no node did, until the deputy stepped in."""
+    async with memory_cluster(3) as cluster, trio.open_nursery() as nursery:
+        await ring_changes.add_guest(cluster, "n4")
+        agreement = cluster["n2"].node.system.cell("ring_keeper").current._behaviour._agreement
+        on_vote = agreement.on_vote
+
+        def without_accepted(ctx, heard):
+            if not isinstance(heard.message, RingAccepted):
+                on_vote(ctx, heard)
+
+        agreement.on_vote = without_accepted
+        nursery.start_soon(change, cluster, "n2", "n1", "n2", "n3", "n4")
+        await trio.sleep(0.1)
+        answer = await change(cluster, "n3", "n1", "n2", "n4")
+        assert answer.refused == "another change was decided first: plan again"
+        with trio.fail_after(AWAY_S / 2):
+            await ring_is(cluster, 3, "n1", "n2", "n3", "n4")
 
 
 @pytest.mark.slow
