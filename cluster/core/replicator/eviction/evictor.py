@@ -18,9 +18,11 @@ All owners notice the need at about the same time, so each one evicts its share.
 take less memory than its share lets others begin. Otherwise the quickest node would evict all
 records that it decides for.
 
-A node may not see the reads in partitions that other owners decide for, so it evicts there only as
-a last step: for the writes that wait at it, of which no other node knows, once half of its own
-share is gone; and if it stays a twentieth above its limit, since owners may have different limits.
+Owners may have different limits or weights, so a node may be the only one that needs room. If the
+others do not begin, it draws from all partitions that it holds. Otherwise it would evict the
+popular records that it decides for, while unread ones stay in the other partitions. It does the
+same for the writes that wait at it, of which no other node knows, once half of its own share is
+gone. And it evicts in the partitions of others if it stays a twentieth above its limit.
 
 During a ring change, only current owners decide, and they send the markers to the target owners,
 too. A target owner that still pulls its copy accepts the records whatever its limit is. Otherwise a
@@ -90,7 +92,7 @@ WAITING_SHARE: Final = 0.5
 With less than the second, it evicts in their partitions for the writes that wait at it."""
 
 PATIENCE_MS: Final = 2_000
-"""How long a node waits for others to evict before it begins, or evicts in their partitions."""
+"""How long a node waits for others to evict before it evicts in their partitions, too."""
 
 PAUSE_MS: Final = 50
 """Pause if nothing was found to evict, or nothing is to be evicted although the limit is
@@ -246,14 +248,14 @@ class Evictor:
             wanted_max = self._start_at  # only writes of registers still wait: they begin below it
         if wanted and held + wanted > wanted_max:
             has_own = self._share_left() >= WAITING_SHARE
-            partitions = self._own if has_own else self._own + self._others
+            partitions = self._own if has_own else self._all_partitions()
             found += self._evict(partitions, held + wanted - wanted_max)[0]
         elif taken > self._low:
             found += self._make_room(taken)
         else:
             self._quota = 0
         if held > memory_limit.bytes_max:
-            memory_limit.has_victims = bool(found or self._draw.some(self._own + self._others, 1))
+            memory_limit.has_victims = bool(found or self._draw.some(self._all_partitions(), 1))
         if not found:
             self._rest_until_ms = wall_ms + self._pause_ms
         return found
@@ -264,7 +266,9 @@ class Evictor:
         if not self._quota and held > self._start_at and self._is_its_turn():
             self._quota = int((held - self._low) * self._fair_share) + 1
         if self._quota:
-            found, freed = self._evict(self._own, self._quota)
+            has_waited_in_vain = self._waits_since_ms is not None
+            partitions = self._all_partitions() if has_waited_in_vain else self._own
+            found, freed = self._evict(partitions, self._quota)
             self._quota = max(self._quota - freed, 0) if found else 0
         if not found and self._is_left_to_it(held):
             found, _ = self._evict(self._others, held - self._high)
@@ -357,6 +361,13 @@ class Evictor:
         return wall_ms - self._above_since_ms >= PATIENCE_MS
 
     # ------------------------------------------------------------------ where
+
+    def _all_partitions(self) -> list[int]:
+        """The partitions that this node holds, whoever decides for them.
+
+        A draw takes neighbours in the list. It is sorted so that a draw has both kinds.
+        """
+        return sorted(self._own + self._others)
 
     def _look_at_ring(self) -> None:
         """Find the partitions that this node decides for, and those that it only holds."""

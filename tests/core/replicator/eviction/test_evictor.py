@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.messages.operations import Delete, FailureCode, Refused, Write, WriteReply
-from cluster.core.replicator.eviction.evictor import deciding_owner
+from cluster.core.replicator.eviction.evictor import PATIENCE_MS, deciding_owner
 from cluster.core.replicator.eviction.victims import VictimSampler, eviction_marker
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
@@ -359,6 +359,66 @@ def test_the_write_of_a_register_does_not_wait_for_the_turn_of_its_node():
     assert evictor.step() == 0
     cluster.nodes["n1"].coordinator.copies.memory_limit.wanted = 26
     assert evictor.step() > 0
+
+
+def only_full_node(limit, own_count, others_count):
+    """Fill n1, the only node with a limit. Return the cluster, its evictors and two lists of keys.
+
+    n1 decides for the keys of the first list, and other nodes for those of the second.
+    """
+    cluster = Cluster(3)
+    evictors = limited(cluster, limit, only=["n1"])
+    view = cluster.view
+    keys = [b"key %d" % number for number in range(2 * (own_count + others_count))]
+    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"][:own_count]
+    others = [key for key in keys if view.rows[view.partition_of(key)][0] != "n1"][:others_count]
+    table = cluster.nodes["n1"].table
+    for key in own + others:
+        table.apply(key, record(1, value=bytes(100)))
+    assert is_due(evictors["n1"])
+    return cluster, evictors, own, others
+
+
+def read_often(node, keys):
+    for _ in range(12):
+        node.table.get_many(keys)
+        node.table.popularity.count_noted()
+
+
+def make_room_after_waiting(cluster, evictors):
+    """Evict before and after the time that a node gives the others to begin."""
+    make_room(cluster, evictors)
+    cluster.run(PATIENCE_MS / 1000 + 0.1)
+    make_room(cluster, evictors)
+
+
+@pytest.mark.parametrize("popular_count", [5, 35])
+def test_the_only_full_node_evicts_unread_values_of_others_before_its_popular_ones(popular_count):
+    cluster, evictors, popular, _ = only_full_node(LIMIT, popular_count, 155 - popular_count)
+    node = cluster.nodes["n1"]
+    read_often(node, popular)
+    make_room_after_waiting(cluster, evictors)
+    assert evictors["n1"].evicted
+    assert set(popular) <= live(node)
+
+
+def test_the_only_full_node_makes_room_although_all_values_are_popular():
+    cluster, evictors, own, others = only_full_node(LIMIT, 5, 150)
+    read_often(cluster.nodes["n1"], own + others)
+    make_room_after_waiting(cluster, evictors)
+    assert not is_due(evictors["n1"])
+
+
+def test_no_draw_for_writes_that_wait_has_only_the_popular_values_of_the_node():
+    """The node decides for more values than one draw takes."""
+    cluster, evictors, popular, _ = only_full_node(25 * LIMIT, 500, 3_400)
+    node = cluster.nodes["n1"]
+    read_often(node, popular)
+    node.coordinator.copies.memory_limit.wanted = 5 * LIMIT
+    for _ in range(15):
+        assert evictors["n1"].step()
+        cluster.pump(node)
+    assert set(popular) <= live(node)
 
 
 def test_a_draw_finds_all_values_of_a_table_whose_partitions_are_mostly_empty():
