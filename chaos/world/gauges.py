@@ -47,6 +47,9 @@ FRAMES: Final = "frames between nodes"
 REPAIRED: Final = "hypercache_dist_repair_keys_total"
 """Counter of records moved by comparisons, if these are on."""
 
+PROMISES_CLEARED: Final = "register_promises_settled"
+"""The counter of attempts to clear abandoned promises."""
+
 REPAIR_COUNTERS: Final = (
     "rounds",
     "resends",
@@ -55,6 +58,7 @@ REPAIR_COUNTERS: Final = (
     "read_repairs",
     "replica_writes",
     "replica_reads",
+    PROMISES_CLEARED,
 )
 """Counters of the replicator that do not change while there are no requests."""
 

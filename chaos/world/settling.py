@@ -42,8 +42,9 @@ from chaos.history.violation import (
     Violation,
 )
 from chaos.world.base import CRASHED, FAILED, PAUSED, RING, STOPPED
-from chaos.world.gauges import FRAMES, frames_of_comparisons
+from chaos.world.gauges import FRAMES, PROMISES_CLEARED, frames_of_comparisons
 from chaos.world.ordered import Transacting
+from cluster.core.replicator.upkeep import abandoned_promises
 from cluster.core.ring.ring_spec import FIRST_EPOCH
 from cluster.errors import ClusterError
 
@@ -455,11 +456,10 @@ class Settling(Transacting):
         """Watch the counters. If only comparisons of markers move them, wait for their purge."""
         has_markers = self._used or self._has_many_locks or self.may_evict
         purged_at_s = self.now_s() + (PURGED_S if has_markers else 0.0)
+        cleared_at_s = self.now_s() + self._promises_cleared_s
         frames_max = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
         while True:
-            before = await self.traffic()
-            await trio.sleep(idle_s)
-            after = await self.traffic()
+            before, after = await self._traffic_between_clearings(idle_s, cleared_at_s)
             moved = self._moved(before, after, frames_max)
             if not moved or self.now_s() >= purged_at_s:
                 return moved
@@ -469,6 +469,31 @@ class Settling(Transacting):
             if not set(ring.members) <= set(self.living()):
                 self._not_looked_at("silence after the purge of markers: an owner is away")
                 return []
+
+    @property
+    def _promises_cleared_s(self) -> float:
+        """Seconds within which every owner has had its turn to clear a promise that is open now."""
+        turns_ms = len(self.living()) * abandoned_promises.TURN_MS
+        due_s = (abandoned_promises.MESSAGE_LIFETIME_MS + turns_ms) / 1000
+        return due_s + abandoned_promises.LOOK_S + self._clocks_s
+
+    async def _traffic_between_clearings(
+        self, idle_s: float, cleared_at_s: float
+    ) -> tuple[dict[str, float], dict[str, float]]:
+        """Return the counters before and after an idle time.
+
+        Owners clear a promise more than a minute after a fault has ended its proposer. An idle time
+        in which they do so is repeated, unless all promises should have been cleared before it.
+        """
+        while True:
+            is_overdue = self.now_s() >= cleared_at_s
+            before = await self.traffic()
+            await trio.sleep(idle_s)
+            after = await self.traffic()
+            clearings = [name for name in after if name.endswith(PROMISES_CLEARED)]
+            if is_overdue or all(after[name] == before.get(name) for name in clearings):
+                return before, after
+            await trio.sleep(CALM_S)
 
     def _moved(
         self, before: Mapping[str, float], after: Mapping[str, float], frames_max: float
