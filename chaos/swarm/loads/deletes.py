@@ -53,7 +53,8 @@ BACK_S: Final = 12.0
 ROOM_WITHIN_S: Final = 400.0
 ROOM_PAUSE_S: Final = 20.0
 ROOM_SHARE: Final = 3
-"""A third of the limit has to be free for values so long after the last delete."""
+"""A third of the limit has to be free for values so long after the last delete. Nodes that do
+not evict must each have another third free beside these values."""
 ROOM_VALUE: Final = "." * 850
 ROOM_RECORD_BYTES: Final = 1_000
 
@@ -231,4 +232,15 @@ class Deletes:
             return str(error)
         await self._world.sleep(1.0)
         kept = len(await cache.get_many(values))
-        return "" if kept == len(values) else f"{kept} of {len(values)} values are kept"
+        if kept < len(values):
+            return f"{kept} of {len(values)} values are kept"
+        return "" if self._evicts else await self._why_full()
+
+    async def _why_full(self) -> str:
+        """Name a node without room. A majority may keep the values while it is still purging."""
+        for node in self._world.up():
+            metrics = (await self._world.ask(node, "stats"))["metrics"]
+            (series,) = metrics["hypercache_dist_memory_bytes"]["series"]
+            if series["value"] > self._plan.options["memory_max_bytes"] * (1 - 1 / ROOM_SHARE):
+                return f"{node} still holds {series['value']} bytes"
+        return ""
