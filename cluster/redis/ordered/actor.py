@@ -271,7 +271,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if self._session_id:
             self._node.refs.replicator.tell_control(ClientGone(self._session_id, _CONNECTION))
 
-    def receive(self, ctx: _Context, message: OrderedActorMessage) -> None:  # noqa: C901, PLR0912
+    def receive(self, ctx: _Context, message: OrderedActorMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
         """Pass a message to the core; its output leaves in `settled`."""
         if self._session_id:
             self._scheduler.set_time(ctx.now(), self._node.environment.wall_ms())

@@ -97,7 +97,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._ring.catch_up(ctx, self._node.refs)
         self.settled(ctx)
 
-    def receive(self, ctx: _Context, message: HintQueueMessage) -> None:  # noqa: C901
+    def receive(self, ctx: _Context, message: HintQueueMessage) -> None:  # noqa: C901 - one case for each message
         """Pass a message to the core; its output leaves in `settled`."""
         match message:
             case Missed():

@@ -156,7 +156,7 @@ class Peers(Behaviour[PeersMessage]):
         self._tell_detector(ctx, PeersReset())
         ctx.set_timer("introduce", INTRODUCE_INTERVAL_S, _IntroduceAgain())
 
-    async def receive(self, ctx: _Context, message: PeersMessage) -> None:  # noqa: C901, PLR0912
+    async def receive(self, ctx: _Context, message: PeersMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
         """Pass a message to the core, and carry out its output."""
         members = self._members
         match message:

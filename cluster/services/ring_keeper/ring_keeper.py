@@ -171,7 +171,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         """Ask for the address, the ring and the peers that were published before."""
         self._ask_sources(ctx)
 
-    def receive(self, ctx: _Context, message: RingKeeperMessage) -> None:  # noqa: C901, PLR0912
+    def receive(self, ctx: _Context, message: RingKeeperMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
         """Pass a message to the core, and publish its output."""
         state = self._state
         agreement = self._agreement

@@ -1,7 +1,8 @@
 """Flows: procedures that wait for the store without an event loop, and what they may ask for.
 
-A **flow** is a generator. It yields a request and gets the reply. Or it yields a time, and goes on
-at that time or after anything has happened; it then checks again what it waits for.
+A **flow** is a generator. It yields a request, and is resumed with the reply. Or it yields a time,
+and is resumed at that time, or earlier if any event occurs. So after a wait, a flow has to check
+its condition again.
 """
 
 from collections.abc import Generator, Sequence
