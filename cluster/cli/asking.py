@@ -100,19 +100,23 @@ def member_named(members: Sequence[SurveyedMember], wanted: str, command: str) -
 
 
 async def ask_member(
-    shell: Shell, member: SurveyedMember, topic: str, **arguments: str | int
+    shell: Shell, member: SurveyedMember, topic: str, /, **arguments: str | int
 ) -> Any:
     """Ask one member a control question within the time limit of the options.
 
     Raises:
+        OtherNode: another node has taken the address of the member, and got no question.
         ClusterError: the member cannot be reached, does not answer in time, or refuses.
     """
+    timeout_s = shell.options.timeout_s
     if member.target:
         with suppress(OtherNode):
             return await shell.ask_node(
-                member.target, topic, arguments, shell.options.timeout_s, node_id=member.id
+                member.target, topic, arguments, timeout_s, node_id=member.id
             )
-    return await shell.ask(member.address, topic, **arguments)
+    is_only_an_address = member.id == member.address and not member.state
+    node_id = "" if is_only_an_address else member.id
+    return await shell.ask_node(member.address, topic, arguments, timeout_s, node_id=node_id)
 
 
 async def ask_all(

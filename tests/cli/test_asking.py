@@ -52,7 +52,7 @@ async def test_the_doctor_does_not_take_nodes_for_dead_that_others_see():
     ran = await forwarded().run("doctor")
     assert ran.code == 0
     [line] = [each for each in ran.out.decode().splitlines() if each.startswith("LOOK")]
-    assert "nodes see them alive" in line
+    assert "but other nodes reach it" in line
 
 
 async def test_drain_through_a_forwarded_port():

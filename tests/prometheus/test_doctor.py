@@ -5,12 +5,10 @@ When an alert comes, `hypercache doctor` is the first thing to run.
 
 import re
 
-import attrs
 import pytest
 
-from cluster.management.diagnosis.answers import Answer
 from cluster.management.diagnosis.checks import diagnose
-from tests.cli.commands.test_doctor import NO_RING, survey
+from tests.cli.commands.test_doctor import NO_RING, without_third
 from tests.management.diagnosis.test_data_checks import MIB, seen_by
 from tests.management.diagnosis.test_load_checks import in_container, loaded, minutes, with_samples
 from tests.prometheus.faults import FAULTS
@@ -18,15 +16,6 @@ from tests.prometheus.test_files import PAGES
 
 FULL = {"memory_bytes": 99 * MIB, "memory_max": 100 * MIB}
 OTHER_RING = {"epoch": 1, "digest": "22ff00ff00ff00ff", "phase": "stable"}
-
-
-def silent(node):
-    asked = survey()
-    statuses = [
-        Answer(each.member, None, "refused") if each.member.id == node else each
-        for each in asked.statuses
-    ]
-    return attrs.evolve(asked, statuses=statuses)
 
 
 def counted(metrics, **fields):
@@ -39,7 +28,7 @@ SEEN = {
     "HyperCacheOverloaded": with_samples(minutes(1, shed=50)),
     "HyperCacheDataLoss": counted({"possible_data_loss_total": 12}),
     "HyperCacheWritesRefused": counted({"full_refusals_total": 100}, **FULL),
-    "HyperCacheNodeDown": silent("n1"),
+    "HyperCacheNodeDown": without_third(),
     "HyperCacheRingConflict": seen_by("n1", ring=OTHER_RING),
     "HyperCacheDiskBehind": counted({"journal_bytes": 1, "journal_behind_seconds": 40}),
     "HyperCacheNoRing": seen_by("n1", ring=NO_RING, ready=False, reason="no ring yet"),

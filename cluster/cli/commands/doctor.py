@@ -18,13 +18,14 @@ from cluster.cli.shell import Shell
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.history import sample_of
 from cluster.management.diagnosis.answers import (
+    ALIVE,
     Answer,
     SurveyedMember,
     holder_of_ordered,
     span_text,
 )
 from cluster.management.diagnosis.checks import diagnose
-from cluster.management.diagnosis.findings import WORDS, Finding, Survey
+from cluster.management.diagnosis.findings import Finding, Survey
 from cluster.management.diagnosis.host_checks import may_share_hosts
 
 
@@ -46,36 +47,44 @@ def add_commands(commands: Commands) -> None:
 
 async def _doctor(shell: Shell, arguments: argparse.Namespace) -> int:
     survey = await take_survey(shell)
-    findings = sorted(diagnose(survey), key=lambda each: WORDS.index(each.word))
+    findings = diagnose(survey)
     if shell.output.as_json:
         shell.output.json({"findings": [attrs.asdict(each) for each in findings]})
     elif shell.output.for_people:
-        _show(shell, findings, lists_all=arguments.all)
+        _show(shell, findings, arguments)
     else:  # scripts count columns, so new ones come last
         shell.output.table(
-            ["", "check", "seen", "what to do", "finding"],
-            [(it.word, it.check, it.seen, it.advice or None, it.headline) for it in findings],
+            ["", "check", "seen", "what to do", "finding"], [_row(each) for each in findings]
         )
     if not any(answer.body for answer in survey.statuses):
         return UNAVAILABLE
     return DONE if all(each.ok for each in findings) else NOT_FOUND
 
 
-def _show(shell: Shell, findings: Sequence[Finding], *, lists_all: bool) -> None:
+def _row(finding: Finding) -> tuple[str | None, ...]:
+    """Return the cells of a finding in a pipe, where the name of its check says what should be."""
+    seen = finding.seen if finding.word == "ok" else f"check failed: {finding.seen}"
+    return finding.word, finding.check, seen, finding.advice or None, finding.headline
+
+
+def _show(shell: Shell, findings: Sequence[Finding], arguments: argparse.Namespace) -> None:
     """Print the findings for people; the checks that have passed are usually one line."""
-    shown = [each for each in findings if lists_all or each.word != "ok"]
+    shown = [each for each in findings if arguments.all or each.word != "ok"]
     if shown:
         shell.output.table(
             ["", "finding", "seen", "what to do"],
             [(it.word, it.headline, it.seen, it.advice or None) for it in shown],
         )
+    if "targets" in vars(arguments) and any("hypercache " in each.advice for each in shown):
+        shell.output.line("Give these commands the same --target.")
     if passed := len(findings) - len(shown):
         shell.output.line(f"ok: {passed} of {len(findings)} checks have passed; --all lists them")
 
 
 async def _acknowledge_loss(shell: Shell, _: argparse.Namespace) -> int:
     asked = await ask_all(shell, await find_members(shell), "acknowledge_loss")
-    answers = [each for each in asked if each.body is not None or each.member.is_owner]
+    wanted = [each for each in asked if each.body is not None or each.member.is_owner]
+    answers = [await _acknowledged_through_another(shell, each, asked) for each in wanted]
     if shell.output.as_json:
         rows = [each.body or {"node": each.member.id, "error": each.error} for each in answers]
         shell.output.json({"nodes": rows})
@@ -84,6 +93,19 @@ async def _acknowledge_loss(shell: Shell, _: argparse.Namespace) -> int:
             ["node", "outcome"], [(each.member.id, _outcome(each)) for each in answers]
         )
     return DONE if all(each.body for each in answers) else UNAVAILABLE
+
+
+async def _acknowledged_through_another(
+    shell: Shell, answer: Answer, all_answers: Sequence[Answer]
+) -> Answer:
+    """Have another node pass the request on to a member that only this machine cannot reach."""
+    answered = [each.member for each in all_answers if each.body is not None]
+    if answer.body is not None or answer.member.state != ALIVE or not answered:
+        return answer
+    [passed_on] = await ask_all(shell, answered[:1], "acknowledge_loss", member=answer.member.id)
+    if passed_on.body is None or passed_on.body["node"] != answer.member.id:
+        return answer
+    return attrs.evolve(passed_on, member=answer.member)
 
 
 def _outcome(answer: Answer) -> str:

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cluster.cli.asking import EACH_BY_ITSELF, ask_all, bytes_argument, find_members, find_ring
+from cluster.cli.commands.doctor import take_survey
 from cluster.cli.commands.keys import list_keys
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
@@ -18,6 +19,8 @@ from cluster.management.diagnosis.answers import (
     memory_of,
     ring_text,
 )
+from cluster.management.diagnosis.data_checks import check_ownership
+from cluster.management.diagnosis.situation import Situation
 from cluster.parsing.values import between, size_text, whole
 
 STATUS_COLUMNS: Final[Sequence[str]] = (
@@ -108,7 +111,16 @@ async def _status(shell: Shell, _: argparse.Namespace) -> int:
             shell.output.remark(f"ordered {database_text(row)}")
     if ordered and ordered.error:
         shell.output.remark(f"the ordered databases cannot be read: {ordered.error}")
+    if any(answer.body and answer.body.get("role") == "coordinator" for answer in answers):
+        await _remark_on_idle_nodes(shell)
     return DONE if any(answer.body for answer in answers) else UNAVAILABLE
+
+
+async def _remark_on_idle_nodes(shell: Shell) -> None:
+    """Print the doctor's finding if keys lack copies while nodes own none."""
+    situation = Situation.of(await take_survey(shell))
+    if situation.nodes and not (finding := check_ownership(situation)).ok:
+        shell.output.remark(f"WRONG: {finding.headline}: {finding.seen}; {finding.advice}")
 
 
 def _row_for_people(answer: Answer) -> list[Any]:

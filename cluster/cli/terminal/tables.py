@@ -27,19 +27,38 @@ def drawn(
         width: width of the terminal; None: detect it.
     """
     console = Console(width=width)
-    table = Table(show_edge=False, pad_edge=False)
-    for column in columns:
-        table.add_column(column, overflow="fold")
-    for row in rows:
-        table.add_row(*map(Text, row))
-    words = (max(map(_longest_word, column)) for column in zip(columns, *rows, strict=True))
-    if sum(words) + BETWEEN_CHARS * (len(columns) - 1) > console.width:
+    widths = _widths(list(zip(columns, *rows, strict=True)), console.width)
+    if widths is None:
         text = _listed(columns, rows)
     else:
+        table = Table(show_edge=False, pad_edge=False)
+        for column, column_width in zip(columns, widths, strict=True):
+            table.add_column(column, overflow="fold", width=column_width)
+        for row in rows:
+            table.add_row(*map(Text, row))
         with console.capture() as captured:
             console.print(table)
         text = captured.get().rstrip("\n")
     return f"{title}\n{text}" if title else text
+
+
+def _widths(columns: Sequence[Sequence[str]], total: int) -> list[int] | None:
+    """Share out the width so that no word is broken; None if it is too small for that.
+
+    Each column gets the width of its longest word. The rest goes to the narrowest of those that
+    are still wrapped.
+    """
+    widths = [max(1, *map(_longest_word, column)) for column in columns]
+    wanted = [max(map(cell_len, column)) for column in columns]
+    spare = total - sum(widths) - BETWEEN_CHARS * (len(columns) - 1)
+    if spare < 0:
+        return None
+    for _ in range(spare):
+        wrapped = [at for at, width in enumerate(widths) if width < wanted[at]]
+        if not wrapped:
+            break
+        widths[min(wrapped, key=widths.__getitem__)] += 1
+    return widths
 
 
 def _longest_word(cell: str) -> int:

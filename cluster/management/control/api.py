@@ -413,6 +413,7 @@ class ControlApi(ControlAccess):
             "members_alive": sum(each.state == STATE_ALIVE for each in members),
             "warming": voting.warming,
             "partitions": 0 if ring.view is None else ring.view.virtual_nodes,
+            "replication_factor": self._config.replication_factor,
             "partitions_without_quorum": voting.without_quorum,
             "keys": max(0, held["records"] - markers - held["records_reserved"]),
             "ordered_records": held["records_reserved"],

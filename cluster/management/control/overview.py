@@ -38,7 +38,7 @@ from cluster.management.diagnosis.answers import (
     memory_of,
 )
 from cluster.management.diagnosis.checks import diagnose
-from cluster.management.diagnosis.findings import WORDS, Survey
+from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.host_checks import may_share_hosts
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.services.node_context import NodeContext
@@ -196,7 +196,9 @@ class Overview:
             if node_id == self._node.node_id:
                 body = await self._answer("report", arguments, timeout_s)
             elif row["state"] != ALIVE:
-                answers[node_id] = Answer(member, None, f"it is {row['state']}")
+                answers[node_id] = Answer(
+                    member, None, f"{self._node.node_id} sees it as {row['state']}"
+                )
                 return
             else:
                 body = await self._ask_other(row["address"], node_id, arguments)
@@ -289,7 +291,7 @@ def findings_of(
     found = diagnose(Survey({}, statuses, members, rings, stats, ordered, samples, partitions))
     return [
         {name: getattr(each, name) for name in ("word", "headline", "check", "seen", "advice")}
-        for each in sorted(found, key=lambda each: WORDS.index(each.word))
+        for each in found
     ]
 
 

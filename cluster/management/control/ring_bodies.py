@@ -28,10 +28,15 @@ def ring_head(view: RingView | None) -> dict[str, Any]:
 
 
 def ring_body(status: RingStatus, key: bytes | None) -> dict[str, Any]:
-    """The body of `ring`. With a key, it also has its partition and owners, the primary first."""
+    """The body of `ring`. With a key, it also has its partition and owners, the primary first.
+
+    `lineage` is the digest of the bootstrapped ring from which this one came.
+    """
     view = status.view
     change = _change_body(view, status) if view is not None and view.is_changing else None
     body = {**ring_head(view), "nodes": _shares(view), "change": change}
+    if view is not None:
+        body["lineage"] = f"{view.spec.lineage:016x}"
     if status.conflict:
         body["conflict"] = status.conflict
     if key is not None:

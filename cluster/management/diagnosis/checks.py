@@ -1,22 +1,26 @@
 """Runs all checks of a cluster: `diagnose` turns the answers of its nodes into findings."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import groupby
 from typing import Final
 
-from cluster.core.ring.waiting import waiting_advice, waiting_text
-from cluster.management.diagnosis.answers import ALIVE, Answer, ring_text
-from cluster.management.diagnosis.data_checks import (
-    check_data,
-    lacks_ring,
-    ring_advice,
-    start_advice,
+from cluster.management.diagnosis.advice import with_restarts
+from cluster.management.diagnosis.answers import Answer
+from cluster.management.diagnosis.data_checks import check_data
+from cluster.management.diagnosis.findings import (
+    WORDS,
+    Finding,
+    Survey,
+    grouped,
+    judged,
+    named,
+    nodes_that,
 )
-from cluster.management.diagnosis.findings import Finding, Survey, judged, named, nodes_that
 from cluster.management.diagnosis.host_checks import check_hosts
 from cluster.management.diagnosis.load_checks import check_load
 from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.management.diagnosis.outage_checks import check_outage
 from cluster.management.diagnosis.redis_checks import check_redis
+from cluster.management.diagnosis.situation import Situation
 from cluster.management.diagnosis.traffic_checks import check_traffic
 
 SLOW_S: Final = 0.2
@@ -25,108 +29,26 @@ OFFSET_SHARE_MAX: Final = 0.5
 """Share of `clock_offset_max` that two clocks may differ before it is reported."""
 
 
-def diagnose(survey: Survey) -> Iterator[Finding]:
-    """Run all checks in the order in which a person would look, beginning with the data."""
-    answered = [answer for answer in survey.statuses if answer.body is not None]
-    if answered:
-        yield from check_data(survey)
-    yield _targets(survey.unreachable)
-    gone = _gone_coordinators(survey)
-    yield _members([each for each in survey.statuses if each.member.id not in gone], gone)
-    if not answered:
+def diagnose(survey: Survey) -> list[Finding]:
+    """Return the findings of all checks: the gravest first, and causes before consequences."""
+    findings = _check_all(Situation.of(survey))
+    return sorted(findings, key=lambda each: WORDS.index(each.word))
+
+
+def _check_all(situation: Situation) -> Iterator[Finding]:
+    yield from check_outage(situation)
+    if not situation.nodes:
         return
-    yield _ready(survey)
-    yield _pace(survey)
-    nodes = [NodeAnswers.of(survey, each) for each in answered]
-    yield from check_load(nodes)
-    yield from check_traffic(nodes)
-    yield from check_redis(nodes)
-    yield from check_hosts(survey)
-    yield _rings(answered)
-    yield _change(survey.rings)
-    yield _seeds(answered, survey.statuses)
-    yield _links(survey.members, survey.statuses)
-    yield _clocks(answered, nodes)
-    yield _releases(answered)
-    yield _openness(answered)
-
-
-def _targets(unreachable: Mapping[str, str]) -> Finding:
-    wrong = named(f"{target}: {_after(target, reason)}" for target, reason in unreachable.items())
-    advice = "start the node, or name another with --target; check host, port and firewall"
-    headline = "A target does not answer" if len(unreachable) == 1 else "Targets do not answer"
-    return judged("targets answer", wrong, advice, headline=headline)
-
-
-def _after(address: str, reason: str) -> str:
-    """Return a reason without the address at its start, which stands before it already."""
-    return reason.removeprefix(f"{address} ")
-
-
-def _gone_coordinators(survey: Survey) -> Sequence[str]:
-    """Return silent nodes that own nothing.
-
-    The cluster does not need them, and the other nodes forget them soon.
-    """
-    coordinators = {
-        each["id"]
-        for answer in survey.members
-        if answer.body is not None
-        for each in answer.body["members"]
-        if each.get("role") == "coordinator"
-    }
-    silent = [answer.member.id for answer in survey.statuses if answer.body is None]
-    return [node_id for node_id in silent if node_id in coordinators]
-
-
-def _members(statuses: Sequence[Answer], gone: Sequence[str]) -> Finding:
-    check = "members answer"
-    if not statuses:
-        return judged(
-            check, "no member is known", "name a node by --target", headline="No node answers"
-        )
-    silent = [each for each in statuses if each.body is None]
-    wrong = named(
-        f"{each.member.id} at {each.member.address}: {_after(each.member.address, each.error)}"
-        for each in silent
-    )
-    ids = [each.member.id for each in silent]
-    if wrong and all(_is_hidden(each, statuses) for each in silent):
-        advice = "ask from where their addresses can be reached, too; nodes see them alive"
-        hidden = "cannot be reached from here"
-        headline = nodes_that(ids, hidden, hidden)
-        return judged(check, wrong, advice, headline=headline, is_warning=True)
-    has_disks = any(each.body and each.body.get("disk") for each in statuses)
-    advice = (
-        f"{start_advice(ids, has_disks=has_disks)}; if a node still runs, check that others can "
-        "reach its --advertise, or restart it"
-    )
-    away = f"; away, and owns nothing: {named(gone, ', ')}" if gone else ""
-    well = named((each.member.id for each in statuses), ", ") + away
-    headline = nodes_that(ids, "does not answer", "do not answer")
-    return judged(check, wrong, advice, well, headline=headline)
-
-
-def _is_hidden(silent: Answer, statuses: Sequence[Answer]) -> bool:
-    """Whether other nodes reach a silent one that this machine cannot reach.
-
-    That is so behind a forwarded port.
-    """
-    is_outside = any(each.member.target for each in statuses)
-    return is_outside and silent.member.state == ALIVE
-
-
-def _ready(survey: Survey) -> Finding:
-    waiting = [each for each in survey.statuses if each.body and not each.body["ready"]]
-    wrong = named(f"{each.member.id}: {each.body['reason']}" for each in waiting)
-    advice = [ring_advice(survey)] if any(lacks_ring(each) for each in waiting) else []
-    if any(each.body.get("warming") for each in waiting if not lacks_ring(each)):
-        advice.append(
-            "nodes recover their replicas from the others: restart none of these meanwhile"
-        )
-    told = "; ".join(advice) or "look again in a minute: it passes, or the reason says what to do"
-    headline = nodes_that((each.member.id for each in waiting), "is not ready", "are not ready")
-    return judged("nodes are ready", wrong, told, "all that answer", headline=headline)
+    answered = [answer for answer in situation.survey.statuses if answer.body is not None]
+    yield from check_data(situation)
+    yield _pace(situation.survey)
+    yield from check_load(situation)
+    yield from check_traffic(situation)
+    yield from check_redis(situation)
+    yield from check_hosts(situation)
+    yield _clocks(answered, situation.nodes)
+    yield _releases(situation)
+    yield _openness(situation)
 
 
 def _pace(survey: Survey) -> Finding:
@@ -148,69 +70,6 @@ def _pace(survey: Survey) -> Finding:
         f"in {max(took_s.values()) * 1000:.0f} ms at most",
         headline=nodes_that(slow, "answers slowly", "answer slowly"),
         is_warning=True,
-    )
-
-
-def _rings(answered: Sequence[Answer]) -> Finding:
-    rings = {
-        each.member.id: ring_text(each.body["ring"]) for each in answered if not lacks_ring(each)
-    }
-    advice = (
-        "clusters that were bootstrapped separately never merge: stop the smaller part, start its "
-        "nodes again with --seed of the larger one and without --bootstrap-expect"
-    )
-    return _same("one ring on all nodes", "ring", rings, advice)
-
-
-def _change(rings: Sequence[Answer]) -> Finding:
-    """Check whether a ring change waits for an unreachable node, or for a disk."""
-    changes = [each.body["change"] for each in rings if each.body and each.body.get("change")]
-    away = sorted({node for change in changes for node in change.get("waits_for", ())})
-    texts = ", ".join(dict.fromkeys(change["text"] for change in changes))
-    disks = sorted({node for change in changes for node in change.get("waits_for_disks", ())})
-    wrong = f"{texts}: {waiting_text(away, disks)}" if away or disks else ""
-    well = f"under way: {texts}" if texts else "none is under way"
-    return judged(
-        "a change of the ring goes on",
-        wrong,
-        waiting_advice(away),
-        well,
-        headline="A ring change is stuck",
-        passed="No ring change is stuck",
-    )
-
-
-def _seeds(answered: Sequence[Answer], statuses: Sequence[Answer]) -> Finding:
-    """Check for seeds that lead nowhere; members that do not answer have their own check."""
-    members = {answer.member.address for answer in statuses}
-    wrong = named(
-        f"{answer.member.id} cannot connect to {each['address']}: {each['reason']}"
-        for answer in answered
-        for each in answer.body.get("silent", ())
-        if each["seed"] and each["address"] not in members
-    )
-    advice = "correct --seed of these nodes, or start the node that is meant"
-    return judged("seeds lead to nodes", wrong, advice, headline="A seed cannot be reached")
-
-
-def _links(members: Sequence[Answer], statuses: Sequence[Answer]) -> Finding:
-    """Check which members do not see which others; silent members have their own check."""
-    silent = {each.member.id for each in statuses if each.body is None}
-    wrong = named(
-        f"{answer.member.id} sees {each['id']} {each['state']}"
-        for answer in members
-        if answer.body is not None
-        for each in answer.body["members"]
-        if each["state"] != ALIVE and each["id"] not in silent
-    )
-    advice = "check firewall and --advertise between these nodes, and the log of both"
-    return judged(
-        "every member reaches every other",
-        wrong,
-        advice,
-        "all that answer",
-        headline="Some nodes cannot reach each other",
-        passed="Nodes reach each other",
     )
 
 
@@ -262,30 +121,38 @@ def _offset_ms(answer: Answer) -> float:
     return float(answer.body["wall_ms"]) - (answer.sent_s + answer.took_s / 2) * 1000
 
 
-def _releases(answered: Sequence[Answer]) -> Finding:
+def _releases(situation: Situation) -> Finding:
     versions = {
-        answer.member.id: f"{answer.body['release']} (protocol {answer.body['protocol']})"
-        for answer in answered
+        each.id: f"{each.status['release']} (protocol {each.status['protocol']})"
+        for each in situation.nodes
     }
+    distinct = set(versions.values())
     advice = "finish the upgrade: neighbouring releases work together, but not for ever"
-    return _same("one release", "release", versions, advice)
+    return judged(
+        "one release",
+        grouped(versions) if len(distinct) > 1 else "",
+        with_restarts(situation, advice),
+        min(distinct),
+        headline="Nodes have different releases",
+        passed="Nodes have the same release",
+    )
 
 
-def _openness(answered: Sequence[Answer]) -> Finding:
+def _openness(situation: Situation) -> Finding:
     """Check for nodes that accept clients without credentials or TLS.
 
     That is only a warning, since it may be intended.
     """
     found = [
-        (text, each.member.id, advice)
-        for each in answered
+        (text, each.id, advice)
+        for each in situation.nodes
         for field, advice in _OPENNESS.items()
-        for text in _texts(each.body.get(field))
+        for text in _texts(each.status.get(field))
     ]
     return judged(
         "nobody else gets in",
         named(f"{node_id}: {text}" for text, node_id, _ in found),
-        "; ".join(dict.fromkeys(advice for *_, advice in found)),
+        with_restarts(situation, "; ".join(dict.fromkeys(advice for *_, advice in found))),
         "as far as the nodes know",
         headline=nodes_that((each for _, each, _ in found), "is unprotected", "are unprotected"),
         passed="No node is open by accident",
@@ -302,21 +169,3 @@ _OPENNESS: Final = {
 
 def _texts(said: str | Sequence[str] | None) -> Sequence[str]:
     return [said] if isinstance(said, str) and said else said or ()
-
-
-def _same(check: str, noun: str, by_node: Mapping[str, str], advice: str) -> Finding:
-    """Check that all nodes report the same value; `noun` says what the values are."""
-    pairs = sorted((value, node_id) for node_id, value in by_node.items())
-    groups = {
-        value: named((node_id for _, node_id in group), ", ")
-        for value, group in groupby(pairs, key=lambda pair: pair[0])
-    }
-    wrong = "; ".join(f"{value}: {nodes}" for value, nodes in groups.items())
-    return judged(
-        check,
-        wrong if len(groups) > 1 else "",
-        advice,
-        next(iter(groups), "none yet"),
-        headline=f"Nodes have different {noun}s",
-        passed=f"Nodes have the same {noun}",
-    )

@@ -1,7 +1,7 @@
-"""Checks of `hypercache doctor` about the data: is it reachable, was any lost, is there room?
+"""Checks of `hypercache doctor` about the data: was any lost, is it safe, is there room?
 
-Nodes of earlier releases do not report how many partitions lack a quorum, nor how many keys they
-hold. Then both are estimated from what they do report.
+Nodes of earlier releases do not report how many keys they hold. Then that is estimated from their
+records.
 """
 
 from collections.abc import Iterator, Sequence
@@ -12,10 +12,17 @@ from cluster.client.control.answers import copies_per_key
 from cluster.core.ring.waiting import void_text
 from cluster.core.telemetry.history import percentile
 from cluster.core.telemetry.load import RECENT
-from cluster.core.values import quorum
+from cluster.management.diagnosis.advice import as_consequence, when_settled, with_restarts
 from cluster.management.diagnosis.answers import Answer, database_text, memory_of, span_text
-from cluster.management.diagnosis.findings import Finding, Survey, judged, named, nodes_that
+from cluster.management.diagnosis.findings import (
+    Finding,
+    judged,
+    named,
+    nodes_that,
+    share_text,
+)
 from cluster.management.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
+from cluster.management.diagnosis.situation import Situation
 from cluster.parsing.values import size_text
 
 LOSS_TOLD_S: Final = DAY_S
@@ -35,39 +42,37 @@ SYNC_S_MAX: Final = 0.1
 """How long a usual sync may take. A hard disk needs a tenth of that."""
 GONE_SHARE_MAX: Final = 0.1
 """Share of `--memory-max` above which tombstones and markers are named as a cause."""
-UNKNOWN_PART: Final = 1e-6
-"""Stands for an unknown share of the keys that the node does not report."""
 
 
-def check_data(survey: Survey) -> Iterator[Finding]:
+def check_data(situation: Situation) -> Iterator[Finding]:
     """Run all checks of this module, the gravest first; at least one node must have answered."""
-    nodes = [NodeAnswers.of(survey, each) for each in survey.statuses if each.body is not None]
-    yield _quorums(nodes, ring_advice(survey))
-    yield _losses(nodes)
-    if survey.databases is not None:
-        yield _ordered(survey.databases)
-    yield from _scripts(nodes)
-    yield _memory(nodes)
-    yield from _void(nodes)
-    if any(each.has_disk for each in nodes):
-        yield _disks(nodes)
-        yield _set_aside(nodes)
+    nodes = situation.nodes
+    yield check_ownership(situation)
+    yield _losses(situation)
+    if situation.survey.databases is not None:
+        yield _ordered(situation, situation.survey.databases)
+    yield from _scripts(situation)
+    yield _memory(situation)
+    yield from _void(situation)
+    if situation.has_disks:
+        yield _disks(situation)
+        yield _set_aside(situation)
     yield _certificates(nodes)
-    yield _ownership(nodes)
 
 
-def _ordered(answer: Answer) -> Finding:
+def _ordered(situation: Situation, answer: Answer) -> Finding:
     rows = [] if answer.body is None else answer.body["databases"]
     wrong = answer.error or named(database_text(each) for each in rows if "error" in each)
     headline = "Ordered databases cannot be read now"
-    advice = (
-        "if this stays, look for owners that are silent, slow, or have trouble with their disks"
-    )
+    advice = "if this stays, look for owners that are slow, or have trouble with their disks"
+    if situation.is_broken:
+        advice = as_consequence(situation)
     if damaged := [str(each["database"]) for each in rows if each.get("is_damaged")]:
         headline = f"Ordered database {', '.join(damaged)} has lost data"
-        advice = (
+        advice = when_settled(
+            situation,
             "a majority of the owners of some pages has lost its memory: empty the database by "
-            "FLUSHDB, and import a backup if you have one; --data-dir prevents this"
+            "FLUSHDB, and import a backup if you have one; --data-dir prevents this",
         )
     well = named(map(database_text, rows))
     return judged(
@@ -75,119 +80,22 @@ def _ordered(answer: Answer) -> Finding:
     )
 
 
-def _scripts(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+def _scripts(situation: Situation) -> Iterator[Finding]:
     """Check for nodes that have refused scripts, as those of Celery's workers."""
-    counts = {each.id: each.metric("scripts_without_lua_total") for each in nodes}
+    counts = {each.id: each.metric("scripts_without_lua_total") for each in situation.nodes}
     if seen := named(f"{node} has refused {count:.0f}" for node, count in counts.items() if count):
-        advice = "install it on all nodes (pip install lupa), and restart them one at a time"
+        advice = with_restarts(situation, "install it on all nodes (pip install lupa)")
         headline = "Scripts are refused for lack of the extra `lua`"
         yield judged("scripts can run", seen, advice, headline=headline)
 
 
-def lacks_ring(status: Answer) -> bool:
-    """Whether a node has answered and waits for a ring."""
-    return status.body is not None and not status.body["ring"]["digest"]
-
-
-def ring_advice(survey: Survey) -> str:
-    """Return advice about nodes that wait for a ring."""
-    known = len(survey.statuses)
-    is_missing = any(
-        each.body is None or any(row["seed"] for row in each.body.get("silent", ()))
-        for each in survey.statuses
-    )
-    if is_missing or not all(map(lacks_ring, survey.statuses)):
-        return "start the nodes that are missing, or correct --seed of those that wait"
-    has_disks = any(each.body.get("disk") for each in survey.statuses)
-    mount = (
-        "if the cluster had data, mount the volumes of --data-dir, and restart all nodes; else "
-        if has_disks
-        else ""
-    )
-    return (
-        f"{mount}start all nodes again with --bootstrap-expect and their exact number "
-        f"({known} known here), or start those that are missing; see docs/operating/outage.md"
-    )
-
-
-def start_advice(ids: Sequence[str], *, has_disks: bool) -> str:
-    """Return advice about nodes that are away. Their disks may have the only copies of writes."""
-    where = (
-        " on the same --data-dir, or writes may be lost, and" if has_disks else ", on any machine,"
-    )
-    return f"start {named(ids, ', ')} again{where} with the same --node-id"
-
-
-def _share(part: float) -> str:
-    """Return a share of all keys in words."""
-    if part >= 1:
-        return "all keys"
-    return f"{100 * part:.0f} % of the keys" if part >= 0.01 else "less than 1 % of the keys"  # noqa: PLR2004 - one percent
-
-
-def _quorums(nodes: Sequence[NodeAnswers], founding: str) -> Finding:
-    """Check that every key has a majority of its owners; the node with the worst view counts."""
-    check = "keys can be read and written"
-    found = [(*_without_quorum(each), each) for each in nodes if each.status["ring"]["digest"]]
-    if not found:
-        wrong = "no key can be read or written: no node has a ring yet"
-        return judged(check, wrong, founding, headline="The cluster has not formed yet")
-    part, what, node = max(found, key=lambda each: each[0])
-    if not part:
-        return judged(check, "", "", "all of them, at QUORUM", headline="")
-    names = named(node.away, ", ")
-    advice = "wait until the nodes that have restarted have their replicas: hypercache status"
-    if names:
-        advice = start_advice(node.away, has_disks=any(each.has_disk for each in nodes))
-        if any(map(_has_copies, nodes)):
-            advice += "; meanwhile --consistency ONE reads from the remaining replicas"
-        if all(each.has_disk for each in nodes if each.is_owner):
-            advice = _advice_with_disks(node, nodes, advice)
-    seen = "no key can" if part == 1 else f"{what} cannot"
-    wrong = (
-        f"{seen} be read or written at QUORUM: {node.id} finds no majority of complete "
-        f"replicas{names and f'; {names} cannot be reached'}"
-    )
-    headline = f"{what.capitalize()} are unavailable at QUORUM"
-    return judged(check, wrong, advice, headline=headline)
-
-
-def _advice_with_disks(node: NodeAnswers, nodes: Sequence[NodeAnswers], starting: str) -> str:
-    """Add to the advice about absent owners that a majority with disks serves without them."""
-    copies = copies_per_key(node.ring)
-    if copies - len(node.away) < quorum(copies):
-        return f"{starting}; a majority of the owners of each key is enough"
-    if any(map(_has_copies, nodes)):  # this was no full stop
-        return starting
-    return (
-        "wait: a majority of the owners serves by itself some seconds after it has loaded its "
-        f"disks; if it does not, one of these is empty, old or damaged: {starting}"
-    )
-
-
-def _has_copies(node: NodeAnswers) -> bool:
-    """Whether a node owns keys, and recovers none of them."""
-    return node.is_owner and not node.status.get("warming")
-
-
-def _without_quorum(node: NodeAnswers) -> tuple[float, str]:
-    """Return the share of all keys that lack a majority of their owners, and its text."""
-    if "partitions_without_quorum" in node.status:
-        part = node.status["partitions_without_quorum"] / max(1, node.status["partitions"])
-        return part, _share(part)
-    copies = copies_per_key(node.ring) if node.ring else 0
-    if not copies or copies - len(node.away) >= quorum(copies):
-        return 0.0, ""
-    there = sum(each["copies"] > 0 for each in node.ring["nodes"]) - len(node.away)
-    return (1.0, _share(1)) if there < quorum(copies) else (UNKNOWN_PART, "some keys")
-
-
-def _losses(nodes: Sequence[NodeAnswers]) -> Finding:
+def _losses(situation: Situation) -> Finding:
     """Check whether writes may be lost, since too many owners of a key restarted at once.
 
     Nodes of earlier releases only count the partitions, and take no acknowledgement.
     """
     check = "no writes were lost"
+    nodes = situation.nodes
     spans = [(each, loss) for each in nodes if (loss := each.status.get("loss"))]
     counts = [
         (each, count)
@@ -221,13 +129,15 @@ def _losses(nodes: Sequence[NodeAnswers]) -> Finding:
             "for good: too many of their owners had restarted at once when these nodes started: "
             f"{names}"
         )
-    wrong = "; ".join(f"writes to {_share(part)} may be lost {each}" for each in seen)
-    headline = f"Writes to {_share(part)} may be lost"
+    wrong = "; ".join(f"writes to {share_text(part)} may be lost {each}" for each in seen)
+    headline = f"Writes to {share_text(part)} may be lost"
+    advice = when_settled(situation, advice)
     return judged(check, wrong, advice, headline=headline, is_warning=min(ages_s) > LOSS_TOLD_S)
 
 
-def _memory(nodes: Sequence[NodeAnswers]) -> Finding:
+def _memory(situation: Situation) -> Finding:
     """Check whether nodes evict values or refuse writes because memory is full, or soon will."""
+    nodes = situation.nodes
     evicted = sum(each.metric("evicted_total") for each in nodes)
     share = _evicted_share(nodes)
     full = [each for each in nodes if _is_nearly_full(each)]
@@ -245,16 +155,13 @@ def _memory(nodes: Sequence[NodeAnswers]) -> Finding:
         headline = "Writes are refused for lack of memory"
         seen.insert(0, f"nodes refuse writes, {refused:.0f} in an hour")
     if evicted:
-        seen.insert(0, f"{evicted:.0f} values were evicted so far, {_share(share)} in an hour")
-    advice = (
-        "raise --memory-max on all nodes, add nodes (hypercache plan join), or let values live "
-        "shorter (--ttl); what was evicted reads as absent"
-    )
+        seen.insert(0, f"{evicted:.0f} values were evicted so far, {share_text(share)} in an hour")
+    more = "add nodes (hypercache plan join), or raise --memory-max on all nodes"
     if any(map(_gone, full)):
-        advice = (
-            "keys that are gone are purged within minutes while all owners run: start those that "
-            f"are away, or raise --tombstone-bytes-max; otherwise {advice}"
-        )
+        more += ", or --tombstone-bytes-max"
+    advice = f"let values live shorter (--ttl); {with_restarts(situation, more)}"
+    if any(map(_gone, full)):
+        advice = f"keys that are gone are purged within minutes while all owners run; else {advice}"
     return judged(
         "there is memory for all values",
         named(seen),
@@ -272,10 +179,9 @@ def _gone(node: NodeAnswers) -> int:
     return counted if counted > GONE_SHARE_MAX * status["memory_max"] else 0
 
 
-def _void(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+def _void(situation: Situation) -> Iterator[Finding]:
     """Say what it costs that members are void."""
-    rows = (row for each in nodes for row in each.ring.get("nodes", ()))
-    void = sorted({row["id"] for row in rows if row.get("void")})
+    void = situation.void
     if not void:
         return
     advice = (
@@ -301,8 +207,9 @@ def _evicted_share(nodes: Sequence[NodeAnswers]) -> float:
     return float(evicted / max(1.0, held / max(1, copies) + evicted))
 
 
-def _disks(nodes: Sequence[NodeAnswers]) -> Finding:
+def _disks(situation: Situation) -> Finding:
     """Check that all owners have a disk, and that these work."""
+    nodes = situation.nodes
     behind = {each.id: each.metric("journal_behind_seconds") for each in nodes}
     failures = {each.id: (each.status.get("disk") or {}).get("failure") for each in nodes}
     late = [node for node, seconds in behind.items() if seconds > BEHIND_S or failures[node]]
@@ -338,7 +245,7 @@ def _disks(nodes: Sequence[NodeAnswers]) -> Finding:
             "nodes stop"
         )
         headlines.append(nodes_that(without, "has no disk", "have no disk"))
-        advice.append("restart the nodes that lack it with --data-dir, one at a time")
+        advice.append(with_restarts(situation, "give --data-dir to the nodes that lack it"))
     return judged(
         "disks keep what nodes hold",
         named(seen),
@@ -359,16 +266,20 @@ def _sync_s(node: NodeAnswers) -> float:
     return median_high(medians_s[-RECENT:] or [0.0])
 
 
-def _set_aside(nodes: Sequence[NodeAnswers]) -> Finding:
+def _set_aside(situation: Situation) -> Finding:
     """Check for journals that nodes have set aside: they may have the only copies of keys."""
+    nodes = situation.nodes
     sizes = {each.id: (each.status.get("disk") or {}).get("set_aside_bytes") for each in nodes}
     names = named((f"{node} ({size_text(size)})" for node, size in sizes.items() if size), ", ")
     return judged(
         "no records are set aside",
         names and f"records that the cluster may lack were set aside in .old files on {names}",
-        "if keys are missing, hypercache restore DIR adds them from the --data-dir of these nodes, "
-        "and deleted ones too; if none are, delete the .old files "
-        "(docs/operating/disk.md#records-that-were-set-aside)",
+        when_settled(
+            situation,
+            "if keys are missing, hypercache restore DIR adds them from the --data-dir of these "
+            "nodes, and deleted ones too; if none are, delete the .old files "
+            "(docs/operating/disk.md#records-that-were-set-aside)",
+        ),
         "as far as the nodes know",
         headline="Records were set aside, so keys may be missing",
         is_warning=True,
@@ -401,14 +312,22 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
     )
 
 
-def _ownership(nodes: Sequence[NodeAnswers]) -> Finding:
-    """Check for nodes that own nothing: on purpose, or since they restarted with another id."""
-    idle = [each.id for each in nodes if not each.is_owner]
+def check_ownership(situation: Situation) -> Finding:
+    """Check for nodes that own no keys. That is wrong while keys lack copies for it."""
+    joining = (situation.ring.get("change") or {}).get("join", ())
+    idle = [x.id for x in situation.with_ring if not x.is_owner and x.id not in joining]
+    wanted = max(each.status.get("replication_factor", 0) for each in situation.nodes)
+    lacks_copies = 0 < situation.copies < wanted
+    headline = nodes_that(idle, "owns no keys", "own no keys")
+    seen = f"requests are only passed on by {named(idle, ', ')}"
+    if lacks_copies:
+        copies = "1 copy" if situation.copies == 1 else f"{situation.copies} copies"
+        headline = f"Keys have only {copies} of {wanted}"
+        seen = f"no keys are stored on {named(idle, ', ')}, so each key has only {copies}"
     return judged(
         "every node owns keys",
-        f"{named(idle, ', ')} owns nothing, and only passes requests on" if idle else "",
-        f"to let it store keys: hypercache plan join {' '.join(idle)} --commit; if it had another "
-        "--node-id before it was restarted: start it with that one",
-        headline=nodes_that(idle, "owns no keys", "own no keys"),
-        is_warning=True,
+        seen if idle else "",
+        when_settled(situation, f"run hypercache plan join {' '.join(idle)} --commit"),
+        headline=headline,
+        is_warning=not lacks_copies,
     )

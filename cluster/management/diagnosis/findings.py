@@ -71,6 +71,21 @@ def named(nodes: Iterable[str], between: str = "; ") -> str:
     return f"{between.join(texts[:NAMED_MAX])} and {more} more"
 
 
+def grouped(by_node: Mapping[str, str]) -> str:
+    """Return each of the values that nodes have reported, with the ids of these nodes."""
+    return "; ".join(
+        f"{value}: {named((node_id for node_id in by_node if by_node[node_id] == value), ', ')}"
+        for value in sorted(set(by_node.values()))
+    )
+
+
+def share_text(part: float) -> str:
+    """Return a share of all keys in words."""
+    if part >= 1:
+        return "all keys"
+    return f"{100 * part:.0f} % of the keys" if part >= 0.01 else "less than 1 % of the keys"  # noqa: PLR2004 - one percent
+
+
 def nodes_that(ids: Iterable[str], one: str, several: str) -> str:
     """Return a headline about some nodes, with the predicate for one node or for several."""
     names = list(dict.fromkeys(ids))

@@ -6,8 +6,10 @@ A host is known by the address that its nodes advertise.
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from cluster.management.diagnosis.advice import with_restarts
 from cluster.management.diagnosis.answers import Answer
-from cluster.management.diagnosis.findings import Finding, Survey, judged, named
+from cluster.management.diagnosis.findings import Finding, judged, named
+from cluster.management.diagnosis.situation import Situation
 from cluster.parsing.values import host_of, is_local
 
 
@@ -22,8 +24,9 @@ def _hosts(answers: Sequence[Answer]) -> dict[str, str]:
     return {x.id: "localhost" if is_local(x.address) else host_of(x.address) for x in owners}
 
 
-def check_hosts(survey: Survey) -> Iterator[Finding]:
+def check_hosts(situation: Situation) -> Iterator[Finding]:
     """Check for keys that have two owners on one host, and none on another."""
+    survey = situation.survey
     if not survey.partitions:
         return
     known = _hosts(survey.statuses)
@@ -45,8 +48,11 @@ def check_hosts(survey: Survey) -> Iterator[Finding]:
     yield judged(
         "owners are on different hosts",
         places and f"{partitions} of {rows.total()} partitions have owners on one host: {places}",
-        "restart the nodes one at a time with the name of their host as --zone, and apply that by "
-        "hypercache plan weight NODE... --commit (docs/operating/scaling.md)",
+        with_restarts(
+            situation,
+            "give each node the name of its host as --zone, and then apply that by hypercache "
+            "plan weight NODE... --commit (docs/operating/scaling.md)",
+        ),
         f"as far as {available} hosts allow",
         headline="Owners of a key share a host, and fail together",
         is_warning=True,

@@ -9,8 +9,10 @@ from typing import Final
 
 from cluster.core.telemetry.history import SAMPLES_MAX
 from cluster.core.telemetry.load import BUSY_MAX, RECENT, busy_after_loss, load_of
+from cluster.management.diagnosis.advice import with_restarts
 from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
 from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.management.diagnosis.situation import Situation
 from cluster.parsing.values import size_text
 
 MEASURED_S_MIN: Final = 30.0
@@ -21,12 +23,12 @@ UNLIMITED_SHARE_MAX: Final = 0.7
 """The same without `--memory-max`. Such a node goes on growing, and soon refuses writes."""
 
 
-def check_load(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+def check_load(situation: Situation) -> Iterator[Finding]:
     """Run all checks of this module."""
-    yield _refusals(nodes)
-    yield _headroom(nodes)
-    if any(each.metric("container_memory_bytes") for each in nodes):
-        yield _containers(nodes)
+    yield _refusals(situation.nodes)
+    yield _headroom(situation.nodes)
+    if any(each.metric("container_memory_bytes") for each in situation.nodes):
+        yield _containers(situation)
 
 
 def _refusals(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -98,19 +100,22 @@ def _share_max(node: NodeAnswers) -> float:
     return RESIDENT_SHARE_MAX if node.status.get("memory_max") else UNLIMITED_SHARE_MAX
 
 
-def _containers(nodes: Sequence[NodeAnswers]) -> Finding:
+def _containers(situation: Situation) -> Finding:
     """Check whether processes come near the memory limit at which they are killed."""
     seen = {
         each.id: f"{each.id} takes {size_text(resident)} of {size_text(limit)}"
-        for each in nodes
+        for each in situation.nodes
         if (limit := int(each.metric("container_memory_bytes")))
         and (resident := int(each.metric("resident_memory_bytes"))) > _share_max(each) * limit
     }
     return judged(
         "nodes fit into their containers",
         named(seen.values()),
-        "give these containers or machines more memory, or set a lower --memory-max "
-        "(docs/operating/memory.md)",
+        with_restarts(
+            situation,
+            "give these containers or machines more memory, or set a lower --memory-max "
+            "(docs/operating/memory.md)",
+        ),
         "none is near its limit",
         headline=nodes_that(
             seen,

@@ -47,7 +47,7 @@ def age_text(seconds: float) -> str:
     return f"{seconds:.0f} s"
 
 
-@attrs.frozen
+@attrs.frozen(eq=False)
 class NodeAnswers:
     """All answers of one node; a missing answer is an empty mapping."""
 
@@ -57,6 +57,8 @@ class NodeAnswers:
     ring: Mapping[str, Any]
     stats: Mapping[str, Any]
     samples: Sequence[Sample] = ()
+    address: str = ""
+    """The address that it advertises to others."""
 
     @classmethod
     def of(cls, survey: Survey, status: Answer) -> "NodeAnswers":
@@ -73,6 +75,7 @@ class NodeAnswers:
             ring=body(survey.rings),
             stats=body(survey.stats),
             samples=survey.samples.get(status.member.id, ()),
+            address=status.member.address,
         )
 
     @property
@@ -84,6 +87,11 @@ class NodeAnswers:
     def partitions(self) -> int:
         """Number of partitions of the ring; 0 without one."""
         return sum(each["primaries"] for each in self.ring.get("nodes", ()))
+
+    @property
+    def has_ring(self) -> bool:
+        """Whether it has bootstrapped or found a cluster."""
+        return bool(self.status["ring"]["digest"])
 
     @property
     def is_owner(self) -> bool:
@@ -101,6 +109,17 @@ class NodeAnswers:
         owners = {each["id"] for each in self.ring.get("nodes", ()) if each["copies"]}
         rows = self.members.get("members", ())
         return [each["id"] for each in rows if each["id"] in owners and each["state"] != ALIVE]
+
+    def state_of(self, node_id: str) -> str:
+        """Return the state of a member as this node sees it; empty if it does not know it."""
+        rows = self.members.get("members", ())
+        return str(next((each["state"] for each in rows if each["id"] == node_id), ""))
+
+    def dial_failure(self, address: str) -> str:
+        """Return why the node cannot connect to an address; empty if it has no such trouble."""
+        rows = self.status.get("silent", ())
+        reason = next((each["reason"] for each in rows if each["address"] == address), "")
+        return str(reason).removeprefix(f"cannot connect to {address}: ")
 
     def metric(self, name: str, **labels: str) -> float:
         """Return the sum of the series with these labels; 0 if the node has no such metric."""

@@ -4,8 +4,10 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from cluster.management.diagnosis.advice import with_restarts
 from cluster.management.diagnosis.findings import Finding, judged, named
 from cluster.management.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
+from cluster.management.diagnosis.situation import Situation
 from cluster.redis.core.refused_commands import ADVICE, RefusalReason
 
 REFUSAL_TOLD_S: Final = DAY_S
@@ -24,13 +26,17 @@ _CHECKS: Final = {
     RefusalReason.UNKNOWN: ("Redis commands are known", "Programs send unknown Redis commands"),
 }
 """The name and the headline of the check for each reason."""
+_MENDED_BY_OPTIONS: Final = (RefusalReason.WRONG_DATABASE, RefusalReason.TOO_LARGE)
 
 
-def check_redis(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+def check_redis(situation: Situation) -> Iterator[Finding]:
     """Report each reason for which commands were refused lately."""
     for reason, (check, headline) in _CHECKS.items():
-        if seen := _refused(nodes, reason):
-            yield judged(check, seen, ADVICE[reason], headline=headline, is_warning=True)
+        if seen := _refused(situation.nodes, reason):
+            advice = ADVICE[reason]
+            if reason in _MENDED_BY_OPTIONS:
+                advice = with_restarts(situation, advice)
+            yield judged(check, seen, advice, headline=headline, is_warning=True)
 
 
 def _refused(nodes: Sequence[NodeAnswers], reason: RefusalReason) -> str:

@@ -7,9 +7,11 @@ now shows in the other checks; these are warnings.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from cluster.management.diagnosis.advice import as_consequence, when_settled, with_restarts
 from cluster.management.diagnosis.answers import ALIVE
 from cluster.management.diagnosis.findings import Finding, judged, named
 from cluster.management.diagnosis.node_answers import NodeAnswers, age_text
+from cluster.management.diagnosis.situation import Situation
 
 FAILED_SHARE_MAX: Final = 0.01
 """Share of all requests that may fail."""
@@ -25,17 +27,18 @@ CONNECTIONS_SHARE_MAX: Final = 0.9
 """Share of the connections that a node accepts which may be open."""
 
 
-def check_traffic(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+def check_traffic(situation: Situation) -> Iterator[Finding]:
     """Run all checks of this module; at least one node must have answered."""
-    yield _failures(nodes)
+    nodes = situation.nodes
+    yield _failures(situation)
     yield _load(nodes)
-    yield _suspicions(nodes)
-    yield _hints(nodes)
-    yield _comparisons(nodes)
+    yield _suspicions(situation)
+    yield _hints(situation)
+    yield _comparisons(situation)
     yield _connections(nodes)
     if any(each.metric("resp_transactions_total") for each in nodes):
         yield _transactions(nodes)
-    yield from _pops(nodes)
+    yield from _pops(situation)
 
 
 def _warning(
@@ -46,19 +49,21 @@ def _warning(
     )
 
 
-def _failures(nodes: Sequence[NodeAnswers]) -> Finding:
+def _failures(situation: Situation) -> Finding:
     """Check how many requests did not reach their level."""
     seen = [
         f"{each.id}: {failed:.0f} of {asked:.0f} attempts ended as Unavailable or Timeout since "
         f"its start {age_text(each.uptime_s)} ago"
-        for each in nodes
+        for each in situation.nodes
         if (failed := each.metric("quorum_failures_total"))
         > FAILED_SHARE_MAX * (asked := each.metric("operations_total"))
     ]
     advice = (
-        "do not add these up: a client tries one call at several nodes; if a number grows, look "
-        "for nodes that are down or slow; otherwise this was an earlier outage"
+        "run the doctor again: if these numbers grow, look for slow nodes; if not, this was an "
+        "earlier outage"
     )
+    if situation.is_broken:
+        advice = as_consequence(situation)
     well = "among those that nodes coordinate"
     return _warning("requests succeed", seen, advice, well, "Requests have failed")
 
@@ -81,45 +86,41 @@ def _load(nodes: Sequence[NodeAnswers]) -> Finding:
     return _warning("nodes are not overloaded", seen, advice, well, headline, passed=passed)
 
 
-def _suspicions(nodes: Sequence[NodeAnswers]) -> Finding:
+def _suspicions(situation: Situation) -> Finding:
     """Check for nodes that others take for dead although they run."""
     seen = [
         f"{each.id}: {often:.0f} times an hour"
-        for each in nodes
+        for each in situation.nodes
         if (often := each.in_an_hour("refutations_total")) > REFUTATIONS_MAX
     ]
-    advice = (
-        "look for what pauses these nodes, and for lost packets; for high latency between nodes, "
-        "raise --probe-timeout on all"
-    )
+    slower = with_restarts(situation, "raise --probe-timeout on all, if their network is slow")
+    advice = f"look for what pauses these nodes, and for lost packets; {slower}"
     headline = "Running nodes are often suspected to be dead"
     return _warning("no running node is taken for dead", seen, advice, "rarely suspected", headline)
 
 
-def _hints(nodes: Sequence[NodeAnswers]) -> Finding:
+def _hints(situation: Situation) -> Finding:
     """Check for hints that wait although all members can be reached."""
     seen = [
         f"{each.id} has kept some for {age_text(age_s)}"
-        for each in nodes
+        for each in situation.nodes
         if (age_s := each.metric("hints_oldest_age_seconds")) > HINT_AGE_S_MAX
         and all(row["state"] == ALIVE for row in each.members.get("members", ()))
     ]
-    advice = (
-        "look for a node that is full or slow, or whose clock is wrong; hypercache sync repairs "
-        "its replicas without hints"
-    )
+    syncing = when_settled(situation, "hypercache sync repairs its replicas without hints")
+    advice = f"look for a node that is full or slow, or whose clock is wrong; {syncing}"
     well = "no hints wait for reachable nodes"
     return _warning("missed writes arrive", seen, advice, well, "Missed writes are not delivered")
 
 
-def _comparisons(nodes: Sequence[NodeAnswers]) -> Finding:
+def _comparisons(situation: Situation) -> Finding:
     """Check whether owners compare their copies."""
     seen = [
         f"{each.id} has not compared them with another node for {age_text(gap_s)}"
-        for each in nodes
+        for each in situation.nodes
         if (gap_s := each.metric("repair_gap_seconds")) > GAP_S_MAX
     ]
-    advice = "hypercache sync compares them now, and says what is in the way"
+    advice = when_settled(situation, "hypercache sync compares them, and says what is in the way")
     return _warning(
         "copies are compared",
         seen,
@@ -147,16 +148,17 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
     return _warning("there is room for connections", seen, advice, "at all nodes", headline)
 
 
-def _pops(nodes: Sequence[NodeAnswers]) -> Iterator[Finding]:
+def _pops(situation: Situation) -> Iterator[Finding]:
     """Check for workers that lose a task if their node dies while it answers their pop."""
     seen = [
         f"{each.id}: {count:.0f} blocking pops could not have been undone"
-        for each in nodes
+        for each in situation.nodes
         if (count := each.metric("ordered_unprotected_pops_total"))
     ]
-    advice = (
-        "if they take tasks that may run twice (Huey, taskiq, RQ with several queues), start all "
-        "nodes with --resp-redeliver all (docs/ordered-databases.md)"
+    advice = with_restarts(
+        situation,
+        "if they take tasks that may run twice (Huey, taskiq, RQ with several queues), give all "
+        "nodes --resp-redeliver all (docs/ordered-databases.md)",
     )
     if seen:
         yield _warning("popped tasks are kept", seen, advice, "", "A task can be lost with a node")

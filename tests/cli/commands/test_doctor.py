@@ -24,6 +24,17 @@ def survey(**changes):
     return attrs.evolve(healthy, **changes)
 
 
+def without_third(role="owner"):
+    """Return a survey in which n3 refuses connections, and the others see it as dead."""
+    rows = [{"id": each.id, "state": "alive"} for each in NODES[:2]]
+    rows.append({"id": "n3", "state": "unreachable"})
+    third = attrs.evolve(NODES[2], is_owner=role == "owner")
+    return survey(
+        statuses=[*survey().statuses[:2], Answer(third, None, "connection refused")],
+        members=[Answer(each, {"members": rows}) for each in NODES[:2]],
+    )
+
+
 def with_second(body):
     """Return all statuses, with this one for n2."""
     statuses = survey().statuses
@@ -52,40 +63,13 @@ def test_a_slow_node_is_named_unless_one_answer_alone_was_late():
     assert "docs/alerts/HyperCacheNodeSlow.md" in found.advice
 
 
-@pytest.mark.parametrize(
-    ("fields", "advice"),
-    [
-        (
-            {"ring": NO_RING},
-            "start all nodes again with --bootstrap-expect and their exact number",
-        ),
-        (
-            {"ring": NO_RING, "silent": [{"address": "n4:1", "reason": "refused", "seed": True}]},
-            "start the nodes that are missing, or correct --seed",
-        ),
-        ({"warming": 312}, "nodes recover their replicas from the others"),
-        ({}, "look again in a minute"),
-    ],
-)
-def test_the_advice_for_nodes_that_are_not_ready_depends_on_the_cause(fields, advice):
-    waiting = [Answer(each, status(each.id, ready=False, reason="x", **fields)) for each in NODES]
-    wrong = [each for each in diagnose(survey(statuses=waiting)) if each.word != "ok"]
-    [ready] = [each for each in wrong if each.check == "nodes are ready"]
-    assert ready.advice.startswith(advice)
-    assert "one ring on all nodes" not in [each.check for each in wrong]
-
-
 ILL = {
     "targets answer": (survey(unreachable={"x:1": "refused"}), "x:1: refused", "--target"),
-    "members answer": (
-        survey(statuses=[*survey().statuses[:2], Answer(NODES[2], None, "refused")]),
-        "n3 at n3:1: refused",
-        "--advertise",
-    ),
+    "members answer": (without_third(), "n3 at n3:1: connection refused", "start n3 again"),
     "nodes are ready": (
         survey(statuses=with_second(status("n2", ready=False, reason="no ring yet", ring=NO_RING))),
         "n2: no ring yet",
-        "start the nodes that are missing, or correct --seed",
+        "wait",
     ),
     "one ring on all nodes": (
         survey(
@@ -114,7 +98,7 @@ ILL = {
         survey(
             members=[Answer(NODES[0], {"members": [{"id": "n3", "state": "unreachable"}]})],
         ),
-        "n1 sees n3 unreachable",
+        "n1 cannot reach n3 (unreachable)",
         "firewall",
     ),
     "clocks agree": (
@@ -131,12 +115,12 @@ ILL = {
 
 HEADLINES = {
     "targets answer": "A target does not answer",
-    "members answer": "Node n3 does not answer",
+    "members answer": "Node n3 is down",
     "nodes are ready": "Node n2 is not ready",
     "one ring on all nodes": "Nodes have different rings",
     "a change of the ring goes on": "A ring change is stuck",
     "seeds lead to nodes": "A seed cannot be reached",
-    "every member reaches every other": "Some nodes cannot reach each other",
+    "every member reaches every other": "Node n1 is cut off from n3",
     "clocks agree": "The clocks of the nodes differ",
     "one release": "Nodes have different releases",
 }
@@ -160,21 +144,11 @@ def test_a_change_that_goes_on_is_no_illness():
 
 
 def test_a_coordinator_that_has_gone_is_no_illness():
-    fourth = SurveyedMember("n4", "n4:1")
-    rows = [{"id": each.id, "state": "alive", "role": "owner"} for each in NODES]
-    rows.append({"id": "n4", "state": "dead", "role": "coordinator"})
-    findings = diagnose(
-        survey(
-            statuses=[*survey().statuses, Answer(fourth, None, "refused")],
-            members=[Answer(each, {"members": rows}) for each in NODES],
-        )
-    )
-    wrong = [each for each in findings if not each.ok]
-    assert wrong == []
+    assert all(each.ok for each in diagnose(without_third("coordinator")))
 
 
 def test_of_two_clocks_nobody_can_tell_which_is_wrong():
-    *_, clocks, _, _ = diagnose(survey(statuses=with_second(status("n2", wall_ms=999_000))[:2]))
+    clocks, *_ = diagnose(survey(statuses=with_second(status("n2", wall_ms=999_000))[:2]))
     assert not clocks.ok
     assert clocks.seen.endswith("n2 is behind, n1 is ahead")
 
@@ -189,7 +163,7 @@ def test_of_many_nodes_only_a_few_are_described():
     many = [SurveyedMember(f"n{n}", f"n{n}:1") for n in range(1, 51)]
     well = Answer(many[0], status("n1"), sent_s=1000.0, took_s=0.002)
     silent = [Answer(each, None, "refused") for each in many[1:]]
-    found = {each.check: each for each in diagnose(survey(statuses=[well, *silent]))}
+    found = {each.check: each for each in diagnose(Survey({}, [well, *silent], []))}
     seen = found["members answer"].seen
     assert found["members answer"].headline == "49 nodes do not answer"
     assert seen.startswith("n2 at n2:1: refused; n3 at n3:1: refused; ")
@@ -206,7 +180,7 @@ async def test_a_node_that_is_open_to_everybody_is_told_of_and_is_no_fault():
     assert "n2: whoever reaches 0.0.0.0:7946" in line
     _, check, _, advice, _ = line.split("\t")
     assert check == "nobody else gets in"
-    assert advice.endswith("--insecure that this is meant to be")
+    assert "--insecure that this is meant to be" in advice
     world.nodes["n3:1"]["status"] |= {"lenient": ["without TLS", "without a secret"]}
     ran = await world.run("doctor")
     [line] = [each for each in ran.out.decode().splitlines() if each.startswith("LOOK")]
@@ -225,11 +199,11 @@ async def test_the_command():
     assert ran.code == 1
     wrong = [each for each in json.loads(ran.out)["findings"] if not each["ok"]]
     assert [each["check"] for each in wrong] == ["members answer"]
-    assert wrong[0]["headline"] == "Node n2 does not answer"
+    assert wrong[0]["headline"] == "Node n2 cannot be reached from here"
     head, first = (await world.run("doctor")).out.decode().splitlines()[:2]
     assert head.startswith("\tcheck\tseen\twhat to do"), "scripts for 0.1.0 count these columns"
-    assert first.startswith("WRONG\tmembers answer\tn2 at ")
-    assert first.endswith("\tNode n2 does not answer")
+    assert first.startswith("WRONG\tmembers answer\tcheck failed: n2 at ")
+    assert first.endswith("\tNode n2 cannot be reached from here")
 
 
 async def test_doctor_exits_3_when_no_node_answers():
@@ -237,7 +211,7 @@ async def test_doctor_exits_3_when_no_node_answers():
     world.nodes.clear()
     ran = await world.run("doctor")
     assert ran.code == 3
-    assert b"n9:1: cannot connect" in ran.out
+    assert b"n9:1: connection refused" in ran.out
 
 
 @pytest.mark.parametrize(

@@ -32,3 +32,13 @@ def test_a_table_that_is_too_wide_is_printed_as_a_list():
 def test_cells_are_no_markup(text):
     for width in (80, 10):
         assert text in drawn(["key"], [[text]], width=width)
+
+
+@pytest.mark.parametrize("width", range(20, 160, 7))
+def test_no_word_is_broken_at_any_width(width):
+    columns = ["node", "address", "state", "ring", "memory", "release", "safe to restart"]
+    row = ["n1", "192.168.100.200:7946", "recovering 312 of 1024 partitions", "1/00ff00ff"]
+    row += ["739 B of 2.0 KiB", "0.5.0.dev0", "no: n3 cannot be reached; it keeps hints for n3"]
+    text = drawn(columns, [row], width=width)
+    assert {word for cell in row for word in cell.split()} <= set(text.split())
+    assert "│" not in text or max(map(len, text.splitlines())) <= width

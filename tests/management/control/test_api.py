@@ -55,6 +55,7 @@ async def test_status():
             "members_alive": 2,
             "warming": 0,
             "partitions": 256,
+            "replication_factor": 3,
             "partitions_without_quorum": 0,
             "keys": 1,
             "ordered_records": 0,

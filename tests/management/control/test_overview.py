@@ -173,9 +173,9 @@ async def test_a_dead_node_is_found_and_the_answer_is_shared_meanwhile():
         assert await cluster.ask("n1", "overview") == before, "asked again only after a while"
         await trio.sleep(30)
         body = await cluster.ask("n1", "overview")
-        assert body["findings"][0]["word"] == "WRONG"
+        assert body["findings"][0]["headline"] == "Node n3 is down"
         [gone] = [each for each in body["nodes"] if each["id"] == "n3"]
-        assert gone["error"].startswith("it is ")
+        assert gone["error"] == "n1 sees it as dead"
         assert "keys" not in gone
 
 

@@ -6,6 +6,7 @@ import pytest
 from cluster.management.diagnosis.answers import Answer
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.data_checks import check_data
+from cluster.management.diagnosis.situation import Situation
 from tests.cli.commands.test_doctor import NODES, survey
 from tests.cli.commands.test_survey import RING, status, three_nodes
 
@@ -37,56 +38,18 @@ def seen_by(node, states="alive alive alive", metrics=(), **fields):
     )
 
 
+def findings_in(asked):
+    return check_data(Situation.of(asked))
+
+
 def found(asked):
     """Return the problems, as (word, seen, advice)."""
-    return [(each.word, each.seen, each.advice) for each in check_data(asked) if each.word != "ok"]
+    return [(each.word, each.seen, each.advice) for each in findings_in(asked) if each.word != "ok"]
 
 
 def test_all_is_well():
     assert found(seen_by("n1")) == []
     assert found(survey()) == [], "without the answers about details"
-
-
-def test_keys_without_a_majority_of_their_owners():
-    [(word, seen, advice)] = found(seen_by("n2", "alive alive dead", partitions_without_quorum=341))
-    assert word == "WRONG"
-    assert seen.startswith("67 % of the keys cannot be read or written at QUORUM: n2 finds no ")
-    assert seen.endswith("; n3 cannot be reached")
-    assert advice.startswith("start n3 again")
-    [(_, seen, advice)] = found(seen_by("n2", partitions_without_quorum=512))
-    assert seen.startswith("no key can be read or written at QUORUM")
-    assert advice.startswith("wait until the nodes that have restarted")
-
-
-def test_reading_at_one_is_not_advised_while_all_nodes_recover():
-    asked = seen_by("n1", "alive alive dead", partitions_without_quorum=512)
-    [(_, _, advice)] = found(asked)
-    assert advice.endswith("; meanwhile --consistency ONE reads from the remaining replicas")
-    recovering = [attrs.evolve(each, body=each.body | {"warming": 512}) for each in asked.statuses]
-    [(_, _, advice)] = found(attrs.evolve(asked, statuses=recovering))
-    assert advice.endswith("with the same --node-id")
-
-
-def test_nodes_of_the_last_release_do_not_say_how_many_keys_lack_a_majority():
-    def old(states):
-        asked = seen_by("n1", states)
-        for each in asked.statuses:
-            for field in ("partitions", "partitions_without_quorum", "keys", "memory_bytes"):
-                del each.body[field]
-        return found(asked)
-
-    assert old("alive alive alive") == []
-    [(_, seen, _)] = old("alive alive dead")  # each key has two owners
-    assert seen.startswith("some keys cannot be read or written at QUORUM")
-    [(_, seen, _)] = old("alive dead unreachable")
-    assert seen.startswith("no key can be read or written at QUORUM")
-
-
-def test_no_node_has_a_ring():
-    nothing = {"epoch": 0, "digest": "", "phase": "none"}
-    statuses = [Answer(each, status(each.id, ring=nothing)) for each in NODES]
-    [(word, seen, _)] = found(survey(statuses=statuses))
-    assert (word, "no node has a ring yet" in seen) == ("WRONG", True)
 
 
 def test_a_possible_loss_is_wrong_for_a_day():
@@ -143,7 +106,7 @@ def test_owners_without_a_disk_are_named_if_others_have_one():
     asked = seen_by("n1", disk=DISK)
     [(word, seen, _)] = found(asked)
     assert (word, seen.startswith("there is no --data-dir on n2, n3, so")) == ("LOOK", True)
-    [(_, seen, _), _] = found(with_fields(asked, n3={"role": "coordinator"}))
+    [_, (_, seen, _)] = found(with_fields(asked, n3={"role": "coordinator"}))
     assert seen.startswith("there is no --data-dir on n2, so")
 
 
@@ -175,25 +138,6 @@ def test_records_that_were_set_aside():
     [(word, seen, advice)] = found(on_disks("n2", disk=DISK | {"set_aside_bytes": 3 * MIB}))
     assert (word, seen.endswith("in .old files on n2 (3.0 MiB)")) == ("LOOK", True)
     assert "hypercache restore DIR" in advice
-
-
-def test_after_a_full_stop_a_majority_with_disks_needs_no_other_owner():
-    def advice(states):
-        asked = on_disks("n1", states, partitions_without_quorum=512)
-        ring = RING | {"nodes": [each | {"copies": 513} for each in RING["nodes"]]}
-        asked = attrs.evolve(asked, rings=[Answer(each, ring) for each in NODES])
-        return found(with_fields(asked, **{each.id: {"warming": 512} for each in NODES}))[0][2]
-
-    assert advice("alive alive dead").startswith("wait: a majority of the owners serves by itself")
-    assert advice("alive dead dead").startswith("start n2, n3 again on the same --data-dir")
-    assert "a majority of the owners of each key is enough" in advice("alive dead dead")
-
-
-def test_nodes_with_disks_and_no_ring_may_lack_their_volumes():
-    nothing = {"epoch": 0, "digest": "", "phase": "none"}
-    statuses = [Answer(each, status(each.id, ring=nothing, disk=DISK)) for each in NODES]
-    [(_, _, advice)] = found(survey(statuses=statuses))
-    assert advice.startswith("if the cluster had data, mount the volumes")
 
 
 def test_disks():
@@ -234,7 +178,7 @@ def test_memory(used_mib, metrics, uptime_s, word, told):
     """There are 64 keys with two owners each; the other two nodes hold three of the copies each."""
     fields = {"memory_bytes": used_mib * MIB, "memory_max": 100 * MIB, "keys": 122}
     asked = seen_by("n2", metrics=metrics.items(), uptime_s=uptime_s, **fields)
-    [memory] = [each for each in check_data(asked) if each.check.startswith("there is memory")]
+    [memory] = [each for each in findings_in(asked) if each.check.startswith("there is memory")]
     assert (memory.word, memory.seen.startswith(told)) == (word, True), memory.seen
     assert ("--memory-max on all nodes" in memory.advice) == (word != "ok")
 
@@ -251,14 +195,25 @@ def test_memory(used_mib, metrics, uptime_s, word, told):
 def test_certificates(left_s, word, told):
     ends_s = status("n1")["wall_ms"] / 1000 + left_s
     asked = seen_by("n1", metrics=[("certificate_expiry_timestamp_seconds", ends_s)])
-    [certificates] = [each for each in check_data(asked) if each.check == "certificates last"]
+    [certificates] = [each for each in findings_in(asked) if each.check == "certificates last"]
     assert (certificates.word, certificates.seen) == (word, told)
 
 
-def test_a_node_that_owns_nothing():
-    [(word, seen, advice)] = found(seen_by("n3", role="coordinator"))
-    assert (word, seen) == ("LOOK", "n3 owns nothing, and only passes requests on")
-    assert "plan join n3 --commit" in advice
+@pytest.mark.parametrize(
+    ("wanted", "word", "headline"),
+    [(2, "LOOK", "Node n3 owns no keys"), (3, "WRONG", "Keys have only 2 copies of 3")],
+)
+def test_an_idle_node_is_wrong_while_keys_lack_copies(wanted, word, headline):
+    asked = seen_by("n3", role="coordinator", replication_factor=wanted)
+    [finding] = [each for each in findings_in(asked) if each.word != "ok"]
+    assert (finding.word, finding.headline) == (word, headline)
+    assert finding.advice == "run hypercache plan join n3 --commit"
+
+
+def test_a_node_that_is_joining_is_not_idle():
+    asked = seen_by("n3", role="coordinator", replication_factor=3)
+    ring = RING | {"change": {"text": "n3 joins", "join": ["n3"]}}
+    assert found(attrs.evolve(asked, rings=[Answer(each, ring) for each in NODES])) == []
 
 
 FULL = {"memory_bytes": 99 * MIB, "memory_max": 100 * MIB}
@@ -268,8 +223,6 @@ EXPIRY = "certificate_expiry_timestamp_seconds"
 @pytest.mark.parametrize(
     ("asked", "headline"),
     [
-        (seen_by("n2", partitions_without_quorum=512), "All keys are unavailable at QUORUM"),
-        (seen_by("n2", partitions_without_quorum=51), "10 % of the keys are unavailable at QUORUM"),
         (
             seen_by("n2", metrics=[("possible_data_loss_total", 171)]),
             "Writes to 33 % of the keys may be lost",
@@ -289,11 +242,7 @@ EXPIRY = "certificate_expiry_timestamp_seconds"
     ],
 )
 def test_the_headline_says_what_is_wrong(asked, headline):
-    assert [each.headline for each in check_data(asked) if each.word != "ok"] == [headline]
-
-
-def test_the_data_come_first():
-    assert next(diagnose(survey())).check == "keys can be read and written"
+    assert [each.headline for each in findings_in(asked) if each.word != "ok"] == [headline]
 
 
 async def test_the_command_begins_with_what_is_wrong():

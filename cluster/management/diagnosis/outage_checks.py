@@ -1,0 +1,278 @@
+"""Checks of `hypercache doctor` for an outage: its causes first, and then their consequences.
+
+Nodes of earlier releases do not report how many partitions lack a quorum. Then that is estimated
+from what they do report.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from cluster.client.control.answers import copies_per_key
+from cluster.core.ring.waiting import waiting_advice, waiting_text
+from cluster.core.values import quorum
+from cluster.management.diagnosis import advice
+from cluster.management.diagnosis.answers import Answer, ring_text
+from cluster.management.diagnosis.findings import (
+    Finding,
+    grouped,
+    judged,
+    named,
+    nodes_that,
+    share_text,
+)
+from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.management.diagnosis.situation import Presence, Situation, presence_by
+
+UNKNOWN_PART: Final = 1e-6
+"""Stands for an unknown share of the keys that the node does not report."""
+
+
+def check_outage(situation: Situation) -> Iterator[Finding]:
+    """Run all checks of this module, in the order in which their faults have to be mended."""
+    if not situation.nodes:
+        yield _targets(situation)
+        yield _members(situation)
+        return
+    if situation.strays:
+        yield _conflict(situation)
+    yield _links(situation)
+    yield _members(situation)
+    yield _targets(situation)
+    yield _seeds(situation)
+    if not situation.strays:
+        yield _rings(situation)
+    yield _change(situation)
+    yield _ready(situation)
+    yield _quorums(situation)
+
+
+def _conflict(situation: Situation) -> Finding:
+    return judged(
+        "one ring on all nodes",
+        grouped(_rings_by_node(situation)),
+        advice.for_strays(situation),
+        headline="Nodes have different rings",
+    )
+
+
+def _rings(situation: Situation) -> Finding:
+    """Check for nodes that have missed a ring change."""
+    rings = _rings_by_node(situation)
+    distinct = set(rings.values())
+    return judged(
+        "one ring on all nodes",
+        grouped(rings) if len(distinct) > 1 else "",
+        _unless_caused(situation, "wait: the nodes are learning of a ring change"),
+        min(distinct, default="none yet"),
+        headline="Some nodes have an earlier ring",
+        passed="Nodes have the same ring",
+    )
+
+
+def _rings_by_node(situation: Situation) -> dict[str, str]:
+    return {each.id: ring_text(each.status["ring"]) for each in situation.nodes if each.has_ring}
+
+
+def _unless_caused(situation: Situation, own: str) -> str:
+    """Return the own advice of a check, unless a fault has to be mended first."""
+    return advice.as_consequence(situation) if situation.is_broken else own
+
+
+def _links(situation: Situation) -> Finding:
+    sides = advice.sides_of(situation.cuts)
+    headline = "Some nodes cannot reach each other"
+    if len(sides) == 1:
+        [(one, others)] = sides.items()
+        headline = f"Node {one} is cut off from {named(others, ', ')}"
+    return judged(
+        "every member reaches every other",
+        named(f"{x.source} cannot reach {x.target} ({x.reason})" for x in situation.cuts),
+        advice.for_cuts(situation),
+        "all that answer",
+        headline=headline,
+        passed="Nodes reach each other",
+    )
+
+
+def _members(situation: Situation) -> Finding:
+    check = "members answer"
+    statuses = situation.survey.statuses
+    if not statuses:
+        wrong = "no member is known"
+        return judged(check, wrong, "name a node by --target", headline="No node answers")
+    dismissed = situation.that_are(Presence.DISMISSED)
+    missed = [x for x in statuses if x.body is None and x.member.id not in dismissed]
+    wrong = named(_absence(situation, each) for each in missed)
+    silent = situation.that_are(Presence.SILENT)
+    down = situation.that_are(Presence.DOWN)
+    if missed and not (silent or down):
+        return _hidden(situation, check, wrong)
+    well = named((each.id for each in situation.nodes), ", ")
+    if dismissed:
+        well += f"; away, and without keys: {named(dismissed, ', ')}"
+    headline = nodes_that(down, "is down", "are down")
+    if silent:
+        headline = nodes_that(sorted(silent + down), "does not answer", "do not answer")
+    successors = (
+        f"stop {successor}, which has taken the address of {node_id}"
+        for node_id in down
+        if (successor := situation.successor_of(node_id))
+    )
+    told = advice.joined(named(successors), advice.for_absent(situation, silent, down))
+    return judged(check, wrong, told, well, headline=headline)
+
+
+def _absence(situation: Situation, silent: Answer) -> str:
+    """Describe a member that has not answered, with what other nodes know of it."""
+    member = silent.member
+    text = f"{member.id} at {member.address}: {_after(member.address, silent.error)}"
+    if situation.absent[member.id] is Presence.HIDDEN:
+        return f"{text}, but other nodes reach it"
+    for node in situation.nodes:
+        failure = node.dial_failure(member.address)
+        if presence_by([failure]) is Presence.DOWN and failure not in text:
+            return f"{text} ({node.id}: {failure})"
+    return text
+
+
+def _hidden(situation: Situation, check: str, seen: str) -> Finding:
+    """Report members that run, and that only the asker cannot reach.
+
+    That is to be expected behind a forwarded port.
+    """
+    hidden = situation.that_are(Presence.HIDDEN)
+    predicate = "cannot be reached from here"
+    return judged(
+        check,
+        seen,
+        f"do not restart {named(hidden, ', ')}: mend the network from here, ask from another "
+        "machine, or give a busy node a longer --timeout",
+        headline=nodes_that(hidden, predicate, predicate),
+        is_warning=any(each.member.target for each in situation.survey.statuses),
+    )
+
+
+def _after(address: str, reason: str) -> str:
+    """Return a reason without the address at its start, which stands before it already."""
+    return reason.removeprefix(f"{address} ").removeprefix(f"cannot connect to {address}: ")
+
+
+def _targets(situation: Situation) -> Finding:
+    unreachable = situation.survey.unreachable
+    starting = _for_addresses(situation, unreachable)
+    told = _unless_caused(situation, f"{starting}; if there is no such node, correct --target")
+    if not situation.survey.statuses:
+        told = f"check --target, and name all nodes with it; if none answers, {starting}"
+    return judged(
+        "targets answer",
+        named(f"{target}: {_after(target, reason)}" for target, reason in unreachable.items()),
+        told,
+        headline="A target does not answer" if len(unreachable) == 1 else "Targets do not answer",
+    )
+
+
+def _for_addresses(situation: Situation, reasons: Mapping[str, str]) -> str:
+    """Return the advice about nodes of which only the addresses are known."""
+    names = {Presence.SILENT: list[str](), Presence.DOWN: list[str]()}
+    for address, reason in reasons.items():
+        names[presence_by([reason])].append(f"the node at {address}")
+    return advice.for_absent(situation, names[Presence.SILENT], names[Presence.DOWN])
+
+
+def _seeds(situation: Situation) -> Finding:
+    """Check for seeds that lead nowhere; members that do not answer have their own check."""
+    members = {each.member.address for each in situation.survey.statuses}
+    failures = [
+        (node.id, row)
+        for node in situation.nodes
+        for row in node.status.get("silent", ())
+        if row["seed"] and row["address"] not in members
+    ]
+    correcting = f"correct --seed of {named(dict.fromkeys(x for x, _ in failures), ', ')}"
+    if situation.with_ring:
+        told = advice.with_restarts(situation, f"start the node that is meant, or {correcting}")
+    else:
+        reasons = {row["address"]: row["reason"] for _, row in failures}
+        told = f"{_for_addresses(situation, reasons)}; if there is no such node, {correcting}"
+    return judged(
+        "seeds lead to nodes",
+        named(
+            f"{node_id} cannot connect to {row['address']}: {_after(row['address'], row['reason'])}"
+            for node_id, row in failures
+        ),
+        told,
+        headline="A seed cannot be reached",
+    )
+
+
+def _change(situation: Situation) -> Finding:
+    """Check whether a ring change waits for an unreachable node, or for a disk."""
+    changes = [each.ring["change"] for each in situation.with_ring if each.ring.get("change")]
+    away = sorted({node for change in changes for node in change.get("waits_for", ())})
+    disks = sorted({node for change in changes for node in change.get("waits_for_disks", ())})
+    texts = ", ".join(dict.fromkeys(change["text"] for change in changes))
+    return judged(
+        "a change of the ring goes on",
+        f"{texts}: {waiting_text(away, disks)}" if away or disks else "",
+        _unless_caused(situation, waiting_advice(away)),
+        f"under way: {texts}" if texts else "none is under way",
+        headline="A ring change is stuck",
+        passed="No ring change is stuck",
+    )
+
+
+def _ready(situation: Situation) -> Finding:
+    waiting = [each for each in situation.nodes if not each.status["ready"]]
+    return judged(
+        "nodes are ready",
+        named(f"{each.id}: {each.status['reason']}" for each in waiting),
+        _for_waiting(situation),
+        "all that answer",
+        headline=nodes_that((each.id for each in waiting), "is not ready", "are not ready"),
+    )
+
+
+def _for_waiting(situation: Situation) -> str:
+    """Return the advice about nodes that cannot serve keys."""
+    if situation.is_broken:
+        return advice.as_consequence(situation)
+    if not situation.with_ring:
+        return advice.for_founding(situation)
+    if recovering := situation.recovering:
+        waiting = f"wait until the copies of {named(recovering, ', ')} are complete again"
+        return advice.joined(waiting, advice.keep_running(situation))
+    return "wait a minute: it passes, or the node's reason says what to do"
+
+
+def _quorums(situation: Situation) -> Finding:
+    """Check that every node finds a majority of the owners of every key."""
+    check = "keys can be read and written"
+    told = _for_waiting(situation)
+    if not situation.with_ring:
+        wrong = "no key can be read or written: no node has a ring yet"
+        return judged(check, wrong, told, headline="The cluster has not formed yet")
+    parts = {each.id: _part_without_quorum(each) for each in situation.with_ring}
+    affected = [node_id for node_id, part in parts.items() if part]
+    wrong = named(f"{x} finds no majority for {_part_text(parts[x])}" for x in affected)
+    headline = f"{_part_text(min(parts.values())).capitalize()} are unavailable at QUORUM"
+    if len(affected) < len(parts):
+        headline = nodes_that(affected, "cannot serve all keys", "cannot serve all keys")
+        told += "; meanwhile the other nodes serve them"
+    elif any(x.is_owner and x.id not in situation.recovering for x in situation.with_ring):
+        told += "; meanwhile --consistency ONE reads from the remaining replicas"
+    return judged(check, wrong, told, "all of them, at QUORUM", headline=headline)
+
+
+def _part_text(part: float) -> str:
+    return "some keys" if part == UNKNOWN_PART else share_text(part)
+
+
+def _part_without_quorum(node: NodeAnswers) -> float:
+    """Return the share of all keys for which a node finds no majority of complete copies."""
+    if "partitions_without_quorum" in node.status:
+        return float(node.status["partitions_without_quorum"] / max(1, node.status["partitions"]))
+    copies = copies_per_key(node.ring) if node.ring else 0
+    if not copies or copies - len(node.away) >= quorum(copies):
+        return 0.0
+    there = sum(each["copies"] > 0 for each in node.ring["nodes"]) - len(node.away)
+    return 1.0 if there < quorum(copies) else UNKNOWN_PART

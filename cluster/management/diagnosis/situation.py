@@ -1,0 +1,217 @@
+"""Works out the state of a cluster from the answers of all nodes, before any check advises.
+
+One node cannot tell a peer that has exited from one behind a broken link, and the remedy for the
+first destroys the second. So all answers are put together once: who is down, who is cut off from
+whom, and which nodes hold the last copies of writes. The checks advise from that alone.
+"""
+
+import enum
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from cluster.client.control.answers import copies_per_key
+from cluster.core.values import quorum
+from cluster.management.diagnosis.answers import ALIVE, Answer
+from cluster.management.diagnosis.findings import Survey
+from cluster.management.diagnosis.node_answers import NodeAnswers
+
+DEAD: Final = "dead"
+NOTHING_LISTENS: Final = "connection refused"
+NO_ANSWER: Final = "no answer within"
+"""Words in the reason of a failed dial, in every release."""
+
+
+class Presence(enum.Enum):
+    """What is known about a member that has not answered."""
+
+    HIDDEN = enum.auto()
+    """It runs, since another node reaches it."""
+    DOWN = enum.auto()
+    """Its process has exited: its machine refuses connections, or another node has its address."""
+    SILENT = enum.auto()
+    """It may be frozen, cut off from all, or gone with its machine. Only a look there can tell."""
+    DISMISSED = enum.auto()
+    """It owns no keys, and no node reaches it. The others forget it soon."""
+
+
+@attrs.frozen
+class Cut:
+    """A node that cannot reach another one, although the machines of both are up."""
+
+    source: str
+    target: str
+    reason: str
+    """Why its dial has failed; or else the state in which it sees the target."""
+
+
+@attrs.frozen
+class Situation:
+    """The state of a cluster; see the module."""
+
+    survey: Survey
+    nodes: Sequence[NodeAnswers]
+    """The nodes that have answered."""
+    ring: Mapping[str, Any]
+    """The latest answer to `ring` from the cluster; empty if no node has one."""
+    strays: Sequence[NodeAnswers]
+    """The nodes with the ring of another bootstrap: they are a second, smaller cluster."""
+    absent: Mapping[str, Presence]
+    """The members that have not answered, by id."""
+    cuts: Sequence[Cut]
+
+    @classmethod
+    def of(cls, survey: Survey) -> "Situation":
+        """Put the answers of all nodes together."""
+        nodes = [NodeAnswers.of(survey, each) for each in survey.statuses if each.body is not None]
+        strays = _strays(nodes)
+        home = [each for each in nodes if each not in strays]
+        rings = [each.ring for each in home if each.ring.get("digest")]
+        ring = max(rings, key=lambda each: each["epoch"], default={})
+        silent = [each for each in survey.statuses if each.body is None]
+        absent = {each.member.id: _presence(each, nodes, ring) for each in silent}
+        return cls(survey, nodes, ring, strays, absent, list(_cuts(home, absent)))
+
+    def that_are(self, presence: Presence) -> list[str]:
+        """Return the ids of the absent members of one kind."""
+        return [node_id for node_id, each in self.absent.items() if each is presence]
+
+    def address_of(self, node_id: str) -> str:
+        """Return the address that a member advertises."""
+        return next(x.member.address for x in self.survey.statuses if x.member.id == node_id)
+
+    def successor_of(self, node_id: str) -> str:
+        """Return the id of the node that runs at the address of an absent member; empty: none."""
+        address = self.address_of(node_id)
+        return next((each.id for each in self.nodes if each.address == address), "")
+
+    @property
+    def with_ring(self) -> list[NodeAnswers]:
+        """The nodes that have answered, and have a ring of this cluster."""
+        return [each for each in self.nodes if each.has_ring and each not in self.strays]
+
+    @property
+    def recovering(self) -> list[str]:
+        """The ids of the owners that run, and have not got all their copies back yet."""
+        void = self.void
+        return [x.id for x in self.with_ring if x.status.get("warming") or x.id in void]
+
+    @property
+    def void(self) -> list[str]:
+        """The ids of the members whose copies no longer count, after a long absence."""
+        return [each["id"] for each in self.ring.get("nodes", ()) if each.get("void")]
+
+    @property
+    def copies(self) -> int:
+        """How many nodes own each key; 0 if no node has a ring."""
+        return copies_per_key(self.ring) if self.ring else 0
+
+    @property
+    def has_disks(self) -> bool:
+        """Whether any node that has answered was started with `--data-dir`."""
+        return any(each.has_disk for each in self.nodes)
+
+    @property
+    def is_broken(self) -> bool:
+        """Whether a node or the network has a fault that a person has to mend."""
+        missed = self.that_are(Presence.DOWN) + self.that_are(Presence.SILENT)
+        return bool(self.strays or self.cuts or missed)
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether nothing is broken, all nodes are ready, and no ring change is under way."""
+        is_ready = all(each.status["ready"] for each in self.nodes)
+        return is_ready and not self.is_broken and not self.ring.get("change")
+
+    @property
+    def last_copies(self) -> list[str]:
+        """The ids of the owners whose restart may lose acknowledged writes.
+
+        A write is on a majority of its owners. So an owner may have its last copy if the rest of
+        such a majority may have lost theirs. Any members are taken to share some keys.
+        """
+        owners = [each["id"] for each in self.ring.get("nodes", ()) if each["copies"]]
+        latest = [x.id for x in self.with_ring if x.ring.get("digest") == self.ring.get("digest")]
+        doubtful = set(owners).difference(latest).union(self.recovering)
+        empty = {*self.that_are(Presence.DOWN), *self.void}
+        empty.update(each.id for each in self.nodes if each not in self.with_ring)
+        rest_of_majority = quorum(max(1, self.copies)) - 1
+        last = {x for x in owners if x not in empty and len(doubtful - {x}) >= rest_of_majority}
+        # A first node that has restarted behind a cut has its first ring again, and writes alone.
+        last.update(
+            x.id for x in self.nodes if x.is_owner and x.ring and copies_per_key(x.ring) == 1
+        )
+        return sorted(last)
+
+
+def _strays(nodes: Sequence[NodeAnswers]) -> list[NodeAnswers]:
+    """Return the nodes whose rings conflict with the largest one, to which nodes yield, too."""
+    with_ring = [each for each in nodes if each.has_ring]
+    if not with_ring:
+        return []
+    largest = max(with_ring, key=_rank)
+    return [each for each in with_ring if _are_in_conflict(each, largest)]
+
+
+def _rank(node: NodeAnswers) -> tuple[int, str]:
+    return len(node.ring.get("nodes", ())), node.status["ring"]["digest"]
+
+
+def _are_in_conflict(one: NodeAnswers, other: NodeAnswers) -> bool:
+    """Whether the rings of two nodes differ, and neither is just an earlier one of the other."""
+    ring, other_ring = one.status["ring"], other.status["ring"]
+    if ring["digest"] == other_ring["digest"]:
+        return False
+    if ring["epoch"] == other_ring["epoch"]:
+        return True
+    if "lineage" in one.ring and "lineage" in other.ring:
+        return bool(one.ring["lineage"] != other.ring["lineage"])
+    return "conflict" in one.ring and "conflict" in other.ring  # up to release 0.4.0
+
+
+def _presence(silent: Answer, nodes: Sequence[NodeAnswers], ring: Mapping[str, Any]) -> Presence:
+    member = silent.member
+    if any(each.state_of(member.id) == ALIVE for each in nodes):
+        return Presence.HIDDEN
+    is_owner = member.is_owner
+    if ring:
+        is_owner = any(each["id"] == member.id for each in ring["nodes"])
+    if not is_owner:
+        return Presence.DISMISSED
+    if any(each.address == member.address for each in nodes):
+        return Presence.DOWN
+    reasons = [silent.error, *(each.dial_failure(member.address) for each in nodes)]
+    return presence_by(reasons)
+
+
+def presence_by(reasons: Sequence[str]) -> Presence:
+    """Tell by the reasons of failed dials whether the node at an address is down or silent."""
+    is_refused = any(NOTHING_LISTENS in each.lower() for each in reasons)
+    return Presence.DOWN if is_refused else Presence.SILENT
+
+
+def _cuts(nodes: Sequence[NodeAnswers], absent: Mapping[str, Presence]) -> Iterator[Cut]:
+    """Find the nodes that cannot reach one that runs, or the machine of one that is down."""
+    running = {each.id for each in nodes}
+    running.update(node_id for node_id, each in absent.items() if each is Presence.HIDDEN)
+    for node in nodes:
+        for row in node.members.get("members", ()):
+            failure = node.dial_failure(row.get("address", ""))
+            if row["id"] in running and row["state"] != ALIVE:
+                yield Cut(node.id, row["id"], failure or row["state"])
+            elif absent.get(row["id"]) is Presence.DOWN and _gets_no_refusal(node, row, nodes):
+                yield Cut(node.id, row["id"], failure or "no answer from its machine")
+
+
+def _gets_no_refusal(
+    node: NodeAnswers, row: Mapping[str, Any], nodes: Sequence[NodeAnswers]
+) -> bool:
+    """Whether a node hears nothing from the machine of a member that is down.
+
+    Its dials time out, or it has never learned that its connection has ended.
+    """
+    if any(each.address == row.get("address") for each in nodes):
+        return False  # another node answers there
+    failure = node.dial_failure(row.get("address", ""))
+    return NO_ANSWER in failure or (row["state"] == DEAD and not failure)

@@ -1,0 +1,214 @@
+"""An operator who reads the first advice of doctor or console, and does what its words say.
+
+The operator does not think: told to start a node that runs, they kill it and start it. An advice
+with words that they do not know fails the test, and so does a command that is refused.
+"""
+
+import json
+import re
+import shlex
+
+import trio
+
+from cluster.client.control.link import TargetsAsker
+from tests.management.diagnosis.kit.bad_night import NOTICED_S
+
+ROUNDS_MAX = 12
+_NAME = re.compile(r"\b[nx]\d\b")
+
+
+def names_in(text):
+    return list(dict.fromkeys(_NAME.findall(text)))
+
+
+class Operator:
+    """Obeys until the doctor finds nothing wrong.
+
+    Attributes:
+        mistakes: statements of the advice that were not true.
+    """
+
+    def __init__(self, night):
+        self._night = night
+        self.mistakes = []
+        self._targets = []
+        self._looked_for = []
+        self._imports = []
+
+    async def obey_until_well(self):
+        for _ in range(ROUNDS_MAX):
+            await trio.sleep(NOTICED_S)
+            finding = await self._first_finding() or await self._ask_doctor(self._night.names)
+            if finding is None:
+                for command in self._imports:
+                    await self.run(command)
+                return
+            await self._obey(finding)
+        raise AssertionError(f"the cluster is not well after {ROUNDS_MAX} rounds of advice")
+
+    async def _first_finding(self):
+        """Ask the doctor with all targets or with one, or look at the console of some node."""
+        night = self._night
+        consoles = [each for each in night.awake if each not in night.hidden]
+        way = night.rng.choice(("all targets", "one target", "console"))
+        if way == "console" and consoles:
+            return await self._look_at_console(night.rng.choice(consoles))
+        if way == "one target":
+            return await self._ask_doctor([night.rng.choice(night.names)])
+        return await self._ask_doctor(night.names)
+
+    async def _look_at_console(self, name):
+        self._targets = [name]
+        self._night.note(f"the console of {name} says")
+        findings = (await self._night.cluster.ask(name, "overview"))["findings"]
+        return findings[0] if findings[0]["word"] == "WRONG" else None
+
+    async def _ask_doctor(self, targets):
+        self._targets = targets
+        self._night.note(f"the doctor of {', '.join(targets)} says")
+        ran = await self._command(["doctor", "--json"])
+        first = json.loads(ran.out)["findings"][0]
+        assert (ran.code == 0) == first["ok"]
+        return None if first["ok"] else first
+
+    async def _command(self, words):
+        shell = self._night.shell
+        if "--target" not in words:
+            words = [*words, *(f"--target={name}:7946" for name in self._targets)]
+        targets = re.findall(r"--target[= ](\S+)", " ".join(words))
+        shell.ask = TargetsAsker(targets, environment=shell.environment)
+        return await shell.run(*words)
+
+    async def _obey(self, finding):
+        self._night.note(f"  {finding['headline']} | {finding['seen']}")
+        self._night.note(f"  {finding['advice']}")
+        if finding["advice"].startswith("check --target"):
+            finding = await self._ask_doctor(self._night.names)
+            self._night.note(f"  {finding and finding['advice']}")
+        if finding is None:
+            return
+        await self._check_warning(finding)
+        for clause in finding["advice"].split("; "):
+            act, arguments = _meaning_of(clause)
+            if act is not None:
+                await act(self, *arguments)
+
+    async def _check_warning(self, finding):
+        """The advice about a fault has to warn of each node that alone has some write."""
+        is_fault = finding["check"] in ("every member reaches every other", "members answer")
+        if not is_fault or self._targets != self._night.names or "from here" in finding["advice"]:
+            return
+        warning = re.search(r"do not restart (.*), which may hold the last", finding["advice"])
+        warned = names_in(warning[1]) if warning else []
+        alone = {nodes[0] for nodes in (await self._night.holders()).values() if len(nodes) == 1}
+        seen = set(self._night.awake).difference(self._night.hidden)
+        if unwarned := sorted(alone.intersection(seen).difference(warned)):
+            self.mistakes.append(f"no warning names {unwarned}, which hold last copies")
+
+    # ------------------------------------------------------------------ what the words say
+
+    async def mend_network(self, text):
+        night = self._night
+        for one, others in re.findall(r"between (\w+) and ((?:[nx]\d(?:, )?)+)", text):
+            for other in names_in(others):
+                pair = frozenset(f"n{each[1:]}" for each in (one, other))
+                if pair not in night.cuts:
+                    self.mistakes.append(f"the network between {one} and {other} is well")
+                for fault in night.cuts.pop(pair, ()):
+                    fault.stop()
+
+    async def unhide(self, text):
+        for name in names_in(text):
+            if f"n{name[1:]}" not in self._night.running:
+                self.mistakes.append(f"{name} does not run")
+            for fault in self._night.hidden.pop(f"n{name[1:]}", ()):
+                fault.stop()
+
+    async def look_for(self, text):
+        """Go to these machines, switch them on, and mend their cables."""
+        night = self._night
+        self._looked_for = names_in(text)
+        for name in self._looked_for:
+            faults = [*night.isolated.pop(name, ()), *night.hidden.pop(name, ())]
+            for pair in [pair for pair in night.cuts if name in pair]:
+                faults += night.cuts.pop(pair)
+            for fault in faults:
+                fault.stop()
+
+    async def start_if_exited(self, options):
+        for name in self._looked_for:
+            if name not in self._night.running:
+                await self._start(name, options)
+
+    async def start_again(self, text, options):
+        for name in names_in(text):
+            if name in self._night.running:
+                self.mistakes.append(f"{name} runs")
+                self._night.kill(name)
+            await self._start(name, options)
+
+    async def _start(self, name, options):
+        changes = {}
+        if seed := re.search(r"--seed (\w+)", options):
+            changes["seeds"] = (*self._night.options[name]["seeds"], seed[1])
+        if "no --bootstrap-expect" in options:
+            changes["bootstrap_expect"] = None
+        if expected := re.search(r"--bootstrap-expect (\d+)", options):
+            changes["bootstrap_expect"] = int(expected[1])
+        if "empty --data-dir" in options:
+            self._night.cluster.set_disk(name)
+        await self._night.start(name, **changes)
+
+    async def stop(self, text):
+        for name in names_in(text):
+            await self._night.cluster.stop(name)
+
+    async def stop_and_start(self, text, options):
+        await self.stop(text)
+        for name in names_in(text):
+            await self._start(f"n{name[1:]}", options)
+
+    async def free_disks(self):
+        while self._night.full_disks:
+            self._night.full_disks.popitem()[1]()
+
+    async def import_later(self, command):
+        self._imports.append(command)
+
+    async def run(self, command):
+        self._night.note(f"$ {command}")
+        ran = await self._command(shlex.split(command)[1:])
+        assert ran.code == 0, f"{command} is refused: {ran.err}{ran.out}"
+
+
+CLAUSES = {
+    r"mend the network (between .*): check firewalls.*": Operator.mend_network,
+    r"do not restart (.*): mend the network from here.*": Operator.unhide,
+    r"do not restart .*, which may hold the last copies of writes": None,
+    r"(?:if none answers, )?look for (.*): if the process runs.*": Operator.look_for,
+    r"if it has exited, start it (.*)": Operator.start_if_exited,
+    r"(?:then |if none answers, )?start (.*) again, (with the same .*)": Operator.start_again,
+    r"stop (\w+), which has taken the address of \w+": Operator.stop,
+    r"check --target.*": None,
+    r"if there is no such node, correct --\w+.*": None,
+    r"clusters never merge.*": None,
+    r"save its keys by (.*)": Operator.run,
+    r"stop (.*), and then start \w+ (with .*)": Operator.stop_and_start,
+    r"when all nodes are ready, run (hypercache import .*)": Operator.import_later,
+    r"(?:then )?run (hypercache .*)": Operator.run,
+    r"free space on the disk.*": Operator.free_disks,
+    r"find out why they exited together.*": None,
+    r"the disks have all earlier writes.*": None,
+    r"import --skip-existing adds the missing keys of a backup.*": None,
+    r"the running node then saves everything": None,
+    r"meanwhile .*": None,
+    r"wait\b.*": None,
+}
+"""What the operator does for each clause of an advice; None: it only informs."""
+
+
+def _meaning_of(clause):
+    for pattern, act in CLAUSES.items():
+        if match := re.fullmatch(pattern, clause):
+            return act, match.groups()
+    raise AssertionError(f"the operator does not know what to do: {clause}")

@@ -1,0 +1,222 @@
+"""One diagnosis of an outage: who is down, who is cut off, and which copies are the last ones."""
+
+import itertools
+import random
+import re
+
+import attrs
+import pytest
+
+from cluster.core.values import quorum
+from cluster.management.diagnosis.advice import sides_of
+from cluster.management.diagnosis.answers import Answer, SurveyedMember
+from cluster.management.diagnosis.checks import diagnose
+from cluster.management.diagnosis.findings import Survey
+from cluster.management.diagnosis.situation import Cut, Presence, Situation
+from tests.cli.commands.test_doctor import NO_RING
+from tests.cli.commands.test_survey import status
+from tests.management.diagnosis.test_data_checks import DISK, with_fields
+
+REFUSED = "connection refused"
+TIMED_OUT = "no answer within 3 s"
+RECOVERING = {"ready": False, "reason": "recovering", "warming": 512}
+
+
+def outage(size=3, copies=3, *, down=(), silent=(), hidden=(), cuts=()):
+    """Return the survey of a cluster with these faults; a cut is a pair of ids."""
+    members = [SurveyedMember(f"n{at}", f"n{at}:1") for at in range(1, size + 1)]
+    shares = [{"id": x.id, "copies": 60 * copies, "primaries": 60} for x in members]
+    ring = status("n1")["ring"] | {"nodes": shares, "change": None, "lineage": "aa"}
+
+    def failure(source, target):
+        if target in silent or {source, target} in map(set, cuts):
+            return TIMED_OUT
+        return REFUSED if target in down else ""
+
+    statuses, lists = [], []
+    for member in members:
+        if member.id in (*down, *silent, *hidden):
+            statuses.append(Answer(member, None, REFUSED if member.id in down else TIMED_OUT))
+            continue
+        failures = {each: failure(member.id, each.id) for each in members}
+        dials = [{"address": x.address, "reason": y, "seed": False} for x, y in failures.items()]
+        body = status(member.id, silent=[each for each in dials if each["reason"]])
+        if size - sum(map(bool, failures.values())) < quorum(copies):
+            body["partitions_without_quorum"] = body["partitions"]
+        statuses.append(Answer(member, body, sent_s=1000.0))
+        rows = [
+            {"id": each.id, "address": each.address, "state": "dead" if reason else "alive"}
+            for each, reason in failures.items()
+        ]
+        lists.append(Answer(member, {"members": rows}))
+    return Survey({}, statuses, lists, [Answer(each.member, ring) for each in lists])
+
+
+def with_ring_of(asked, node_id, **ring):
+    head = {name: ring[name] for name in ("epoch", "digest")}
+    rings = [x if x.member.id != node_id else Answer(x.member, x.body | ring) for x in asked.rings]
+    return with_fields(attrs.evolve(asked, rings=rings), **{node_id: {"ring": head}})
+
+
+def troubles(asked):
+    return [each for each in diagnose(asked) if each.word != "ok"]
+
+
+def test_the_cause_comes_before_its_consequences():
+    link, node, keys = troubles(outage(down=["n3"], cuts=[("n1", "n2")]))
+    assert link.headline == "Node n1 is cut off from n2"
+    assert link.advice.startswith("mend the network between n1 and n2")
+    assert link.advice.endswith("do not restart n1, n2, which may hold the last copies of writes")
+    assert node.headline == "Node n3 is down"
+    assert node.advice.startswith("start n3 again, with the same --node-id, and --seed n1:1")
+    assert keys.headline == "All keys are unavailable at QUORUM"
+    assert keys.advice == (
+        "this follows from the above: first mend the network between n1 and n2; "
+        "meanwhile --consistency ONE reads from the remaining replicas"
+    )
+
+
+def test_keys_that_only_one_node_cannot_serve_are_not_unavailable():
+    link, keys = troubles(outage(cuts=[("n1", "n2"), ("n1", "n3")]))
+    assert link.headline == "Node n1 is cut off from n2, n3"
+    assert (keys.word, keys.headline) == ("WRONG", "Node n1 cannot serve all keys")
+
+
+def test_a_cut_is_found_although_the_node_behind_it_is_down():
+    link, *_ = troubles(outage(down=["n1", "n2"], cuts=[("n3", "n1"), ("n3", "n2")]))
+    assert link.advice.startswith("mend the network between n3 and n1, n2")
+
+
+def test_a_silent_node_is_looked_for_before_another_is_started():
+    node, _ = troubles(outage(down=["n3"], silent=["n2"]))
+    assert node.headline == "Nodes n2, n3 do not answer"
+    assert re.fullmatch(r"look for n2: .*; then start n3 again.*restart n1, n2, .*", node.advice)
+
+
+def test_a_disk_is_named_in_the_advice():
+    node, *_ = troubles(with_fields_of_all(outage(down=["n3"]), disk=DISK))
+    assert "with the same --node-id and --data-dir" in node.advice
+
+
+def with_fields_of_all(asked, **fields):
+    statuses = [
+        x if x.body is None else attrs.evolve(x, body=x.body | fields) for x in asked.statuses
+    ]
+    return attrs.evolve(asked, statuses=statuses)
+
+
+def test_a_node_that_has_missed_a_ring_change_is_no_second_cluster():
+    asked = with_ring_of(outage(cuts=[("n1", "n2")]), "n3", epoch=3, digest="cc")
+    _, ring = troubles(asked)
+    assert ring.headline == "Some nodes have an earlier ring"
+    assert ring.advice.startswith("this follows from the above")
+
+
+def test_the_keys_of_a_second_cluster_are_saved_before_it_is_given_up():
+    alone = [{"id": "n3", "copies": 60, "primaries": 60}]
+    asked = with_ring_of(outage(), "n3", epoch=3, digest="cc", lineage="bb", nodes=alone)
+    [ring] = troubles(asked)
+    assert ring.advice.split("; ")[1:] == [
+        "save its keys by hypercache export --target n3:1 n3.hc",
+        "stop n3, and then start it with --seed n1:1, and no --bootstrap-expect",
+        "when all nodes are ready, run hypercache import --target n1:1 n3.hc --skip-existing",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("fields", "advice"),
+    [
+        ({"ring": NO_RING}, "if it has not, start all nodes again with --bootstrap-expect 3"),
+        ({"ring": NO_RING, "disk": DISK}, "if the cluster had data, mount the volumes"),
+        (
+            {"ring": NO_RING, "silent": [{"address": "n4:1", "reason": REFUSED, "seed": True}]},
+            "start the node at n4:1 again",
+        ),
+        (RECOVERING, "wait until the copies of n1, n2, n3 are complete again; do not restart"),
+        ({}, "wait a minute"),
+    ],
+)
+def test_the_advice_for_nodes_that_are_not_ready_depends_on_the_cause(fields, advice):
+    asked = with_fields_of_all(outage(), **{"ready": False, "reason": "x"} | fields)
+    assert advice in troubles(asked)[0].advice
+
+
+def test_reading_at_one_is_not_advised_while_all_nodes_recover():
+    asked = with_fields_of_all(outage(), partitions_without_quorum=51, **RECOVERING)
+    _, keys = troubles(asked)
+    assert keys.headline == "10 % of the keys are unavailable at QUORUM"
+    assert "--consistency ONE" not in keys.advice
+
+
+@pytest.mark.parametrize(
+    ("size", "down", "headline"),
+    [(3, ["n2", "n3"], "All keys are"), (5, ["n2", "n3"], "Some keys are")],
+)
+def test_nodes_of_earlier_releases_do_not_say_how_many_keys_lack_a_majority(size, down, headline):
+    asked = outage(size, down=down)
+    for each in asked.statuses:
+        (each.body or {}).pop("partitions_without_quorum", None)
+    assert troubles(asked)[-1].headline == f"{headline} unavailable at QUORUM"
+
+
+EVERY_TROUBLE = {
+    "role": "coordinator",
+    "release": "0.2.0",
+    "open": "everybody may do everything",
+    "loss": {"partitions": 1, "from_ms": 0, "until_ms": 1},
+    "disk": DISK | {"set_aside_bytes": 1},
+    "memory_bytes": 2047,
+}
+DISTURBING = re.compile(
+    r"hypercache (plan|acknowledge-loss|restore|sync|drain)|upgrade|--memory-max"
+)
+
+
+def test_no_restart_and_no_ring_change_is_advised_during_an_outage():
+    def advices(asked):
+        found = troubles(with_fields(asked, n1=EVERY_TROUBLE))
+        return [each.advice for each in found if DISTURBING.search(each.advice)]
+
+    assert len(advices(outage())) >= 6
+    assert not any("not yet" in each for each in advices(outage()))
+    assert all("not yet" in each for each in advices(outage(cuts=[("n2", "n3")])))
+
+
+def test_a_restart_that_would_lose_the_only_copy_needs_an_export():
+    [release] = troubles(with_fields(outage(copies=1), n1={"release": "0.2.0"}))
+    assert release.advice.endswith("which a restart loses: first run hypercache export")
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_random_outages_are_told_apart(seed):
+    rng = random.Random(seed)
+    for _ in range(60):
+        size = rng.randint(3, 6)
+        copies = rng.choice((1, 2, 3, min(5, size)))
+        ids = [f"n{at}" for at in range(1, size + 1)]
+        kinds = {x: rng.choice(("up", "up", "up", "down", "silent", "hidden")) for x in ids[1:]}
+        faults = {
+            kind: [x for x in kinds if kinds[x] == kind] for kind in ("down", "silent", "hidden")
+        }
+        cuts = [pair for pair in itertools.combinations(ids, 2) if rng.random() < 0.15]
+        asked = outage(size, copies, cuts=cuts, **faults)
+        situation = Situation.of(asked)
+
+        assert situation.that_are(Presence.DOWN) == faults["down"]
+        assert all({x.source, x.target} in map(set, cuts) for x in situation.cuts)
+        said = " ".join(each.advice for each in diagnose(asked))
+        started = re.findall(r"n\d", " ".join(re.findall(r"start ([n\d, ]+) again", said)))
+        assert set(started) == set(faults["down"])
+        for majority in itertools.combinations(ids, quorum(copies)):
+            left = [each for each in majority if each not in faults["down"]]
+            assert len(left) != 1 or left[0] in situation.last_copies
+
+
+def test_no_node_is_the_last_one_in_a_healthy_cluster():
+    assert Situation.of(outage()).last_copies == []
+    assert Situation.of(outage(5, 5, down=["n2"])).last_copies == []
+
+
+def test_cuts_are_grouped_by_the_node_with_most_of_them():
+    pairs = [("n2", "n1"), ("n1", "n2"), ("n2", "n3"), ("n4", "n5")]
+    assert sides_of([Cut(*each, "") for each in pairs]) == {"n2": ["n1", "n3"], "n4": ["n5"]}
