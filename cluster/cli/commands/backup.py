@@ -50,6 +50,7 @@ from cluster.management.exports.export_file import (
 )
 from cluster.management.exports.unpacking import START_BYTES, spooled, unpacked
 from cluster.parsing.values import between, one_of, path, whole
+from cluster.services.journal.file_rights import copy_rights
 from cluster.services.journal.paged_file import PagedFile
 from cluster.services.journal.syncing import sync_directory, sync_file
 
@@ -175,8 +176,22 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
             else:
                 partly.unlink()
             raise
+        _keep_rights(shell, path, file)
     _tell(shell, {"keys": place.keys, "locks_left_out": exporter.leases})
     return _lacks(shell, lacking_databases(place.incomplete), "exported")
+
+
+def _keep_rights(shell: Shell, path: Path, file: IO[bytes]) -> None:
+    """Give a finished export the rights of the file that it replaces, if any; or say why not."""
+    if not path.exists():
+        return
+    try:
+        copy_rights(path, file.fileno())
+    except OSError as error:
+        shell.output.remark(
+            f"the new {path} cannot get the user, group and mode of the old one: {error.strerror}; "
+            "check who can read it"
+        )
 
 
 def _target(shell: Shell, path: Path, partly: Path, place: Place) -> Path:

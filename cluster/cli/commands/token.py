@@ -26,6 +26,7 @@ from cluster.errors import ConfigError
 from cluster.gateway.access.identity_rules import parse_rules
 from cluster.parsing.text_file import read_text
 from cluster.parsing.values import new_path
+from cluster.services.journal.file_rights import copy_rights
 from cluster.services.journal.syncing import sync_directory, sync_file
 
 SECRET_FILE: Final = "peer.secret"  # noqa: S105 - the name of the file
@@ -146,25 +147,40 @@ def _add(path: Path, entry: str) -> str:
             before = f'[peer]\nsecret_file = "{SECRET_FILE}"\n'
         text = f"{before.rstrip()}\n\n{entry}"
         _check(text)
-        beside = path.with_name(f".{path.name}.new")
-        _write_new(beside, text)
-        if path.exists():  # users who could read the file still can
-            owned = path.stat()
-            beside.chmod(owned.st_mode & 0o777)
-            if owned.st_uid != beside.stat().st_uid:
-                os.chown(beside, owned.st_uid, owned.st_gid)
-        beside.replace(path)
-        sync_directory(path.parent)
+        _replace(Path(os.path.realpath(path)), text)  # a link stays a link
     except OSError as error:
         raise ConfigError(f"token: cannot write {path}: {error.strerror}") from None
     return f"{said}{path}: the token was added; running nodes reload the file themselves\n"
 
 
-def _write_new(path: Path, text: str) -> None:
-    """Write a file that no other user can read."""
+def _replace(path: Path, text: str) -> None:
+    """Write a file in one step; the users who could read the old one can read the new one.
+
+    Raises:
+        ConfigError: this user may not give the new file the rights of the old one, which stays.
+    """
+    beside = path.with_name(f".{path.name}.new")
+    try:
+        _write_new(beside, text, like=path if path.exists() else None)
+        beside.replace(path)
+    finally:
+        beside.unlink(missing_ok=True)
+    sync_directory(path.parent)
+
+
+def _write_new(path: Path, text: str, like: Path | None = None) -> None:
+    """Write a file with the rights of the file `like`; None: no other user can read it."""
     path.unlink(missing_ok=True)
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "w", encoding="utf-8") as file:
+        if like is not None:
+            try:
+                copy_rights(like, descriptor)
+            except PermissionError:
+                raise ConfigError(
+                    f"token: {like} is unchanged: you may not give a new file its user and group, "
+                    "so nodes might not be able to read it; run this as root"
+                ) from None
         file.write(text)
         file.flush()
         sync_file(descriptor)

@@ -30,6 +30,7 @@ from cluster.management.exports.export_file import START, frame_of
 from cluster.redis.core.commands.calls import answers_in, body_of_calls
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.kit.file_rights import forbid_giving_away, rights_of, share_with_a_group
 
 FORMAT_1 = Path(__file__).parent / "export-1"
 NUMBERED = {f"n{number}": f"v{number}" for number in range(2500)}
@@ -528,3 +529,19 @@ async def test_the_keys_of_a_page_are_freed_without_the_garbage_collector():
         assert held() is None
     finally:
         gc.enable()
+
+
+@virtual()
+async def test_an_export_has_the_rights_of_the_one_that_it_replaces(tmp_path, monkeypatch):
+    path = tmp_path / "keys.hc"
+    async with memory_cluster(1) as cluster:
+        await run(cluster, "export", path)
+        rights = share_with_a_group(path)
+        assert (await run(cluster, "export", path, "--force")).code == 0
+        assert rights_of(path) == rights
+
+        forbid_giving_away(monkeypatch)
+        ran = await run(cluster, "export", path, "--force")
+        assert ran.code == 0
+        assert "cannot get the user, group and mode of the old one" in ran.err
+        assert stat.S_IMODE(path.stat().st_mode) == 0o600, "another group gets no access"

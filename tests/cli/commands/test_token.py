@@ -14,6 +14,7 @@ from cluster.core.identity.identity import Scope
 from cluster.core.identity.proofs import digest_of, hint_of
 from cluster.errors import ConfigError
 from cluster.gateway.access.identity_file import IdentityFile
+from tests.kit.file_rights import forbid_giving_away, rights_of, share_with_a_group
 
 SECRET = "hct_secret"
 
@@ -49,6 +50,29 @@ async def test_a_token_and_all_that_nodes_need_are_made_at_once(tmp_path, capsys
     assert stat.S_IMODE((tmp_path / "peer.secret").stat().st_mode) == 0o600
     assert first not in path.read_text()
     assert second.out.strip() not in second.err
+
+
+async def test_the_file_keeps_its_group_and_a_link_to_it_stays_one(tmp_path):
+    path, link = tmp_path / "auth.toml", tmp_path / "link.toml"
+    await make("web", "--file", path)
+    rights = share_with_a_group(path)
+    link.symlink_to(path)
+    await make("ops", "--file", link)
+    assert rights_of(path) == rights
+    assert link.is_symlink()
+    assert len(IdentityFile(str(path)).authority.rules.tokens) == 2
+
+
+async def test_a_file_whose_group_cannot_be_kept_stays_as_it_is(tmp_path, monkeypatch):
+    path = tmp_path / "auth.toml"
+    await make("web", "--file", path)
+    share_with_a_group(path)
+    before = path.read_text()
+    forbid_giving_away(monkeypatch)
+    with pytest.raises(ConfigError, match=r"is unchanged: .* run this as root"):
+        await make("ops", "--file", path)
+    assert path.read_text() == before
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["auth.toml", "peer.secret"]
 
 
 async def test_a_file_may_have_been_saved_by_any_editor(tmp_path):
