@@ -27,6 +27,7 @@ from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.owners.voting_copies import bits_of
 from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import VOID_PREFIX
 from cluster.core.values import BootId, Level, NodeId, hash_of, is_fence, quorum
 
 _ONLY_GROUP_ONE_KEY: Final[Mapping[int, Sequence[int]]] = {0: (0,)}
@@ -411,3 +412,14 @@ def mixed(found: list[tuple[Route, Sequence[int]]]) -> list[tuple[Route, Sequenc
 def recovering(nodes: Sequence[NodeId]) -> str:
     """The part of an error text that names recovering owners; empty if there are none."""
     return f", where copies are being recovered at {', '.join(nodes)}" if nodes else ""
+
+
+def names_of(owners: Iterable[NodeId]) -> str:
+    """The ids of these owners for an error text; a placeholder goes by the id of its member."""
+    return ", ".join(owner.removeprefix(VOID_PREFIX) for owner in owners)
+
+
+def void_remark(owners: Iterable[NodeId]) -> str:
+    """The part of an error text that says which of these owners are void; empty if none is."""
+    void = names_of(owner for owner in owners if owner.startswith(VOID_PREFIX))
+    return f"; the copies of {void} no longer count after a long absence" if void else ""

@@ -7,7 +7,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.ring_tenders import absence
-from cluster.errors import Unavailable
+from cluster.errors import ClusterError, Unavailable
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.cluster.storage.test_memory import metric
 
@@ -257,3 +257,20 @@ async def test_a_void_member_can_be_replaced_or_removed(change):
         ring = await ring_becomes(cluster)
         assert "n3" not in [each["id"] for each in ring["nodes"]]
         await assert_only_the_kept_keys_are_there(cluster)
+
+
+@virtual()
+async def test_errors_name_a_void_member_and_not_its_placeholder():
+    async with filled() as cluster:
+        cluster.kill("n3")
+        await delete_without(cluster, "n3")
+        await ring_becomes(cluster, "n3")
+        async with cluster.only("n1") as cache:
+            errors = [await cluster.note("at ALL", cache, "set", "k", 1, consistency="ALL")]
+            cut_off(cluster, "n2")
+            calls = (("get", "k"), ("set", "k", 1), ("incr", "n"), ("clear", "k"))
+            errors += [await cluster.note("alone", cache, *call, timeout=0.5) for call in calls]
+    assert "(not n3; the copies of n3 no longer count after a long absence)" in str(errors[0])
+    for error in errors:
+        assert isinstance(error, ClusterError)
+        assert "void:" not in str(error)

@@ -22,7 +22,7 @@ from cluster.core.messages.operations import (
     Touch,
     Write,
 )
-from cluster.core.owners.routes import Route, Routes, recovering
+from cluster.core.owners.routes import Route, Routes, names_of, recovering, void_remark
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import GET, PendingRequest
@@ -107,7 +107,7 @@ def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:
     if joint is not None:
         needed = f"{joint.description()}, and too few of them can be reached"
     if route.unreachable:
-        needed += f" (not {', '.join(route.unreachable)})"
+        needed += f" (not {names_of(route.unreachable)}{void_remark(route.unreachable)})"
     return (
         f"{request.verb} at {request.level_name} needs {needed}{recovering(route.warming)}: "
         f"{nothing}try again later"

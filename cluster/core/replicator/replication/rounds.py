@@ -26,7 +26,7 @@ from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import FailureCode
 from cluster.core.owners.calm import Calm
 from cluster.core.owners.peer_latency import PeerLatency
-from cluster.core.owners.routes import Routes
+from cluster.core.owners.routes import Routes, names_of, void_remark
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import NodeReply, Output
@@ -426,8 +426,9 @@ def why_late(round_: RequestRound, request: PendingRequest, position: int = 0) -
 
 def unanswered(awaited: Iterable[NodeId], refused: Mapping[NodeId, int]) -> str:
     """The part of an error text that names the owners that refused, or did not answer."""
-    silent = ", ".join(node for node in awaited if node not in refused)
-    return (f" ({silent} did not answer)" if silent else "") + refusals(refused)
+    silent = [node for node in awaited if node not in refused]
+    text = f" ({names_of(silent)} did not answer{void_remark(silent)})" if silent else ""
+    return text + refusals(refused)
 
 
 def refusals(refused: Mapping[NodeId, int]) -> str:
