@@ -9,6 +9,7 @@ import trio
 from cluster.net import forking
 from cluster.net.websocket.transport import WebSocketTransport
 from tests.kit.forks import run_and_fork
+from tests.kit.sockets import is_address_here
 
 GUARD_S = 30
 STEPS = 25
@@ -78,8 +79,9 @@ def test_a_child_of_a_thread_keeps_no_port_of_its_parent():
         here, there = socket.socketpair()
         with here, there:
             async with trio.open_nursery() as nursery:
-                # At an address of its own, where no other test takes the port in between.
-                address = await nursery.start(transport.serve, "127.0.0.9:0", echo)
+                # If possible at an address of its own, where no other test takes the port.
+                host = "127.0.0.9" if is_address_here("127.0.0.9") else "127.0.0.1"
+                address = await nursery.start(transport.serve, f"{host}:0", echo)
                 child = await trio.to_thread.run_sync(fork, here, there)
                 nursery.cancel_scope.cancel()
             async with trio.open_nursery() as nursery:

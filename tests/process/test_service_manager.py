@@ -7,6 +7,7 @@ import pytest
 from loguru import logger
 
 from cluster.process.service_manager import READY, STOPPING, notify
+from tests.kit.sockets import unix_socket_path
 
 
 @pytest.fixture
@@ -16,11 +17,12 @@ def manager():
         yield manager
 
 
-async def test_states_reach_the_socket_of_the_service_manager(manager, tmp_path, monkeypatch):
-    manager.bind(str(tmp_path / "notify"))
-    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-    await notify(READY)
-    await notify(STOPPING)
+async def test_states_reach_the_socket_of_the_service_manager(manager, monkeypatch):
+    with unix_socket_path() as path:
+        manager.bind(path)
+        monkeypatch.setenv("NOTIFY_SOCKET", path)
+        await notify(READY)
+        await notify(STOPPING)
     assert [manager.recv(99), manager.recv(99)] == [b"READY=1", b"STOPPING=1"]
 
 
@@ -32,8 +34,9 @@ async def test_the_socket_may_have_an_abstract_name(manager, monkeypatch):
     assert manager.recv(99) == b"READY=1"
 
 
-async def test_a_socket_that_is_gone_is_only_logged(tmp_path, monkeypatch):
-    monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "gone"))
+async def test_a_socket_that_is_gone_is_only_logged(monkeypatch):
+    with unix_socket_path() as path:
+        monkeypatch.setenv("NOTIFY_SOCKET", path)
     lines = []
     sink = logger.add(lines.append, format="{message}")
     await notify(READY)

@@ -6,7 +6,9 @@ import socket
 import pytest
 import trio
 
+from cluster.net.addresses import format_address
 from cluster.net.tcp.bind import fix_of, open_listeners, reason_of
+from tests.kit.sockets import further_loopbacks, is_address_here
 
 
 @pytest.fixture
@@ -35,17 +37,10 @@ async def connects(host, port):
         return True
 
 
-def ipv6_or_skip():
-    with socket.socket(socket.AF_INET6) as probe:
-        try:
-            probe.bind(("::1", 0))
-        except OSError:
-            pytest.skip("this machine has no IPv6 loopback")
-
-
 @pytest.mark.parametrize("dual", [True, False])
 async def test_every_interface_of_ipv6_takes_ipv4_too(dual, opened, monkeypatch):
-    ipv6_or_skip()
+    if not is_address_here("::1"):
+        pytest.skip("this machine has no IPv6 loopback")
     monkeypatch.setattr(socket, "has_dualstack_ipv6", lambda: dual)
     opened += await open_listeners("[::]:0", 5)
     assert len(opened) == (1 if dual else 2)
@@ -55,10 +50,11 @@ async def test_every_interface_of_ipv6_takes_ipv4_too(dual, opened, monkeypatch)
 
 
 async def test_a_name_is_bound_at_all_its_addresses_on_one_port(opened, monkeypatch):
-    names(monkeypatch, "127.0.0.1", "127.0.0.2")
+    [second] = further_loopbacks(1)
+    names(monkeypatch, "127.0.0.1", second)
     opened += await open_listeners("both.example:0", 5)
-    hosts, ports = zip(*(each.getsockname() for each in opened), strict=True)
-    assert hosts == ("127.0.0.1", "127.0.0.2")
+    hosts, ports = zip(*(each.getsockname()[:2] for each in opened), strict=True)
+    assert hosts == ("127.0.0.1", second)
     assert len(set(ports)) == 1
 
 
@@ -76,9 +72,10 @@ async def test_an_address_that_this_machine_lacks_is_left_out_unless_it_is_the_o
 
 
 async def test_a_taken_port_is_refused_and_leaves_nothing_open(opened, monkeypatch):
-    opened += await open_listeners("127.0.0.2:0", 5)
+    [second] = further_loopbacks(1)
+    opened += await open_listeners(format_address(second, 0), 5)
     port = opened[0].getsockname()[1]
-    names(monkeypatch, "127.0.0.1", "127.0.0.2")
+    names(monkeypatch, "127.0.0.1", second)
     with pytest.raises(OSError, match="in use") as caught:
         await open_listeners(f"both.example:{port}", 5)
     assert "another port with --http" in fix_of(caught.value, "--http")

@@ -370,14 +370,14 @@ async def test_a_name_with_several_addresses_is_served_on_one_free_port(transpor
 
 
 class MovingName(trio.abc.HostnameResolver):
-    """A host name that resolves to another address with every look-up."""
+    """A host name that resolves to another socket with every look-up."""
 
-    def __init__(self, *hosts):
-        self.hosts = list(hosts)
+    def __init__(self, *addresses):
+        self.addresses = list(addresses)
 
-    async def getaddrinfo(self, host, port, *_):
+    async def getaddrinfo(self, host, *_):
         assert host == b"moving.example"
-        address = (self.hosts.pop(0), int(port))
+        address = self.addresses.pop(0)
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", address)]
 
     async def getnameinfo(self, sockaddr, flags):
@@ -387,7 +387,9 @@ class MovingName(trio.abc.HostnameResolver):
 async def test_a_name_is_resolved_anew_at_every_dial(transport):
     async with listening(transport, echo) as address:
         port = address.rpartition(":")[2]
-        trio.socket.set_custom_hostname_resolver(MovingName("127.0.0.2", "127.0.0.1"))
+        with socket.create_server(("127.0.0.1", 0)) as closed:
+            gone = closed.getsockname()
+        trio.socket.set_custom_hostname_resolver(MovingName(gone, ("127.0.0.1", int(port))))
         with pytest.raises(ConnectionLost, match="connection refused"):
             async with transport.dial(f"moving.example:{port}", timeout_s=DIAL_S):
                 pass

@@ -15,6 +15,7 @@ import trio
 
 from cluster.client import connect
 from cluster.launch import NODE_COMMAND, launch_cluster
+from tests.kit.sockets import unix_socket_path
 from tests.process.kit.raw import PATIENCE_S, PATIENT_HTTP
 
 pytestmark = pytest.mark.process
@@ -70,10 +71,10 @@ async def test_only_signals_that_mean_the_end_end_a_node(tmp_path):
 
 
 async def test_a_service_manager_hears_when_a_node_is_ready_and_when_it_stops(tmp_path):
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
-        manager.bind(str(tmp_path / "notify"))
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager, unix_socket_path() as path:
+        manager.bind(path)
         manager.settimeout(PATIENCE_S)
-        command = ("env", f"NOTIFY_SOCKET={tmp_path / 'notify'}", *NODE_COMMAND)
+        command = ("env", f"NOTIFY_SOCKET={path}", *NODE_COMMAND)
         async with launch_cluster(1, command=command, log_dir=tmp_path):
             assert manager.recv(99) == b"READY=1"
         assert manager.recv(99) == b"STOPPING=1"

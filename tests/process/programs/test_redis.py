@@ -11,24 +11,27 @@ import trio
 from django.core.cache.backends.redis import RedisCache
 
 from cluster.launch import launch_cluster
+from cluster.net.addresses import format_address
+from tests.kit.sockets import further_loopbacks
 from tests.process.kit.raw import UNHURRIED
 
 pytestmark = pytest.mark.process
 
 NAME = "cache.test"
-HOSTS = ("127.0.0.1", "127.0.0.2", "127.0.0.3")
 
 
 @pytest.fixture
-def name_of_three(monkeypatch):
-    """Let a host name resolve to the addresses of all nodes."""
+def hosts(monkeypatch):
+    """Return an address for each of three nodes, and let a host name resolve to all of them."""
+    addresses = ("127.0.0.1", *further_loopbacks(2))
     look_up = socket.getaddrinfo
 
     def looked_up(host, *arguments, **options):
-        names = HOSTS if host == NAME else (host,)
+        names = addresses if host == NAME else (host,)
         return [found for name in names for found in look_up(name, *arguments, **options)]
 
     monkeypatch.setattr(socket, "getaddrinfo", looked_up)
+    return addresses
 
 
 def free_port():
@@ -37,9 +40,9 @@ def free_port():
 
 
 @pytest.mark.nightly
-async def test_programs_go_on_when_their_node_is_killed(name_of_three, tmp_path):
+async def test_programs_go_on_when_their_node_is_killed(hosts, tmp_path):
     port = free_port()
-    own = [("--resp", f"{host}:{port}") for host in HOSTS]
+    own = [("--resp", format_address(host, port)) for host in hosts]
     launched = launch_cluster(3, options=UNHURRIED, own_options=own, log_dir=tmp_path)
     async with launched as cluster:
         url = f"redis://{NAME}:{port}"

@@ -816,7 +816,8 @@ async def test_tcp_looks_after_clients_whose_machine_vanished():
         [accepted] = served.server._connections
         sock = accepted._stream._socket
         assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
-        silent_s = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE)
+        idle = getattr(socket, "TCP_KEEPIDLE", None) or socket.TCP_KEEPALIVE  # its name on macOS
+        silent_s = sock.getsockopt(socket.IPPROTO_TCP, idle)
         every_s = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL)
         probes = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT)
         assert silent_s + every_s * probes == UNREACHABLE_AFTER_S
