@@ -1,6 +1,7 @@
 """The actors that know the other nodes: ring keeper, peers with their links, failure detector."""
 
 from collections.abc import Callable
+from pathlib import Path
 from typing import Final
 
 from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
@@ -22,6 +23,7 @@ from cluster.services.peers.link import LinkOptions
 from cluster.services.peers.peers import Peers
 from cluster.services.peers.seed_resolver import LookUp, SeedResolver
 from cluster.services.peers.traffic import Traffic
+from cluster.services.ring_keeper.idle_warning import CommandAccess, IdleWarning
 from cluster.services.ring_keeper.ring_keeper import RingKeeper
 from cluster.wire.codec import Codec
 
@@ -126,8 +128,21 @@ def _ring_keeper(wiring: Wiring, register: RingConsensus, used: RingSpec | None)
             boot=boot,
         )
 
+    warning = IdleWarning(wiring.node, _command_access(config), joins=config.join)
     return RingKeeper(
-        wiring.node, state, register, expected=expected, founds_alone=alone, saved=saved
+        wiring.node, state, register, warning, expected=expected, founds_alone=alone, saved=saved
+    )
+
+
+def _command_access(config: Config) -> CommandAccess:
+    """Return what a command needs to reach this node, from any working directory."""
+    tls_ca = ""
+    if config.tls_cert is not None:
+        tls_ca = str(Path(config.tls_ca).absolute()) if config.tls_ca else "system"
+    return CommandAccess(
+        tls_ca=tls_ca,
+        needs_certificate=config.tls_client_auth == "required",
+        needs_identity=config.auth_file is not None,
     )
 
 

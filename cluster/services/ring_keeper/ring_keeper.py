@@ -47,6 +47,7 @@ from cluster.services.messages.ring_keeper import (
     WaitRingHeard,
 )
 from cluster.services.node_context import NodeContext
+from cluster.services.ring_keeper.idle_warning import IdleWarning
 from cluster.services.ring_keeper.metrics import RingKeeperMetrics
 from cluster.services.ring_keeper.ring_agreement import AskAgain, RingAgreement
 from cluster.wire.client_messages import RingRequest, RingState
@@ -119,6 +120,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         node: NodeContext,
         make_state: Callable[[str], RingTracker],
         register: RingConsensus,
+        idle_warning: IdleWarning,
         *,
         expected: int,
         founds_alone: bool = False,
@@ -130,6 +132,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             node: the node whose ring it is.
             make_state: makes the core's state from the address at which others dial this node.
             register: this node's votes on the next ring; they survive a crash of this actor.
+            idle_warning: is told each ring.
             expected: members to wait for before bootstrap; 0: never bootstrap.
             founds_alone: whether to bootstrap a cluster of one if no node that has a ring dials
                 this one in time: other nodes may know a first node without seeds from an earlier
@@ -139,6 +142,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._saved: Final = saved
         self._node: Final = node
         self._make_state: Final = make_state
+        self._idle_warning: Final = idle_warning
         self._expected: Final = expected
         self._founds_alone: Final = founds_alone
         self._metrics: Final = RingKeeperMetrics(
@@ -148,6 +152,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             void_count=lambda: len(self._void),
         )
         self._state: RingTracker | None = None
+        self._address = ""
+        """Where others dial this node; empty until its port is bound."""
         self._peers: Final = FollowedPeers()
         self._agreement: Final = RingAgreement(node, register, self._peers, self._adopt)
         self._last_read: tuple[Any, RingSpec] | None = None
@@ -241,6 +247,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             return
         state = self._make_state(address)
         self._state = state
+        self._address = address
         if self._saved is not None:
             # The ring from the disk comes before any other, so it does not wait to be placed.
             # Mostly the replicator has computed its owners already.
@@ -528,10 +535,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         if view.void:
             text += f"; void: {', '.join(sorted(view.void))}"
         if not state.owns:
-            text += (
-                "; this node coordinates and owns nothing, until it joins the ring: "
-                f"hypercache plan join {self._node.node_id} --commit"
-            )
+            text += "; this node coordinates and owns nothing"
         return text
 
     def _warn_of_other_size(self, view: RingView) -> None:
@@ -582,6 +586,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             return
         changed = self._ring_changed(state, state.view)
         self._confirmed = changed.confirmed
+        self._idle_warning.follow(state.view, self._address, is_confirmed=changed.confirmed)
         refs = self._node.refs
         subscribers: tuple[Ref[RingChanged] | None, ...] = (
             refs.replicator,

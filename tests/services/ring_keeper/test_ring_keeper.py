@@ -17,6 +17,7 @@ from cluster.services.messages.ring_keeper import (
     RingChanged,
     RingHeard,
 )
+from cluster.services.ring_keeper.idle_warning import CommandAccess, IdleWarning
 from cluster.services.ring_keeper.ring_keeper import RingKeeper
 from cluster.wire.client_messages import RingRequest, RingState
 from tests.services.context import SettlingHarness, context_of
@@ -40,6 +41,7 @@ class World:
                     bootstrap_expect=expected,
                 ),
                 RingConsensus("n1", context.boot),
+                IdleWarning(context, CommandAccess(), joins=False),
                 expected=expected,
             ),
             path="/n1/ring_keeper",

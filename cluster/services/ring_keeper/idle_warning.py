@@ -1,0 +1,84 @@
+"""Warns when this node is no member of the ring, and gives the command that lets it join.
+
+Such a node is ready and serves requests, so a user may believe that it keeps copies, too.
+"""
+
+import shlex
+from typing import Final
+
+import attrs
+
+from cluster.core.ring.ring import RingView
+from cluster.services.node_context import NodeContext
+
+
+@attrs.frozen
+class CommandAccess:
+    """What the `hypercache` command needs to be accepted by this node."""
+
+    tls_ca: str = ""
+    """The value for its `--tls-ca`; empty: the node has no TLS."""
+    needs_certificate: bool = False
+    needs_identity: bool = False
+
+
+class IdleWarning:
+    """Logs the warning once each time that this node finds itself outside the ring.
+
+    Args:
+        node: this node.
+        access: for the command in the warning.
+        joins: whether the node asks to join by itself, which it does once in a boot.
+    """
+
+    def __init__(self, node: NodeContext, access: CommandAccess, *, joins: bool) -> None:
+        self._node: Final = node
+        self._access: Final = access
+        self._is_about_to_join = joins
+        self._has_warned = False
+
+    def follow(self, view: RingView, address: str, *, is_confirmed: bool) -> None:
+        """Warn if this ring leaves the node without keys.
+
+        Args:
+            view: the ring that the node uses now.
+            address: where clients reach the node.
+            is_confirmed: whether the ring is known to be no outdated one from the disk.
+        """
+        own = self._node.node_id
+        if is_confirmed and any(each.id == own for each in view.members):
+            self._is_about_to_join = False
+        if view.member(own) is not None:
+            self._has_warned = False
+        elif not (self._is_about_to_join or self._has_warned):
+            self._has_warned = True
+            self._node.log("warning", self._text(view, address))
+
+    def _text(self, view: RingView, address: str) -> str:
+        """Return the warning. The command is last, so that it is easy to copy."""
+        parts = ["this node holds no keys, and only passes requests on"]
+        if len(view.members) < view.replication_factor:
+            parts.append(
+                f"the cluster keeps only {len(view.members)} of {view.replication_factor} copies "
+                "of each key"
+            )
+        run = f"run this{self._credentials()}: {self._command(address)}"
+        parts.append(f"to give the node its share, restart it with --join, or {run}")
+        return "; ".join(parts)
+
+    def _credentials(self) -> str:
+        """Return the part of the warning that names what only the user can add to the command."""
+        needed = []
+        if self._access.needs_identity:
+            needed.append("a token of scope admin in HYPERCACHE_TOKEN")
+        if self._access.needs_certificate:
+            needed.append("your certificate in HYPERCACHE_TLS_CERT and HYPERCACHE_TLS_KEY")
+        return f" with {', and '.join(needed)}" if needed else ""
+
+    def _command(self, address: str) -> str:
+        # With --wait it also works while another node joins.
+        words = ["hypercache", "plan", "join", self._node.node_id, "--commit", "--wait"]
+        words += ["--target", address]
+        if self._access.tls_ca:
+            words += ["--tls-ca", self._access.tls_ca]
+        return shlex.join(words)
