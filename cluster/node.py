@@ -20,6 +20,7 @@ if __name__ == "__main__":
     gc.disable()  # imports create no garbage; searching for it takes a seventh of that second
 
 import contextlib
+import errno
 import sys
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -31,8 +32,10 @@ import trio
 from loguru import logger
 
 from cluster.assembly.boots import Boots, leaves_of, shut_down
+from cluster.assembly.free_ports import flags_for_taken_ports
 from cluster.assembly.node import Node
 from cluster.config import Config, load
+from cluster.config.command_line import AS_COMMAND, AS_MODULE
 from cluster.core.storage.memory.sizing import MIB
 from cluster.environment import MachineClock
 from cluster.errors import ClusterError, ConfigError
@@ -61,26 +64,43 @@ EXIT_USAGE: Final = 2
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a node until it is stopped. Returns the exit code."""
+    config: Config | None = None
     with output_in_threads():
         try:
-            given, files = sys.argv[1:] if arguments is None else arguments, list[str]()
-            limit = SystemMemory().container
-            config = load(given, os.environ, on_file=files.append, container_bytes=limit.size_bytes)
-            set_up_logging(config)
-            if config.otlp is not None:
-                check_exporter()
-            exposed = [exposure("--config", each, is_secret=False) for each in files]
-            misfit = _misfit(config, limit)
-            doubts = (config.doubt(), config.openness(), config.plainness(), misfit, *exposed)
-            for doubt in filter(None, doubts):
-                logger.warning("{}", doubt)
+            config = _configure(sys.argv[1:] if arguments is None else arguments)
             return trio.run(serve, config, clock=MachineClock())
         except ConfigError as error:
             print(f"hypercache: {error}", file=sys.stderr)  # noqa: T201 - there is no log yet
             return EXIT_USAGE
         except Exception as error:  # noqa: BLE001 - the last frame of the process logs it and exits
-            _tell(error)
+            _tell(error, config)
             return EXIT_FAILED
+
+
+def _configure(arguments: Sequence[str]) -> Config:
+    """Read the options, set up the log, and warn of doubtful settings.
+
+    Raises:
+        ConfigError: one line that names the option.
+    """
+    files: list[str] = []
+    limit = SystemMemory().container
+    config = load(
+        arguments,
+        os.environ,
+        on_file=files.append,
+        container_bytes=limit.size_bytes,
+        program=AS_COMMAND if sys.argv[0] == AS_COMMAND else AS_MODULE,
+    )
+    set_up_logging(config)
+    if config.otlp is not None:
+        check_exporter()
+    exposed = [exposure("--config", each, is_secret=False) for each in files]
+    misfit = _misfit(config, limit)
+    doubts = (config.doubt(), config.openness(), config.plainness(), misfit, *exposed)
+    for doubt in filter(None, doubts):
+        logger.warning("{}", doubt)
+    return config
 
 
 async def serve(config: Config) -> int:
@@ -164,14 +184,26 @@ async def _announce(node: Node, first: bool) -> None:
     await notify(READY)
 
 
-def _tell(error: Exception) -> None:
+def _tell(error: Exception, config: Config | None) -> None:
     """Log one line for an error that a person can mend, and a traceback for any other."""
     leaves = list(leaves_of(error))
-    if all(isinstance(each, OSError | ClusterError) for each in leaves):
-        for each in leaves:
-            logger.error("{}", each.strerror or each if isinstance(each, OSError) else each)
-    else:
+    if not all(isinstance(each, OSError | ClusterError) for each in leaves):
         logger.opt(exception=error).critical("the node failed")
+        return
+    for each in leaves:
+        text = str(each.strerror or each if isinstance(each, OSError) else each)
+        if config and _is_port_taken(each) and (flags := flags_for_taken_ports(config)):
+            text += f". To replace every port that is taken, use: {flags}"
+        logger.error("{}", text)
+
+
+def _is_port_taken(error: BaseException | None) -> bool:
+    """Whether an error, or one of its causes, says that a port is taken."""
+    while error is not None:
+        if isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
+            return True
+        error = error.__cause__
+    return False
 
 
 if __name__ == "__main__":

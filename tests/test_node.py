@@ -1,8 +1,10 @@
 """The entry point: exit codes, one line per failure, and log lines for people and machines."""
 
+import contextlib
 import errno
 import json
 import logging
+import socket
 import sys
 import warnings
 
@@ -14,6 +16,7 @@ from cluster.assembly import boots
 from cluster.assembly.node import Node
 from cluster.config import Config
 from cluster.errors import ClusterError
+from cluster.net.addresses import parse_address
 from cluster.net.simulation.faulty_transport import FaultyTransport
 from cluster.net.websocket.transport import LinkTransport
 from cluster.process.descriptors import ConnectionBudget
@@ -108,6 +111,26 @@ def test_an_error_that_an_operator_can_fix_prints_one_line_and_exits_1(error, mo
     assert "n7" in err
     assert "cannot listen on a:1: taken" in err
     assert "Traceback" not in err
+
+
+@pytest.mark.parametrize("flags", [["--bind"], ["--http"], ["--bind", "--http", "--resp"]])
+def test_one_line_gives_a_free_port_for_each_taken_one(flags, monkeypatch, capfd):
+    async def serve(config):
+        with contextlib.closing(await boots.Boots.open(config, ConnectionBudget())) as opened:
+            await (await opened._new_boot(None)).run()
+
+    monkeypatch.setattr(node, "serve", serve)
+    with contextlib.ExitStack() as stack:
+        ports = {"--bind": "127.0.0.1:0", "--http": "127.0.0.1:0"}
+        for flag in flags:
+            taken = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+            ports[flag] = f"127.0.0.1:{taken.getsockname()[1]}"
+        assert node.main([f"{flag}={address}" for flag, address in ports.items()]) == 1
+        [line] = [each for each in capfd.readouterr().err.splitlines() if " ERROR " in each]
+        advised = line.rpartition("use: ")[2].split()
+        assert advised[::2] == flags
+        for address in advised[1::2]:
+            stack.enter_context(socket.create_server(parse_address(address)))
 
 
 def test_a_bug_shows_its_traceback_but_no_values(monkeypatch, capfd):

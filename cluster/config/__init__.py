@@ -11,19 +11,22 @@ import os
 import re
 import socket
 from collections.abc import Callable, Collection, Mapping, Sequence
-from functools import cache
+from itertools import combinations
 from typing import Any, Final
 
 import attrs
 
+from cluster.config.command_line import AS_COMMAND, parse_flags
 from cluster.config.disk import DiskOptions
 from cluster.config.encryption import EncryptionOptions
 from cluster.config.file import TOML_BYTES_MAX, options_in
+from cluster.config.guessed_flags import option_meant
 from cluster.config.identity import IdentityOptions
 from cluster.config.joining import JoiningOptions
 from cluster.config.membership import MembershipOptions
 from cluster.config.memory import MemoryOptions
 from cluster.config.placement import PlacementOptions
+from cluster.config.redis_ports import RedisOptions
 from cluster.config.repair import RepairOptions
 from cluster.config.requests import FRAME_VALUES_MIN, RequestOptions
 from cluster.config.watching import WatchingOptions
@@ -32,11 +35,8 @@ from cluster.core.values import NODE_ID_CHARS_MAX
 from cluster.errors import ConfigError
 from cluster.parsing.option_table import (
     ENVIRONMENT_PREFIX,
-    LineParser,
     Written,
-    add_options,
     options_of,
-    release,
     similar,
     unknown_variables,
     unquoted,
@@ -64,19 +64,21 @@ CLIENT_VARIABLES: Final = frozenset(
 """Variables of the client commands: a node also starts in a shell that has them set."""
 
 
-# attrs puts the fields of the last base first, so `--help` begins with `JoiningOptions`.
+# Each base is a group of `--help`. attrs puts the fields of the last base first, and so does the
+# help: the options that most users need are at the end of this list.
 # No slots: Python allows them in one base only.
 @attrs.frozen(kw_only=True, slots=False)
 class Config(
-    WatchingOptions,
-    IdentityOptions,
+    RequestOptions,
     RepairOptions,
     MembershipOptions,
+    WatchingOptions,
+    EncryptionOptions,
+    IdentityOptions,
+    PlacementOptions,
     DiskOptions,
     MemoryOptions,
-    RequestOptions,
-    PlacementOptions,
-    EncryptionOptions,
+    RedisOptions,
     JoiningOptions,
 ):
     """All options of a node. Built by `load`, or directly with keyword arguments in tests."""
@@ -144,18 +146,20 @@ class Config(
                 "more, and delete such values before you lower it"
             )
 
+    @property
+    def ports(self) -> dict[str, str]:
+        """The addresses at which the node listens, by flag."""
+        http = {} if self.http is None else {"--http": self.http}
+        redis = {kind.flag: address for kind, address in self.resp_addresses.items()}
+        return {"--bind": self.bind, **http, **redis}
+
     def _check_addresses(self) -> None:
         """Check that each port has an address of its own. Raises as `validate`."""
-        taken = {"--bind": self.bind}
-        redis = {kind.flag: address for kind, address in self.resp_addresses.items()}
-        for option, address in {"--http": self.http, **redis}.items():
-            for other, where in taken.items():
-                if address is not None and _overlap(address, where):
-                    raise ConfigError(
-                        f"{option}: {address} is the address of {other}; choose another port"
-                    )
-            if address is not None:
-                taken[option] = address
+        for (other, where), (option, address) in combinations(self.ports.items(), 2):
+            if _overlap(address, where):
+                raise ConfigError(
+                    f"{option}: {address} is the address of {other}; choose another port"
+                )
 
     def doubt(self) -> str:
         """Return a warning about an allowed setting that is probably a mistake; empty: none."""
@@ -171,8 +175,7 @@ class Config(
 
     def openness(self) -> str:
         """Return a warning about open access that `--insecure` has not confirmed; empty: none."""
-        ports = (self.bind, self.http, *self.resp_addresses.values())
-        reached = [each for each in ports if each and not is_local(each)]
+        reached = [each for each in self.ports.values() if not is_local(each)]
         is_encrypted = self.tls_cert is not None and self.tls_mode == "require"
         shows_certificates = is_encrypted and self.tls_client_auth == "required"
         if self.insecure or not reached or shows_certificates:
@@ -208,25 +211,6 @@ def _overlap(one: str, other: str) -> bool:
     return port_of(one) == port_of(other) != 0 and same
 
 
-@cache  # a test suite may start a node for each test
-def node_parser() -> LineParser:
-    """Return the parser for the command line of a node."""
-    parser = LineParser(
-        prog="hypercache node",
-        description="Run one HyperCache node in the foreground. "
-        "SIGTERM or SIGINT shut it down cleanly.",
-        epilog="Every option can also come from HYPERCACHE_<OPTION> in the environment (lists\n"
-        "comma-separated) or from the TOML file of --config; the flag wins, then the environment.\n"
-        "Durations: 250ms, 2s, 5m, 3h. Sizes: 512B, 64KiB, 1MiB; 1MB is 1,000,000 bytes.",
-    )
-    parser.add_argument("--version", action="version", version=f"hypercache {release()}")
-    parser.add_argument(
-        "--config", default=None, metavar="FILE", help="TOML file with options (default: none)"
-    )
-    add_options(parser, options_of(Config))
-    return parser
-
-
 def load(
     arguments: Sequence[str],
     environment: Mapping[str, str],
@@ -235,6 +219,7 @@ def load(
     defaults: Mapping[str, str] | None = None,
     on_file: Callable[[str], object] = lambda _path: None,
     container_bytes: int = 0,
+    program: str = AS_COMMAND,
 ) -> Config:
     """Read the configuration from the command line, the environment and their TOML file.
 
@@ -247,6 +232,7 @@ def load(
         defaults: texts by TOML key, for options that no source sets.
         on_file: called with the path of the TOML file if there is one.
         container_bytes: the memory that the process may take; 0: that is not known.
+        program: how the user has started the node, for the help and for errors.
 
     Raises:
         ConfigError: one line that names the option or key, and where it was written.
@@ -255,7 +241,7 @@ def load(
     from cluster.config.structuring import structured  # noqa: PLC0415
 
     options = options_of(Config)
-    flags = vars(node_parser().parse_args([_with_dashes(each) for each in arguments]))
+    flags = parse_flags(Config, arguments, program)
     refuse_unknown_variables(environment)
     file_name, place = flags["config"], "--config"
     if file_name is None:
@@ -290,12 +276,6 @@ def _with_memory_defaults(config: Config, given: Collection[str], container_byte
     return config
 
 
-def _with_dashes(argument: str) -> str:
-    """Return a flag with dashes if it is written like the TOML key: `--node_id` for `--node-id`."""
-    flag, equals, value = argument.partition("=")
-    return (flag.replace("_", "-") if flag.startswith("--") else flag) + equals + value
-
-
 def refuse_unknown_variables(environment: Mapping[str, str]) -> None:
     """Refuse a `HYPERCACHE_` variable that has no meaning: it is most likely misspelt.
 
@@ -307,7 +287,9 @@ def refuse_unknown_variables(environment: Mapping[str, str]) -> None:
     for each in unknown_variables(options, environment):
         if each in others or _OF_SERVICE.fullmatch(f"{each}={environment[each]}"):
             continue
-        near = similar(each, [*(option.variable for option in options), *sorted(others)])
+        meant = option_meant(each.removeprefix(ENVIRONMENT_PREFIX), options)
+        names = [*(option.variable for option in options), *sorted(others)]
+        near = similar(meant.variable if meant else each, names)
         raise ConfigError(f"{each}: no option has this name{near or '; unset it'} (see --help)")
 
 

@@ -1,6 +1,6 @@
 """Options for keeping records on a disk."""
 
-from typing import Final
+from typing import ClassVar, Final
 
 import attrs
 
@@ -17,6 +17,8 @@ def _fsync_interval(text: str) -> float:
 @attrs.frozen(kw_only=True, slots=False)
 class DiskOptions:
     """The journal."""
+
+    TITLE: ClassVar[str] = "Disk"
 
     data_dir: str | None = option(
         "data-dir",

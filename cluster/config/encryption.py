@@ -1,5 +1,7 @@
 """Options for TLS: this node's certificate, and the certificates that it requires."""
 
+from typing import ClassVar
+
 import attrs
 
 from cluster.errors import ConfigError
@@ -10,6 +12,8 @@ from cluster.parsing.values import one_of, path
 @attrs.frozen(kw_only=True, slots=False)
 class EncryptionOptions:
     """One certificate for all ports, and for the connections to other nodes."""
+
+    TITLE: ClassVar[str] = "Encryption"
 
     tls_cert: str | None = option(
         "tls-cert",

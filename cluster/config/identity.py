@@ -1,5 +1,7 @@
 """Options for access control."""
 
+from typing import ClassVar
+
 import attrs
 
 from cluster.parsing.option_table import option, switch
@@ -9,6 +11,8 @@ from cluster.parsing.values import host, path
 @attrs.frozen(kw_only=True, slots=False)
 class IdentityOptions:
     """The identities that a node knows, or the decision to have none."""
+
+    TITLE: ClassVar[str] = "Access control"
 
     auth_file: str | None = option(
         "auth-file",

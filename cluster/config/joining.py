@@ -1,16 +1,19 @@
 """Options for the name and addresses of a node, and for how it finds its cluster."""
 
+from typing import ClassVar
+
 import attrs
 
-from cluster.config.redis_ports import PortKind
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.parsing.option_table import count, option, size, switch
-from cluster.parsing.values import OFF, completed, either, host_fixed_port, host_port, name, one_of
+from cluster.parsing.option_table import count, option, switch
+from cluster.parsing.values import OFF, completed, either, host_fixed_port, host_port, name
 
 
 @attrs.frozen(kw_only=True, slots=False)
 class JoiningOptions:
     """The name of the node, its addresses, and its way into a cluster."""
+
+    TITLE: ClassVar[str] = "Name, addresses and joining"
 
     node_id: str = option(
         "node-id",
@@ -72,91 +75,17 @@ class JoiningOptions:
         unset="without seeds, create one alone; else join theirs",
     )
 
-    join: bool = switch(
-        "join", "ask the cluster for a share of the keys as soon as it is reachable"
-    )
-    """Without it, a node that finds a cluster owns no partitions until a user adds it to the
-    ring."""
+    join: bool = switch("join", "take a share of the keys in the running cluster of --seed")
+    """Without it, a node that finds a cluster holds no keys until a user adds it to the ring, and
+    logs a warning."""
 
     http: str | None = option(
         "http",
         either(OFF, completed(host_port, 8946)),
         "HOST:PORT",
         "127.0.0.1:8946",
-        "management port, or off",
+        "address for the console, metrics and HTTP clients, or off",
     )
-
-    resp: str | None = option(
-        "resp",
-        either(OFF, completed(host_port, 6379)),
-        "HOST:PORT",
-        None,
-        "also serve clients of Redis, at this address",
-        unset="off",
-    )
-    """It needs the extra `redis`."""
-
-    resp_ordered: str | None = option(
-        "resp-ordered",
-        either(OFF, completed(host_port, 6379)),
-        "HOST:PORT",
-        None,
-        "serve applications of Redis at this address, where every database is ordered",
-        unset="off",
-    )
-    """Its database n is database 16 + n of `--resp`. It needs the extra `redis`."""
-
-    resp_master: str = option(
-        "resp-master",
-        name,
-        "NAME",
-        "mymaster",
-        "name of the master for clients of Redis that use this node as a sentinel",
-    )
-
-    resp_spread: bool = switch("resp-spread", "as a sentinel, spread clients over all nodes")
-    """Give it to all nodes, and only if every client can reach the Redis ports of each."""
-
-    resp_request_max_bytes: int = size(
-        "resp-request-max", "1MiB", "64GiB", "512MiB", "most memory of a Redis command or MULTI"
-    )
-    """It counts as 256 times `--value-max` if it is less. It also limits the subscriptions and the
-    watched keys of a connection, and the commands that wait at the node."""
-
-    resp_redeliver: str = option(
-        "resp-redeliver",
-        one_of("kombu", "all", "none"),
-        "WHICH",
-        "kombu",
-        "whose pops are undone if this node dies before their clients go on",
-    )
-    """Such an element may be delivered twice, but is never lost. `kombu` means the queues of kombu
-    and Celery, which expect that."""
-
-    codec: str = option(
-        "codec",
-        one_of("msgpack", "json"),
-        "NAME",
-        "msgpack",
-        "encoding of frames to peers: msgpack or json",
-    )
-    """On connections that it has accepted, a node answers in the encoding of the other side."""
-
-    compression: str = option(
-        "compression",
-        one_of("none", "zstd"),
-        "NAME",
-        "none",
-        "compression of frames, if the other side supports it: none or zstd",
-    )
-    """Frames of 1 KiB and more are compressed if that makes them smaller. It costs CPU time, and
-    saves network time."""
-
-    @property
-    def resp_addresses(self) -> dict[PortKind, str]:
-        """The addresses of the ports for clients of Redis that are to be opened."""
-        given = {PortKind.ALL: self.resp, PortKind.ORDERED: self.resp_ordered}
-        return {kind: address for kind, address in given.items() if address is not None}
 
     @property
     def founders(self) -> int:

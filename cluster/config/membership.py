@@ -1,5 +1,7 @@
 """Options for failure detection."""
 
+from typing import ClassVar
+
 import attrs
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
@@ -10,6 +12,8 @@ from cluster.parsing.values import NEVER, between, duration_s, either, one_of
 @attrs.frozen(kw_only=True, slots=False)
 class MembershipOptions:
     """How this node probes other members."""
+
+    TITLE: ClassVar[str] = "Failure detection"
 
     membership: str = option(
         "membership",

@@ -1,5 +1,7 @@
 """Options for memory, and for eviction when it is full."""
 
+from typing import ClassVar
+
 import attrs
 
 from cluster.core.storage.memory.sizing import MIB, memory_max_within, planned_bytes
@@ -10,6 +12,8 @@ from cluster.parsing.values import between, either, one_of, size_bytes
 @attrs.frozen(kw_only=True, slots=False)
 class MemoryOptions:
     """Memory for records and for clients."""
+
+    TITLE: ClassVar[str] = "Memory"
 
     memory_max_bytes: int = option(
         "memory-max",

@@ -1,6 +1,6 @@
 """Options for the placement of copies."""
 
-from typing import Final
+from typing import ClassVar, Final
 
 import attrs
 
@@ -15,6 +15,8 @@ REPLICATION_FACTOR_MAX: Final = 16
 @attrs.frozen(kw_only=True, slots=False)
 class PlacementOptions:
     """The number of copies, and this node's share of them."""
+
+    TITLE: ClassVar[str] = "Copies and their placement"
 
     replication_factor: int = count(
         "replication-factor", "1", str(REPLICATION_FACTOR_MAX), "3", "copies of every key"

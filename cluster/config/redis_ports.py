@@ -1,8 +1,13 @@
-"""The two ports for clients of Redis, which differ only in how they number the databases."""
+"""Options for clients of Redis. Their two ports differ only in how they number the databases."""
 
 from enum import StrEnum
+from typing import ClassVar
+
+import attrs
 
 from cluster.core.reserved_keys import DATABASES
+from cluster.parsing.option_table import option, size, switch
+from cluster.parsing.values import OFF, completed, either, host_port, name, one_of
 
 
 class PortKind(StrEnum):
@@ -20,3 +25,63 @@ class PortKind(StrEnum):
     def databases(self) -> range:
         """The databases of the cluster that its clients select by 0, 1 and so on."""
         return DATABASES if self is PortKind.ORDERED else range(DATABASES.stop)
+
+
+@attrs.frozen(kw_only=True, slots=False)
+class RedisOptions:
+    """The ports for clients of Redis, and how these clients are served."""
+
+    TITLE: ClassVar[str] = "Clients of Redis"
+
+    resp: str | None = option(
+        "resp",
+        either(OFF, completed(host_port, 6379)),
+        "HOST:PORT",
+        None,
+        "also serve clients of Redis, at this address",
+        unset="off",
+    )
+    """It needs the extra `redis`."""
+
+    resp_ordered: str | None = option(
+        "resp-ordered",
+        either(OFF, completed(host_port, 6379)),
+        "HOST:PORT",
+        None,
+        "serve applications of Redis at this address, where every database is ordered",
+        unset="off",
+    )
+    """Its database n is database 16 + n of `--resp`. It needs the extra `redis`."""
+
+    resp_master: str = option(
+        "resp-master",
+        name,
+        "NAME",
+        "mymaster",
+        "name of the master for clients of Redis that use this node as a sentinel",
+    )
+
+    resp_spread: bool = switch("resp-spread", "as a sentinel, spread clients over all nodes")
+    """Give it to all nodes, and only if every client can reach the Redis ports of each."""
+
+    resp_request_max_bytes: int = size(
+        "resp-request-max", "1MiB", "64GiB", "512MiB", "most memory of a Redis command or MULTI"
+    )
+    """It counts as 256 times `--value-max` if it is less. It also limits the subscriptions and the
+    watched keys of a connection, and the commands that wait at the node."""
+
+    resp_redeliver: str = option(
+        "resp-redeliver",
+        one_of("kombu", "all", "none"),
+        "WHICH",
+        "kombu",
+        "whose pops are undone if this node dies before their clients go on",
+    )
+    """Such an element may be delivered twice, but is never lost. `kombu` means the queues of kombu
+    and Celery, which expect that."""
+
+    @property
+    def resp_addresses(self) -> dict[PortKind, str]:
+        """The addresses of the ports for clients of Redis that are to be opened."""
+        given = {PortKind.ALL: self.resp, PortKind.ORDERED: self.resp_ordered}
+        return {kind: address for kind, address in given.items() if address is not None}

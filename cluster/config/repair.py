@@ -1,5 +1,7 @@
 """Options for moving copies to their owners, and for repairing differences between them."""
 
+from typing import ClassVar
+
 import attrs
 
 from cluster.parsing.option_table import count, milliseconds, option, seconds, size, switch
@@ -9,6 +11,8 @@ from cluster.parsing.values import between, either, size_bytes
 @attrs.frozen(kw_only=True, slots=False)
 class RepairOptions:
     """How owners that lack records are repaired."""
+
+    TITLE: ClassVar[str] = "Repair"
 
     no_hints: bool = switch(
         "no-hints",

@@ -1,12 +1,12 @@
 """Options for the limits of requests, and for how they are served."""
 
-from typing import Final
+from typing import ClassVar, Final
 
 import attrs
 
 from cluster.core.values import VALUE_BYTES_MAX, Level
 from cluster.parsing.option_table import count, milliseconds, option, seconds, size, switch
-from cluster.parsing.values import choice
+from cluster.parsing.values import choice, one_of
 
 FRAME_VALUES_MIN: Final = 2
 """A frame must hold this many values of the largest size: room for the value itself, base64 under
@@ -16,7 +16,9 @@ USUAL_FRAME_BYTES: Final = 4 << 20
 
 @attrs.frozen(kw_only=True, slots=False)
 class RequestOptions:
-    """Limits of requests, and measures against slow ones."""
+    """Limits of requests, measures against slow ones, and the frames that carry them."""
+
+    TITLE: ClassVar[str] = "Requests and frames"
 
     request_timeout_s: float = seconds(
         "request-timeout", "1ms", "1h", "2s", "time limit of one HTTP request"
@@ -89,3 +91,22 @@ class RequestOptions:
 
     no_hedging: bool = switch("no-hedging", "do not ask a further owner when a read is slow")
     """A read then asks another owner only when it resends its first message, after 200 ms."""
+
+    codec: str = option(
+        "codec",
+        one_of("msgpack", "json"),
+        "NAME",
+        "msgpack",
+        "encoding of frames to peers: msgpack or json",
+    )
+    """On connections that it has accepted, a node answers in the encoding of the other side."""
+
+    compression: str = option(
+        "compression",
+        one_of("none", "zstd"),
+        "NAME",
+        "none",
+        "compression of frames, if the other side supports it: none or zstd",
+    )
+    """Frames of 1 KiB and more are compressed if that makes them smaller. It costs CPU time, and
+    saves network time."""

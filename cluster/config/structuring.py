@@ -13,6 +13,7 @@ from cattrs import Converter
 from cattrs.errors import ClassValidationError, ForbiddenExtraKeysError
 from cattrs.gen import make_dict_structure_fn, override
 
+from cluster.config.guessed_flags import option_meant
 from cluster.errors import ConfigError
 from cluster.parsing.converter import strict_converter
 from cluster.parsing.option_table import Option, Written, options_of, similar
@@ -39,9 +40,11 @@ def structured(kind: type[C], written: Mapping[str, Written]) -> C:
 def _mistakes(error: ClassValidationError, written: Mapping[str, Written]) -> Iterator[str]:
     for each in error.exceptions:
         if isinstance(each, ForbiddenExtraKeysError):
-            keys = [option.key for option in options_of(each.cl)]
+            options = options_of(each.cl)
             for name in sorted(each.extra_fields):
-                yield f"{written[name][1]}: unknown key {name!r:.80}{similar(name, keys)}"
+                meant = option_meant(name, options)
+                near = similar(meant.key if meant else name, [option.key for option in options])
+                yield f"{written[name][1]}: unknown key {name!r:.80}{near}"
         elif isinstance(each, ConfigError):
             yield str(each)
         else:

@@ -1,5 +1,7 @@
 """Options for logs, traces and metrics, and for fault injection."""
 
+from typing import ClassVar
+
 import attrs
 
 from cluster.parsing.option_table import option, size, switch
@@ -9,6 +11,8 @@ from cluster.parsing.values import between, http_url, new_path, number, one_of
 @attrs.frozen(kw_only=True, slots=False)
 class WatchingOptions:
     """Logs, traces, measurements and faults."""
+
+    TITLE: ClassVar[str] = "Logs, traces and faults"
 
     trace: str | None = option(
         "trace",

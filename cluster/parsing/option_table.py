@@ -174,6 +174,11 @@ def options_of(kind: type) -> tuple[Option, ...]:
     )
 
 
+def groups_of(kind: type) -> dict[str, type]:
+    """Return the bases of an options class by their `TITLE`, in the order of their fields."""
+    return {vars(base)["TITLE"]: base for base in reversed(kind.__bases__)}
+
+
 class LineParser(argparse.ArgumentParser):
     """An argparse parser whose errors are one `ConfigError` line instead of a page of usage."""
 
@@ -197,8 +202,8 @@ class LineParser(argparse.ArgumentParser):
         raise ConfigError(f"{message}{near} (try {self.prog} --help)")
 
 
-def add_options(parser: argparse.ArgumentParser, options: Iterable[Option]) -> None:
-    """Give the parser one flag per option. Values stay texts: `Option.value` parses them later."""
+def add_options(parser: argparse._ActionsContainer, options: Iterable[Option]) -> None:
+    """Give a parser or its group one flag per option. `Option.value` parses the texts later."""
     for each in options:
         shown = each.unset if each.default is None else (each.default or '""')
         if each.switch:

@@ -26,7 +26,7 @@ from cluster.core.messages.operations import FailureCode
 from cluster.core.telemetry.metrics import OLD_NAMES
 from cluster.launch import launch_cluster
 from cluster.management.http.endpoints import ENDPOINTS
-from cluster.parsing.option_table import Option, options_of
+from cluster.parsing.option_table import Option, groups_of, options_of
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.wire.client_messages import CLIENT_MESSAGES
 from cluster.wire.messages import NODE_MESSAGES
@@ -70,9 +70,9 @@ def _option(each: Option) -> str:
 
 def node_options() -> Iterator[str]:
     """Describe the options of a node, by topic."""
-    for topic in reversed(Config.__bases__):
+    for title, topic in groups_of(Config).items():
         notes = notes_of(topic)
-        yield f"## {topic.__name__.removesuffix('Options')}"
+        yield f"## {title}"
         for each in options_of(topic):
             note = notes.get(each.field, "")
             yield f"{_option(each)} {markdown(note)}".rstrip()

@@ -6,7 +6,7 @@ import sys
 import attrs
 import pytest
 
-from cluster.config import Config, load, node_parser
+from cluster.config import Config, load
 from cluster.config.structuring import structured
 from cluster.errors import ConfigError
 from cluster.parsing.option_table import option, options_of, release
@@ -292,9 +292,9 @@ def test_one_start_tells_the_first_five_mistakes_and_where_each_was_made(tmp_pat
     told = refusal(["--config", str(file), "--seed", "a:"], {"HYPERCACHE_CODEC": "pickle"})
     assert [each.partition("; ")[0].removeprefix(str(tmp_path)) for each in told.split(" | ")] == [
         "--seed: 'a:' is no address",
-        "HYPERCACHE_CODEC: 'pickle' is none of msgpack, json",
         "/node.toml: [a]: zone: 'a b' is no name",
         "/node.toml: weight: takes text or a number, not true",
+        "HYPERCACHE_CODEC: 'pickle' is none of msgpack, json",
         "/node.toml: unknown key 'jion'",
     ]
 
@@ -517,7 +517,7 @@ def test_help_shows_every_option_with_its_default(capsys):
 
 def test_version(capsys):
     with pytest.raises(SystemExit) as ended:
-        node_parser().parse_args(["--version"])
+        load(["--version"], {})
     assert ended.value.code == 0
     assert capsys.readouterr().out == f"hypercache {release()}\n"
 

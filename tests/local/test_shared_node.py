@@ -236,7 +236,7 @@ def test_a_node_that_cannot_start_is_one_line_and_leaves_no_process(directory):
     assert "is it --memory-max" in refusal(ConfigError, shared(directory, memory_mx="1GiB"))
     with socket.create_server(("127.0.0.1", 0)) as taken:
         node = shared(directory, bind=f"127.0.0.1:{taken.getsockname()[1]}")
-        assert refusal(NodeFailed, node).endswith("choose another port with --bind")
+        assert "choose another port with --bind" in refusal(NodeFailed, node)
     later = PREFIX + (99).to_bytes(4, "big") + b"\nof a later release"
     segment = directory / files.JOURNAL / "journal-0000000001"
     segment.write_bytes(later)

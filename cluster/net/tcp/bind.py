@@ -105,6 +105,22 @@ def _bound(family: int, where: tuple[Any, ...]) -> socket.socket:
     return listener
 
 
+def is_taken(address: str) -> bool:
+    """Whether another program listens at `host:port`. It blocks while a name is looked up."""
+    host, port = parse_address(address)
+    try:
+        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    except socket.gaierror:
+        return False  # `open_listeners` reports that
+    for family, _, _, _, where in found:
+        try:
+            _bound(family, where).close()
+        except OSError as error:
+            if error.errno == errno.EADDRINUSE:
+                return True
+    return False
+
+
 def reason_of(error: OSError) -> str:
     """The system's text for an error; trio's own text repeats the address."""
     if isinstance(error, socket.gaierror) or not error.errno:  # a lookup has numbers of its own

@@ -192,7 +192,8 @@ def test_the_last_release_opens_the_directory_of_a_shared_node(machines):
 def test_the_manual_names_every_option_that_the_last_release_refuses(machines):
     def options_of(source):
         command = [*python_with(source), "-m", "cluster.node", "--help"]
-        return set(re.findall(r"\[(--[a-z-]+)", subprocess.check_output(command, text=True)))
+        text = subprocess.check_output(command, text=True)
+        return set(re.findall(r"^  (--[a-z-]+)", text, re.MULTILINE))
 
     page = (ROOT / "docs" / "operating" / "upgrading.md").read_text()
     section = page.partition("\n## Going back\n")[2].partition("\n## ")[0]
