@@ -1,12 +1,14 @@
-"""Names of commands in other stores and tools, with the command that does the same here."""
+"""Names of commands and options in other stores and tools, with what does the same here."""
 
+from collections.abc import Container
 from typing import Final
 
 _SAME: Final = {
     "status": "ping info stats dbsize cluster nodes members",
     "doctor": "health healthcheck check",
     "keys": "scan list ls",
-    "keys | hypercache del -": "flushall flushdb flush_all flush clear",
+    "clear --all": "flushall flush_all",
+    "clear --prefix TEXT": "flushdb flush purge invalidate",
     "get KEY": "read cat fetch",
     "get KEY --json": "gets type",
     "set KEY VALUE": "put store write",
@@ -27,6 +29,9 @@ _SAME: Final = {
     "plan leave NODE": "leave decommission",
     "plan remove NODE": "remove forget",
     "sync": "repair",
+    "trace FILE": "traces actors",
+    "chaos run SCENARIO": "simulate scenario",
+    "bench": "benchmark",
     "token NAME": "auth acl",
     "--version": "version",
 }
@@ -37,6 +42,26 @@ _PARTS: Final = (
     "sadd srem smembers zadd zrange"
 )
 """Names of commands that change or read a part of a value."""
+
+_SAME_OPTIONS: Final = {
+    "--target HOST:PORT": "-p --port --host --address --addr --server --node --seed --endpoints",
+    "--base-port PORT": "-p --port --bind",
+    "--url URL": "-u --uri",
+    "--token TOKEN": "-a --pass --password --auth",
+    "--ttl DURATION": "--ex --expire --expiry",
+    "--nodes N": "-n --count",
+    "--keep DIR": "--dir --data-dir",
+}
+"""Options of commands, with the names that they have elsewhere."""
+
+
+def option_for(name: str, flags: Container[str]) -> str:
+    """Return the one of these flags that stands for another tool's option, with its value.
+
+    It is empty if there is none.
+    """
+    found = (here for here, names in _SAME_OPTIONS.items() if name in names.split())
+    return next((here for here in found if here.split()[0] in flags), "")
 
 
 def command_for(command: str) -> str:

@@ -14,7 +14,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from cluster.cli.exits import DONE, INTERRUPTED, exit_code
-from cluster.cli.parsing import Commands, split_line
+from cluster.cli.foreign_commands import command_for
+from cluster.cli.parsing import Commands, refuse_foreign_option, split_line
 from cluster.cli.shell import ClientOptions, Shell, client_options
 from cluster.cli.terminal.output import write
 from cluster.errors import ClusterError, ConfigError
@@ -28,7 +29,9 @@ from cluster.parsing.option_table import (
 
 PROGRAMS: Final[Mapping[str, tuple[str, str]]] = {
     "node": ("cluster.node", "run one node in the foreground"),
-    "bench": ("cluster.bench", "measure a cluster, against the practical limit of its stack"),
+    "chaos": ("chaos", "test a cluster, and your code, under faults"),
+    "trace": ("actors", "read trace files: why a call was slow, or failed"),
+    "bench": ("cluster.bench", "measure throughput, latency and memory"),
 }
 """Modules with their own command line: they parse all arguments after the name."""
 
@@ -36,7 +39,7 @@ MODULES: Final[Mapping[str, Sequence[str]]] = {
     "dev": ("dev",),
     "data": (
         *("get", "set", "add", "replace", "incr", "decr", "del", "mget", "mset"),
-        *("touch", "expire", "ttl", "watch"),
+        *("touch", "expire", "ttl", "watch", "clear"),
     ),
     "survey": ("status", "ring", "keys"),
     "doctor": ("doctor", "acknowledge-loss"),
@@ -50,10 +53,36 @@ MODULES: Final[Mapping[str, Sequence[str]]] = {
 }
 """The modules of this package that declare commands, with their commands."""
 
+GROUPS: Final[Mapping[str, Sequence[str]]] = {
+    "Run nodes": ("dev", "node"),
+    "Read and write keys": (
+        *("get", "set", "del", "keys", "clear", "mget", "mset", "incr", "decr", "add", "replace"),
+        *("ttl", "expire", "touch", "watch"),
+    ),
+    "See how a cluster is doing": (
+        *("status", "doctor"),
+        *("top", "ring", "clients", "hot-keys", "large-keys", "slow-requests"),
+    ),
+    "Break, trace and measure": ("chaos", "trace", "bench"),
+    "Change a cluster": ("plan", "cancel", "drain", "sync", "acknowledge-loss", "token"),
+    "Back up and restore": ("export", "import", "restore"),
+}
+"""All commands and programs as the help lists them: the most used ones first."""
+
+HELP_COLUMNS: Final = 100
+
 OBJECTS_PER_COLLECTION: Final = 100_000
 """New objects of a client command before garbage is collected; most commands create fewer."""
 
-_EPILOG: Final = """
+_INTRODUCTION: Final = """\
+HyperCache: a replicated in-memory key-value store.
+
+usage: hypercache [OPTION ...] COMMAND ...
+
+Begin with hypercache dev. hypercache COMMAND --help shows more about a command.
+"""
+
+_EPILOG: Final = """\
 Exit codes: 0 done, 1 not found or condition not met, 2 usage, 3 unavailable or timeout,
 4 not allowed.
 Client options can also come from HYPERCACHE_URL, HYPERCACHE_TARGET (comma-separated),
@@ -110,6 +139,8 @@ def parse_line(arguments: Sequence[str]) -> argparse.Namespace:
         ConfigError: one line that names the mistake.
     """
     before, rest = split_line(arguments)
+    for word in before:
+        refuse_foreign_option(word, [each.flag for each in options_of(ClientOptions)])
     shared = _shared_parser().parse_args(before)
     if shared.help:
         write(sys.stdout, _help())
@@ -118,7 +149,7 @@ def parse_line(arguments: Sequence[str]) -> argparse.Namespace:
         write(sys.stdout, f"hypercache {release()}\n")
         raise SystemExit(DONE)
     if not rest:
-        raise ConfigError("a COMMAND is missing, such as get, set, keys or status; see --help")
+        raise ConfigError("a COMMAND is missing, such as dev, get, set or status; see --help")
     name = rest[0]
     if name in PROGRAMS:
         raise ConfigError(
@@ -142,24 +173,30 @@ async def run_command(shell: Shell, arguments: argparse.Namespace) -> int:
 
 def _shared_parser() -> LineParser:
     """Return the parser for options before the command."""
-    made = LineParser(
-        prog="hypercache", usage="hypercache [OPTION ...] COMMAND ...", add_help=False
-    )
+    made = LineParser(prog="hypercache", usage=argparse.SUPPRESS, add_help=False)
     made.add_argument("-h", "--help", action="store_true", help="show this help and exit")
     made.add_argument("--version", action="store_true", help="show the version and exit")
-    add_options(made, options_of(ClientOptions))
+    group = made.add_argument_group("options of the commands that ask a cluster")
+    add_options(group, options_of(ClientOptions))
     return made
 
 
 def _help() -> str:
-    rows = [(name, f"{text} (python -m {module})") for name, (module, text) in PROGRAMS.items()]
-    rows += [(each.name, each.text) for each in declared_commands(MODULES).values()]
-    commands = "".join(f"    {name:<16} {text}\n" for name, text in rows)
-    return (
-        "HyperCache: a replicated in-memory key-value store.\n\n"
-        f"{_shared_parser().format_help()}\n"
-        f"commands (hypercache COMMAND --help shows more):\n{commands}{_EPILOG}"
-    )
+    texts = {name: f"{text} (python -m {module})" for name, (module, text) in PROGRAMS.items()}
+    texts |= {each.name: each.text for each in declared_commands(MODULES).values()}
+    parts = [_INTRODUCTION]
+    for title, names in GROUPS.items():
+        rows = "".join(_help_row(name, texts[name]) for name in names)
+        parts.append(f"{title}:\n{rows}")
+    return "\n".join([*parts, _shared_parser().format_help(), _EPILOG])
+
+
+def _help_row(name: str, text: str) -> str:
+    import textwrap  # noqa: PLC0415 - only the help needs it
+
+    start = f"    {name:<16} "
+    indent = " " * len(start)
+    return textwrap.fill(text, HELP_COLUMNS, initial_indent=start, subsequent_indent=indent) + "\n"
 
 
 def declared_commands(modules: Iterable[str]) -> Commands:
@@ -175,8 +212,6 @@ def _module_of(command: str) -> str:
         if command in names:
             return module
     import difflib  # noqa: PLC0415 - for those who mistype
-
-    from cluster.cli.foreign_commands import command_for  # noqa: PLC0415 - likewise
 
     known = [*PROGRAMS, *(name for names in MODULES.values() for name in names)]
     near = difflib.get_close_matches(command.lower(), known, n=1)
@@ -201,8 +236,11 @@ def _let_go_of_output() -> None:
 
 
 def _run_program(name: str, arguments: Sequence[str]) -> int:
-    """Run a module as `python -m` would; it exits with its own exit code."""
+    """Run a module as `python -m` would; it exits with its own exit code.
+
+    The program finds its name for help and errors in `sys.argv[0]`.
+    """
     module = PROGRAMS[name][0]
     sys.argv = [f"hypercache {name}", *arguments]
-    runpy.run_module(module, run_name="__main__", alter_sys=True)
+    runpy.run_module(module, run_name="__main__")  # `alter_sys` would overwrite that name
     return DONE

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
+from cluster.cli.foreign_commands import option_for
 from cluster.cli.shell import ClientOptions, Shell
 from cluster.cli.terminal.output import write
 from cluster.errors import ConfigError
@@ -40,6 +41,17 @@ def checked(parse: Callable[[str], Any]) -> Callable[[str], Any]:
             raise argparse.ArgumentTypeError(str(error)) from None
 
     return parsed
+
+
+def refuse_foreign_option(word: str, flags: Container[str]) -> None:
+    """Refuse an option of another tool, if one of these flags does the same here.
+
+    Raises:
+        ConfigError: one line that names that flag.
+    """
+    name = word.partition("=")[0]  # the option's value may be a secret
+    if name not in flags and (meant := option_for(name, flags)):
+        raise ConfigError(f"there is no option {name}; use {meant}")
 
 
 @attrs.define
@@ -83,6 +95,7 @@ class Command:
         if unknown:
             flags = [names[0] for names, _ in self.arguments if names[0].startswith("-")]
             flags += [each.flag for each in options_of(ClientOptions) if self.run is not None]
+            refuse_foreign_option(unknown, flags)
             near = similar(unknown.partition("=")[0], flags)
             name = unknown.partition("=")[0]  # the option's value may be a secret
             hint = f"; write {self.after_dashes} after --, as in: -- {name}"

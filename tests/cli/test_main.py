@@ -1,6 +1,6 @@
 """The command as a whole: usage errors, programs, and ports in use."""
 
-import runpy
+import errno
 import socket
 
 import pytest
@@ -29,7 +29,11 @@ def no_variables(monkeypatch):
         (["gte", "k"], "did you mean get?"),
         (["GET", "k"], "did you mean get?"),
         (["PING"], "there is no command 'PING'; use hypercache status"),
-        (["flushall"], "use hypercache keys | hypercache del -"),
+        (["flushall"], "use hypercache clear --all"),
+        (["get", "k", "--port", "7947"], "there is no option --port; use --target HOST:PORT"),
+        (["-p", "7947", "get", "k"], "there is no option -p; use --target HOST:PORT"),
+        (["dev", "--port=7000"], "there is no option --port; use --base-port PORT"),
+        (["clear", "user:"], "not 'user:'; write --prefix TEXT, or --all"),
         (["hget", "k", "f"], "a key holds one value: see get, set, and replace --expected"),
         (["get", "k", "more"], "get: 'more' is one word too many (try hypercache get --help)"),
         (["set", "k", "two", "words"], "set: 'words' is one word too many; quote a value with "),
@@ -100,17 +104,15 @@ def test_a_command_exits_3_when_the_connection_is_refused(capsys):
             assert target in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(("name", "module"), [("node", "cluster.node"), ("bench", "cluster.bench")])
-def test_programs_get_the_rest_of_the_line(name, module, monkeypatch):
-    ran = []
-
-    def run_module(*args, **kwargs):
-        ran.append((args, kwargs["run_name"], cli.sys.argv))
-
-    monkeypatch.setattr(runpy, "run_module", run_module)
+def test_a_program_gets_its_name_and_the_rest_of_the_line(tmp_path, monkeypatch, capsys):
+    (tmp_path / "echoing.py").write_text("import sys\nprint(__name__, sys.argv)\nsys.exit(5)\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setitem(cli.PROGRAMS, "echo", ("echoing", "print the command line"))
     monkeypatch.setattr(cli.sys, "argv", ["x"])
-    assert cli.main([name, "--help", "-x"]) == 0
-    assert ran == [((module,), "__main__", [f"hypercache {name}", "--help", "-x"])]
+    with pytest.raises(SystemExit) as ended:
+        cli.main(["echo", "--help", "-x"])
+    assert ended.value.code == 5
+    assert capsys.readouterr().out == "__main__ ['hypercache echo', '--help', '-x']\n"
 
 
 @pytest.mark.parametrize("arguments", [["get", "--help"], ["help", "get"], ["get", "k", "-h"]])
@@ -151,7 +153,9 @@ def test_help_lists_every_command(capsys):
     assert ended.value.code == 0
     text = capsys.readouterr().out
     for name in [*cli.PROGRAMS, *(name for names in cli.MODULES.values() for name in names)]:
-        assert f"\n    {name} " in text
+        assert text.count(f"\n    {name} ") == 1, "each command belongs into one of GROUPS"
+    starts = ["\nRun nodes:\n    dev ", "\nRead and write keys:\n    get ", "--target HOST:PORT"]
+    assert sorted(starts, key=text.index) == starts
 
 
 def test_ports_of_a_local_cluster():
@@ -163,6 +167,17 @@ def test_ports_of_a_local_cluster():
         with pytest.raises(ConfigError, match=f"port {port} is taken") as caught:
             pick_binds(1, port)
     assert "--base-port 0" in str(caught.value)
+
+
+@pytest.mark.parametrize("base_port", ["7946", "0"])
+def test_dev_says_in_one_line_that_the_machine_lacks_its_address(base_port, monkeypatch, capsys):
+    def bind(*_):
+        raise OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address")
+
+    monkeypatch.setattr(socket.socket, "bind", bind)
+    assert cli.main(["dev", "--base-port", base_port]) == 2
+    [line] = capsys.readouterr().err.splitlines()
+    assert "cannot listen at 127.0.0.1: Cannot assign requested address; bring the loopback" in line
 
 
 def test_a_tilde_is_the_home_directory_for_the_folders_of_dev(monkeypatch):

@@ -54,6 +54,8 @@ WITHOUT_A_NODE = ("status", "doctor")
 ON_THE_RING = ("plan join n4", "cancel", "plan join n4 --commit")
 DRAIN = "drain n1"
 WITHOUT_JSON = ("dev", "token")
+UNRELEASED = ("clear",)
+"""Commands that no release has yet. Store their output with the release that brings them."""
 VARYING = ("stamp", "ttl", "ttl_s", "expires_at", "message")
 WATCH_S = 3
 
@@ -85,7 +87,7 @@ async def documents_of(cluster, commands):
 def test_every_command_is_compared():
     lines = (*ON_KEYS, *ON_FILES, *ON_NODES, *WITHOUT_A_NODE, *ON_THE_RING, DRAIN, *WITHOUT_JSON)
     commands = {name for names in MODULES.values() for name in names}
-    assert {line.split()[0] for line in lines} == commands
+    assert {line.split()[0] for line in lines} == commands.difference(UNRELEASED)
 
 
 @virtual()

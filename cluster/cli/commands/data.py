@@ -1,4 +1,4 @@
-"""Data commands: get, set, del, add, replace, incr, decr, mget, mset, touch, expire, ttl, watch.
+"""The commands that read and write keys, from `get` and `set` to `watch` and `clear`.
 
 A key is taken from the command line byte for byte, or quoted as `hypercache keys` prints it. A
 value is text unless it comes from standard input, which is stored as bytes. An unmet condition
@@ -8,7 +8,8 @@ counts as not found: exit code 1.
 import argparse
 import codecs
 import os
-from collections.abc import Awaitable, Callable
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 from cluster.cli.exits import DONE, NOT_FOUND
@@ -18,6 +19,7 @@ from cluster.cli.terminal.output import readable
 from cluster.cli.terminal.quoting import quoted, quoted_key, split_pair, unquoted
 from cluster.client import Stamp
 from cluster.client.values import PassOn
+from cluster.core.reserved_keys import DATABASES, OTHER_DATABASE, PREFIX
 from cluster.core.storage.integers import count_of_body
 from cluster.core.storage.record import BYTES
 from cluster.core.values import Level
@@ -31,6 +33,12 @@ KEYS_AT_ONCE: Final = 1000
 NEVER: Final = "never"
 """Stands for a key without expiry, as a time to live and in the output of `ttl`."""
 HAS_STAMP: Final = "only if it has this stamp, as `get --json` shows it"
+ORDERED_STAY: Final = (
+    "the ordered Redis databases (--resp-ordered, or 16 to 31) stay as they are; to empty one, "
+    "send it FLUSHDB with a Redis client"
+)
+_OF_ORDERED: Final = (PREFIX, *(b"redis-db%d:" % number for number in DATABASES))
+"""The prefixes by which a user may try to name the keys of ordered databases."""
 
 
 def add_commands(commands: Commands) -> None:
@@ -81,6 +89,23 @@ def add_commands(commands: Commands) -> None:
     text = "print the value of a key and then newer ones, until Ctrl-C"
     watch = commands.add("watch", _watch, text, without_level="it always reads at QUORUM")
     watch.add_argument("key", type=unquoted, metavar="KEY")
+
+    _add_clear(commands)
+
+
+def _add_clear(commands: Commands) -> None:
+    clear = commands.add("clear", _clear, "delete all keys with a prefix, including locks")
+    clear.instead = "write --prefix TEXT, or --all"
+    clear.add_argument(
+        "--prefix",
+        metavar="TEXT",
+        help="only keys that begin with this text; redis-db2: is database 2 of the Redis port",
+    )
+    clear.add_argument(
+        "--all",
+        action="store_true",
+        help="every key, also in Redis databases 0 to 15, but none in the ordered ones",
+    )
 
 
 def _add_atomic(commands: Commands) -> None:
@@ -245,6 +270,65 @@ async def _delete_if(shell: Shell, arguments: argparse.Namespace, keys: list[byt
     async with shell.cache() as cache:
         stamp = await cache.delete(keys[0], expected=expected)
     return _done_if(shell, keys[0], stamp, "not deleted, no such key, or it has another stamp")
+
+
+async def _clear(shell: Shell, arguments: argparse.Namespace) -> int:
+    prefix = _prefix_to_clear(arguments)
+    async with shell.cache() as cache:
+        # The client's `clear` counts nothing: it also deletes keys that may not exist.
+        total, by_database = await _count_keys(cache, prefix)
+        if by_database and not (arguments.all or OTHER_DATABASE.match(prefix)):
+            number = min(by_database)
+            raise ConfigError(
+                f"clear: nothing was deleted, since {quoted_key(prefix)} also matches all keys of "
+                f"Redis database {number}; write a longer prefix, or redis-db{number}: for those"
+            )
+        await cache.clear(prefix)
+    shown = {"prefix": prefix, "keys": total, "redis_databases": by_database}
+    _done(shell, shown, _cleared_text(prefix, total, by_database))
+    if arguments.all:
+        shell.output.remark(ORDERED_STAY)
+    return DONE
+
+
+def _prefix_to_clear(arguments: argparse.Namespace) -> bytes:
+    """Return the prefix of the keys to delete. It is empty only with `--all`.
+
+    Raises:
+        ConfigError: the command line may not mean what it would do.
+    """
+    text: str | None = arguments.prefix
+    if arguments.all == (text is not None):
+        raise ConfigError("clear: give either --prefix TEXT, or --all to delete every key")
+    if text is None:
+        return b""
+    prefix = unquoted(text)
+    if not prefix:  # as from a variable of the shell that is not set
+        raise ConfigError("clear: --prefix is empty; to delete every key, write --all")
+    if text.endswith("*"):
+        raise ConfigError("clear: --prefix is no pattern; leave out the * at its end")
+    if prefix.startswith(_OF_ORDERED):
+        raise ConfigError(f"clear: {ORDERED_STAY}")
+    return prefix
+
+
+async def _count_keys(cache: Any, prefix: bytes) -> tuple[int, dict[int, int]]:
+    """Count the keys with a prefix: all of them, and those in each Redis database from 1 on."""
+    total, by_database = 0, Counter[int]()
+    async for key in cache.keys(prefix):
+        total += 1
+        found = OTHER_DATABASE.match(key)
+        if found and found[1]:
+            by_database[int(found[1])] += 1
+    return total, dict(sorted(by_database.items()))
+
+
+def _cleared_text(prefix: bytes, total: int, by_database: Mapping[int, int]) -> str:
+    text = "deleted 1 key" if total == 1 else f"deleted {total:,} keys"
+    if prefix:
+        text += f" with the prefix {quoted_key(prefix)}"
+    parts = [f"{count:,} in Redis database {number}" for number, count in by_database.items()]
+    return f"{text} ({', '.join(parts)})" if parts else text
 
 
 async def _mget(shell: Shell, arguments: argparse.Namespace) -> int:

@@ -230,9 +230,10 @@ def pick_binds(nodes: int, base_port: int) -> list[tuple[str, str]]:
     """Choose the (websocket, HTTP) address of each node.
 
     Raises:
-        ConfigError: a port is taken; the message names it and what to do.
+        ConfigError: a port is taken, or the machine lacks `HOST`; the message says what to do.
     """
     if base_port == 0:
+        _check_free(0)  # the machine may lack the address
         return [(f"{HOST}:0", f"{HOST}:0")] * nodes
     ports = range(base_port, base_port + nodes)
     for port in (*ports, *(port + HTTP_OFFSET for port in ports)):
@@ -270,7 +271,10 @@ def _check_free(port: int) -> None:
             probe.bind((HOST, port))
         except OSError as error:
             if error.errno not in (errno.EADDRINUSE, errno.EACCES):
-                raise
+                raise ConfigError(
+                    f"dev: cannot listen at {HOST}: {error.strerror}; bring the loopback interface "
+                    "up, or start nodes at another address: see hypercache node --help"
+                ) from None
             raise ConfigError(
                 f"--base-port: port {port} is taken, perhaps by a cluster that already runs; "
                 "stop it, choose another --base-port, or take free ports with --base-port 0"

@@ -1,0 +1,119 @@
+"""A new user starts nodes by hand, and does what the help and the messages say."""
+
+import os
+import re
+import shlex
+import socket
+import subprocess
+import sys
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from cluster.client.blocking import connect
+from tests.kit.certificates import Office
+from tests.process.kit.raw import PATIENCE_S
+
+pytestmark = pytest.mark.process
+
+FREE = ("--bind", "127.0.0.1:0", "--http", "off")
+
+
+def hypercache(*arguments, **more):
+    command = [sys.executable, "-m", "cluster", *arguments]
+    return subprocess.run(
+        command, capture_output=True, text=True, timeout=PATIENCE_S, check=False, **more
+    )
+
+
+@contextmanager
+def node(*options):
+    """Run a node; its `stdout` has the log, too."""
+    command = [sys.executable, "-m", "cluster.node", *options]
+    with subprocess.Popen(
+        command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+    ) as p:
+        try:
+            yield p
+        finally:
+            p.kill()
+
+
+def lines_until(process, part):
+    lines = []
+    for line in process.stdout:
+        lines.append(line.strip())
+        if part in line:
+            return lines
+    pytest.fail(f"the node has ended: {lines}")
+
+
+def free_ports(count):
+    with ExitStack() as stack:
+        listeners = [
+            stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)
+        ]
+        return [str(each.getsockname()[1]) for each in listeners]
+
+
+def test_the_example_of_the_help_keeps_three_copies():
+    lines = re.findall(
+        r"^  hypercache node (.*)", hypercache("node", "--help").stdout, re.MULTILINE
+    )
+    usual = ["7946", "7947", "7948", "8946", "8947", "8948"]
+    ports = dict(zip(usual, free_ports(len(usual)), strict=True))
+    with ExitStack() as stack, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("HYPERCACHE_BIND", ports["7946"])  # in place of the defaults
+        patch.setenv("HYPERCACHE_HTTP", ports["8946"])
+        commands = [[ports.get(word, word) for word in line.split()] for line in lines]
+        nodes = [stack.enter_context(node(*command)) for command in commands]
+        output = [line for each in nodes for line in lines_until(each, "ready node=")]
+        with connect(f"127.0.0.1:{ports['7946']}", timeout=PATIENCE_S) as cache:
+            ring = cache.control("ring")
+    assert [each["copies"] for each in ring["nodes"]] == [1024] * 3
+    assert not [line for line in output if "holds no keys" in line]
+
+
+@pytest.mark.nightly
+def test_a_node_starts_with_the_ports_that_its_error_gives():
+    flags = ["--bind", "--http", "--resp", "--resp-ordered"]
+    with ExitStack() as stack:
+        options = []
+        for flag in flags:
+            taken = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+            options += [flag, str(taken.getsockname()[1])]
+        refused = hypercache("node", *options)
+        assert refused.returncode == 1
+        advised = refused.stderr.rpartition("use: ")[2].split()
+        assert advised[::2] == flags
+        with node(*advised) as second:
+            lines_until(second, "listening node=")
+
+
+@pytest.mark.nightly
+def test_the_command_in_the_warning_of_an_idle_node_works_with_tls_and_tokens(tmp_path):
+    files, auth = Office(tmp_path).files(), tmp_path / "auth.toml"
+    token = hypercache(
+        "token", "ops", "--scopes", "read,write,admin", "--file", auth
+    ).stdout.strip()
+    options = (*FREE, "--auth-file", auth, "--tls-ca", files.ca)
+    options += ("--tls-cert", files.cert, "--tls-key", files.key)
+    with node("--node-id", "n1", *options) as first:
+        address = re.search(r"ws=(\S+)", lines_until(first, "listening node=")[-1])[1]
+        with node("--node-id", "n2", "--seed", address, *options) as second:
+            warning = lines_until(second, "holds no keys")[-1]
+            assert "with a token of scope admin in HYPERCACHE_TOKEN" in warning
+            command = shlex.split(warning.rpartition(": hypercache ")[2])
+            ran = hypercache(*command, env=os.environ | {"HYPERCACHE_TOKEN": token})
+    assert ran.returncode == 0, ran.stderr
+    assert "done: n2 joins" in ran.stdout
+
+
+@pytest.mark.parametrize(
+    ("program", "part"),
+    [("trace", "--slow"), pytest.param("chaos", "swarm", marks=pytest.mark.nightly)],
+)
+def test_hypercache_leads_to_the_other_programs(program, part):
+    ran = hypercache(program, "--help")
+    assert ran.returncode == 0
+    assert part in ran.stdout
