@@ -169,15 +169,17 @@ def test_ports_of_a_local_cluster():
     assert "--base-port 0" in str(caught.value)
 
 
-@pytest.mark.parametrize("base_port", ["7946", "0"])
-def test_dev_says_in_one_line_that_the_machine_lacks_its_address(base_port, monkeypatch, capsys):
-    def bind(*_):
-        raise OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address")
+@pytest.mark.parametrize(
+    ("call", "number"), [("bind", errno.EADDRNOTAVAIL), ("connect", errno.ENETUNREACH)]
+)
+def test_dev_says_in_one_line_that_loopback_is_missing_or_down(call, number, monkeypatch, capsys):
+    def fail(*_):
+        raise OSError(number, "the reason")
 
-    monkeypatch.setattr(socket.socket, "bind", bind)
-    assert cli.main(["dev", "--base-port", base_port]) == 2
+    monkeypatch.setattr(socket.socket, call, fail)
+    assert cli.main(["dev", "--base-port", "0"]) == 2
     [line] = capsys.readouterr().err.splitlines()
-    assert "cannot listen at 127.0.0.1: Cannot assign requested address; bring the loopback" in line
+    assert "cannot use 127.0.0.1: the reason; bring the loopback interface up" in line
 
 
 def test_a_tilde_is_the_home_directory_for_the_folders_of_dev(monkeypatch):

@@ -60,6 +60,7 @@ RESTART_PAUSE_S: Final = 1.0
 """Time before a killed node is started again, so that the others and people notice."""
 REFRESH_S: Final = 1.0
 QUESTION_TIMEOUT_S: Final = 0.9
+LOOPBACK_TIMEOUT_S: Final = 5.0
 
 INSTEAD: Final = {
     "--node-id": "the nodes are n1, n2 and so on",
@@ -131,8 +132,9 @@ async def run(arguments: argparse.Namespace) -> int:
     """Run a local cluster until a signal arrives. Returns the exit code.
 
     Raises:
-        ConfigError: an option is bad, or a port is taken.
+        ConfigError: an option is bad, a port is taken, or the machine lacks `HOST`.
     """
+    _check_loopback()
     binds = pick_binds(arguments.nodes, arguments.base_port)
     resp, no_resp = pick_resp(arguments.nodes, arguments.base_port, is_required=arguments.resp)
     ordered, no_ordered = pick_resp(arguments.nodes, arguments.base_port, PortKind.ORDERED)
@@ -230,10 +232,9 @@ def pick_binds(nodes: int, base_port: int) -> list[tuple[str, str]]:
     """Choose the (websocket, HTTP) address of each node.
 
     Raises:
-        ConfigError: a port is taken, or the machine lacks `HOST`; the message says what to do.
+        ConfigError: a port is taken; the message names it and what to do.
     """
     if base_port == 0:
-        _check_free(0)  # the machine may lack the address
         return [(f"{HOST}:0", f"{HOST}:0")] * nodes
     ports = range(base_port, base_port + nodes)
     for port in (*ports, *(port + HTTP_OFFSET for port in ports)):
@@ -262,6 +263,21 @@ def pick_resp(
     return [f"{HOST}:{port}" for port in ports], ""
 
 
+def _check_loopback() -> None:
+    """Check that nodes could reach each other. Binding alone also works if loopback is down."""
+    try:
+        with socket.socket() as listener, socket.socket() as dialler:
+            listener.bind((HOST, 0))
+            listener.listen()
+            dialler.settimeout(LOOPBACK_TIMEOUT_S)
+            dialler.connect(listener.getsockname())
+    except OSError as error:
+        raise ConfigError(
+            f"dev: cannot use {HOST}: {error.strerror or error}; bring the loopback interface up, "
+            "or start nodes at another address: see hypercache node --help"
+        ) from None
+
+
 def _check_free(port: int) -> None:
     if port > PORT_MAX:
         raise ConfigError(f"--base-port: there is no port {port}; choose a lower --base-port")
@@ -271,10 +287,7 @@ def _check_free(port: int) -> None:
             probe.bind((HOST, port))
         except OSError as error:
             if error.errno not in (errno.EADDRINUSE, errno.EACCES):
-                raise ConfigError(
-                    f"dev: cannot listen at {HOST}: {error.strerror}; bring the loopback interface "
-                    "up, or start nodes at another address: see hypercache node --help"
-                ) from None
+                raise
             raise ConfigError(
                 f"--base-port: port {port} is taken, perhaps by a cluster that already runs; "
                 "stop it, choose another --base-port, or take free ports with --base-port 0"
