@@ -242,5 +242,7 @@ def _run_program(name: str, arguments: Sequence[str]) -> int:
     """
     module = PROGRAMS[name][0]
     sys.argv = [f"hypercache {name}", *arguments]
+    if name == "chaos":
+        sys.path.append("")  # scenarios import the user's code from the working directory
     runpy.run_module(module, run_name="__main__")  # `alter_sys` would overwrite that name
     return DONE

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -109,11 +110,23 @@ def test_the_command_in_the_warning_of_an_idle_node_works_with_tls_and_tokens(tm
     assert "done: n2 joins" in ran.stdout
 
 
-@pytest.mark.parametrize(
-    ("program", "part"),
-    [("trace", "--slow"), pytest.param("chaos", "swarm", marks=pytest.mark.nightly)],
-)
-def test_hypercache_leads_to_the_other_programs(program, part):
-    ran = hypercache(program, "--help")
+def test_hypercache_trace_is_the_program_for_traces():
+    ran = hypercache("trace", "--help")
     assert ran.returncode == 0
-    assert part in ran.stdout
+    assert "--slow" in ran.stdout
+
+
+@pytest.mark.nightly
+def test_hypercache_chaos_runs_a_scenario_that_imports_from_the_working_directory(tmp_path):
+    (tmp_path / "my_shop.py").write_text("ITEM = 'milk'")
+    (tmp_path / "checks").mkdir()
+    (tmp_path / "checks/cart.py").write_text(
+        "from my_shop import ITEM\n"
+        "async def scenario(world):\n"
+        "    async with world.cache() as cache:\n"
+        "        await cache.set('cart', ITEM)\n"
+    )
+    script = Path(sys.executable).with_name("hypercache")
+    command = [script, "chaos", "run", "checks/cart.py"]
+    ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "cart: HELD" in ran.stdout, ran.stderr
