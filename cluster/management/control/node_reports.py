@@ -49,7 +49,7 @@ async def reports_of(
             running=RingMember(each.id, each.address, each.weight, each.zone),
             silent=""
             if each.state == STATE_ALIVE
-            else reasons.get(each.address, f"it is {each.state}"),
+            else reasons.get(each.address, f"{node.node_id} sees it as {each.state}"),
         )
         for each in members
         if each.id in wanted

@@ -89,22 +89,26 @@ def for_absent(situation: Situation, silent: Sequence[str], down: Sequence[str])
         silent: names or addresses of those that may still run.
         down: those whose processes have exited.
     """
-    looking = silent and (
-        f"look for {named(silent, ', ')}: if the process runs, it is frozen or cut off, so let it "
-        f"go on and mend its network; if it has exited, start it {_as_before(situation)}, on "
-        "another machine only if its own is lost"
-    )
-    starting = down and (
-        f"{'then ' if silent else ''}start {named(down, ', ')} again, {_as_before(situation)}"
-    )
-    return joined(looking or "", starting or "", keep_running(situation))
+    steps = []
+    if silent:
+        steps.append(
+            f"look for {named(silent, ', ')}: if the process runs, it is frozen or cut off, so let "
+            f"it go on and mend its network; if it has exited, start it {_as_before(situation)}, "
+            "on another machine only if its own is lost"
+        )
+    if down:
+        then = "then " if silent else ""
+        steps.append(f"{then}start {named(down, ', ')} again, {_as_before(situation)}")
+    return joined(*steps, keep_running(situation))
 
 
 def _as_before(situation: Situation) -> str:
     """Return the options with which a member comes back. Without a seed it may found a cluster."""
     options = "with the same --node-id"
-    if situation.has_disks or not situation.nodes:
-        options += " and --data-dir" if situation.has_disks else " and other options"
+    if not situation.nodes:
+        options += " and other options"
+    elif situation.has_disks:
+        options += " and --data-dir"
     if situation.with_ring:
         options += f", and --seed {situation.with_ring[0].address}"
     return options
