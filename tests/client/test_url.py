@@ -37,6 +37,7 @@ def options(*flags, **variables):
         (" HyperCache://a:7946/\n", {}),
         ("hypercache://a:1, [::1],[::1]:2", {"nodes": ("a:1", "[::1]:7946", "[::1]:2")}),
         ("hypercache://:t@a", {"token": "t"}),
+        ("hypercache://default:57#x/y@z@a", {"token": "default:57#x/y@z"}),
         ("hypercache://Bearer%20a/b+c=,d@e%3F@a", {"token": "Bearer a/b+c=,d@e?"}),
         ("hypercaches://a", {"is_encrypted": True}),
         (
@@ -81,6 +82,12 @@ def test_a_bad_url_is_refused_without_showing_its_token(text):
         with pytest.raises(ConfigError) as caught:
             use()
         assert SECRET not in "".join(traceback.format_exception(caught.value))
+
+
+@pytest.mark.parametrize("token", ["default:57?x", "57?x=y", "a@b?c", "a/b?c"])
+def test_a_question_mark_in_a_token_has_to_be_quoted(token):
+    with pytest.raises(ValueError, match="%3F"):
+        cluster_url(f"hypercaches://{token}@n1")
 
 
 def test_a_url_in_the_wrong_place_does_not_show_its_token():

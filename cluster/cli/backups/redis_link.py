@@ -10,7 +10,7 @@ import ssl
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any, Final, TypeAlias
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
 import attrs
 import trio
@@ -32,6 +32,8 @@ DEPTH_MAX: Final = 7
 
 _SCHEMES: Final = {"redis": False, "rediss": True, "valkey": False, "valkeys": True}
 _URL: Final = re.compile(r"([A-Za-z][A-Za-z0-9+]*)://")
+_FREE_TEXT: Final = re.compile(r"(username|password|client_name|ssl_\w+)=")
+"""The parameters of a URL whose values may have an @."""
 
 Command: TypeAlias = Sequence[bytes]
 
@@ -75,6 +77,7 @@ def parse_url(text: str) -> RedisUrl:
         raise ConfigError(f"import: reads files, redis:// and rediss://, but not {scheme}://")
     try:
         url = urlsplit(text)
+        _check_quoting(url)
         query, host = dict(parse_qsl(url.query)), url.hostname or ""
         host = f"[{host}]" if ":" in host else host
         address = host_fixed_port(f"{host}:{PORT if url.port is None else url.port}")
@@ -83,7 +86,7 @@ def parse_url(text: str) -> RedisUrl:
     except ValueError:
         raise ConfigError(
             "import: write the URL as redis://HOST[:PORT][/DATABASE]; USER:PASSWORD and an @ may "
-            "stand before HOST; in a password, write / ? # as %2F %3F %23"
+            "stand before HOST; in a password, write / ? # [ ] as %2F %3F %23 %5B %5D"
         ) from None
     user, password = unquote(url.username or ""), unquote(url.password or "")
     password = password or query.get("password") or os.environ.get("REDISCLI_AUTH", "")
@@ -95,6 +98,22 @@ def parse_url(text: str) -> RedisUrl:
         raise ConfigError("import: certificates need TLS: begin the URL with rediss://")
     user = user or query.get("username", "")
     return RedisUrl(address, database, user, password, tls if _SCHEMES[scheme] else None, query)
+
+
+def _check_quoting(url: SplitResult) -> None:
+    """Refuse a URL in which / ? or # has cut a password short.
+
+    The first part of the password would else be dialled as host or port, and be shown in errors.
+    """
+    parameters = url.query.split("&")
+    others = [each for each in parameters if not _FREE_TEXT.match(each)]
+    is_host_hidden = any("@" in part for part in (url.path, url.fragment, *others))
+    ends_in_password = parameters[-1].startswith(("password=", "ssl_password="))
+    if is_host_hidden or (url.fragment and ends_in_password):
+        raise ConfigError(
+            "import: the password in the URL seems to have a # ? or /, which has to be quoted: "
+            "write # as %23, ? as %3F and / as %2F"
+        )
 
 
 def tls_context(files: TlsFiles, query: Mapping[str, str]) -> ssl.SSLContext:

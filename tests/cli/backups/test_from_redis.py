@@ -228,6 +228,31 @@ async def test_a_broken_connection_is_an_error(stream, text, autojump_clock):
         await RedisSource(stream, "a:1").answer()
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        *(f"redis://default:57{rest}@old" for rest in ("#x", "?x", "/x", "/1", "?x=y", "#", "?")),
+        "redis://:p@57#x@old",
+        "redis://57#x@old",
+        "redis://default:57/x@old?db=1",
+        "redis://old?password=57#x",
+    ],
+)
+def test_a_password_that_has_to_be_quoted_is_not_taken_for_an_address(text):
+    with pytest.raises(ConfigError, match="write # as %23") as refused:
+        parse_url(text)
+    assert "57" not in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["redis://:5@7%23x@old", "redis://old?password=5@7%23x", "redis://:5%407%23x@old/1#remark"],
+)
+def test_a_password_may_have_an_at_sign_and_quoted_characters(text):
+    url = parse_url(text)
+    assert (url.address, url.password) == ("old:6379", "5@7#x")
+
+
 def test_urls_are_read_as_by_the_clients_of_redis(monkeypatch):
     monkeypatch.delenv("REDISCLI_AUTH", raising=False)
     url = parse_url("rediss://ada:a%2Fb@[::1]:7000/3?ssl_ca_certs=ca.pem&retry_on_timeout=yes")
