@@ -142,6 +142,7 @@ class Cache:
     add = _plain(_cache.Cache.add)
     replace = _plain(_cache.Cache.replace)
     incr = _plain(_cache.Cache.incr)
+    decr = _plain(_cache.Cache.decr)
     update = _plain(_cache.Cache.update)
     add_many = _plain(_cache.Cache.add_many)
     incr_many = _plain(_cache.Cache.incr_many)
@@ -201,6 +202,10 @@ class Cache:
         session: Any = self._session
         driver: ThreadsDriver = session._driver  # noqa: SLF001 - it was given this one
         return driver
+
+    def __contains__(self, key: Key) -> bool:
+        """Whether a key has a value: `key in cache` is `cache.exists(key)`."""
+        return self.exists(key)
 
     def lock(
         self, name: Key, ttl: Duration = LOCK_TTL_S, *, timeout: Duration = WAIT_S

@@ -313,6 +313,11 @@ class ValueCodec:
         self._packers: list[Callable[[Any], bytes]] = []
         """Packers that no thread uses at the moment."""
 
+    @property
+    def has_serializer(self) -> bool:
+        """Whether the program has given a serializer in place of msgpack."""
+        return self._serializer is not None
+
     def encode(self, value: Any) -> bytes:
         """Encode a value as a body.
 
@@ -386,16 +391,21 @@ class ValueCodec:
         raise InvalidValue("the value was stored with a serializer: connect with the same one")
 
 
-def body_of_amount(amount: int) -> bytes:
-    """Encode an amount for a counter: an integer in msgpack, independent of the serializer.
+def check_amount(amount: int) -> int:
+    """Check an amount for a counter, and return it as an int.
 
     Raises:
         InvalidValue: the amount is not an integer of 64 bits.
     """
     amount = plain_number(amount)
     if type(amount) is int and -AMOUNT_LIMIT <= amount < AMOUNT_LIMIT:
-        return _MSGPACK + msgpack.packb(amount)
+        return amount
     raise InvalidValue(f"an amount is an integer of 64 bits with a sign, not {amount!r:.80}")
+
+
+def body_of_amount(amount: int) -> bytes:
+    """Check an amount for a counter, and encode it by msgpack, independent of the serializer."""
+    return _MSGPACK + msgpack.packb(check_amount(amount))
 
 
 def amount_of(data: bytes) -> int:
@@ -425,6 +435,11 @@ def has_stamp(stamp: object) -> bytes:
     raise InvalidValue(f"what is expected is a Stamp, as set and get_entry give it, not {stamp!r}")
 
 
+def record_of(body: bytes) -> bytes:
+    """Return a record with this body and an empty stamp, to decode a body that is not stored."""
+    return record.make(bytes(STAMP_BYTES), body)
+
+
 def has_value(data: bytes | None) -> TypeGuard[bytes]:
     """Whether a record has a value: the key is not absent, deleted or expired."""
     return data is not None and bool(data[record.FLAGS_AT] & record.ENCODING_MASK)
@@ -444,17 +459,23 @@ def _let_interruptions_pass(error: Exception) -> None:
         raise error
 
 
-def _unpacked(data: bytes) -> Any:
-    """Unpack a msgpack value, which any client may have packed.
+def check_lengths(data: bytes) -> None:
+    """Raise `ValueError` if large msgpack data claims to have more items than it has.
 
     Some releases of msgpack allocate each list at the length that the data claims, and a thousand
-    such lists may be nested. So large values are checked first: see `wire.formats.msgpack_format`.
+    such lists may be nested: see `wire.formats.msgpack_format`.
     """
     if len(data) >= _SKIMMED_BYTES_MIN:
         from cluster.wire.formats.msgpack_format import flaw_of  # noqa: PLC0415 - loaded once connected
 
         if flaw := flaw_of(data, strict=False, what="it"):
             raise ValueError(flaw)
+
+
+def _unpacked(data: bytes) -> Any:
+    """Unpack a msgpack value, which any client may have packed."""
+    if len(data) >= _SKIMMED_BYTES_MIN:  # saves most reads a call
+        check_lengths(data)
     try:
         return msgpack.unpackb(data, strict_map_key=False)
     except TypeError:  # a key of a map is a list

@@ -6,6 +6,8 @@ import pytest
 
 from cluster.client import asyncio, blocking, trio
 from cluster.errors import ConfigError, InvalidValue
+from tests.client.kit.fake_cluster import PATIENCE_S
+from tests.client.kit.threaded_nodes import nodes_beside
 
 
 def arguments_of(function):
@@ -41,3 +43,13 @@ def test_the_level_of_reads_is_checked_and_has_to_suit_a_near_cache():
         blocking.connect("127.0.0.1:1", required=False, read_consistency="TWO")
     with pytest.raises(ConfigError, match="read_consistency=ONE"):
         blocking.connect("127.0.0.1:1", required=False, read_consistency="ONE", near=60)
+
+
+def test_only_the_blocking_client_can_tell_whether_a_key_is_in_it():
+    with nodes_beside() as town, blocking.connect(*town.addresses, timeout=PATIENCE_S) as cache:
+        cache.set("none", None)
+        assert "none" in cache
+        assert "other" not in cache
+    for client in (asyncio, trio):
+        with pytest.raises(TypeError, match=r"await cache\.exists\(key\)"):
+            _ = "key" in object.__new__(client.Cache)

@@ -19,6 +19,7 @@ from cluster.client.values import (
     Key,
     amount_of,
     body_of_amount,
+    check_amount,
     has_stamp,
     has_value,
     pairs_of_batch,
@@ -139,6 +140,20 @@ class AtomicCache(DataCache):
             key, AtomicKind.INCREMENT, body=body, ttl=ttl, timeout=timeout
         )
         return self._sum(record)
+
+    async def decr(
+        self,
+        key: Key,
+        amount: int = 1,
+        ttl: Duration | None = None,
+        *,
+        timeout: Duration | None = None,  # noqa: ASYNC109 - as above
+    ) -> int:
+        """Subtract from the integer that a key holds; returns the result, which may be negative.
+
+        This is `incr` with the opposite amount, and has the same arguments and errors.
+        """
+        return await self.incr(key, -check_amount(amount), ttl, timeout=timeout)
 
     async def update(
         self,

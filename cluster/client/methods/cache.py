@@ -86,6 +86,10 @@ class Cache(AtomicCache):
         """Refuse to be pickled, for instance as an argument for another process."""
         raise TypeError("a client cannot be sent to another process: connect in each")
 
+    def __contains__(self, key: Key) -> NoReturn:
+        """Refuse `key in cache`, which cannot wait for the nodes."""
+        raise TypeError("`in` cannot be awaited: write `await cache.exists(key)`")
+
     # ---------------------------------------------------------------- one at a time
 
     def lock(

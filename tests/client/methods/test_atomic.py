@@ -219,3 +219,15 @@ async def test_a_conflict_with_the_highest_level_is_told(town):
     async with town.connect() as cache:
         with pytest.raises(LevelConflict, match="'k' is LINEARIZABLE"):
             await cache.set("k", 1)
+
+
+@everywhere()
+async def test_decr_subtracts(town):
+    async with town.connect() as cache:
+        assert await cache.decr("stock", ttl=60) == -1
+        assert await cache.decr("stock", -5) == 4
+        assert await cache.decr("stock", 3) == 1
+        assert await cache.ttl("stock") <= 60
+        for amount in (True, "1", 1.0, -(2**63)):
+            with pytest.raises(InvalidValue, match="an amount is an integer"):
+                await cache.decr("stock", amount)

@@ -38,6 +38,7 @@ async def test_every_method_stays_behind_the_prefix(near):
         "update": ("k", lambda held: held + 1), "get_many": (["k", b"k", "x"],), "delete": ("k",),
         "add": ("k", 5), "delete_many": (["k"],), "get_or_load": ("k", one), "clear": ("k",),
         "add_many": ({"k": 7},), "incr_many": ({"k": 1},), "set_many": ({b"x": 9},),
+        "decr": ("k",),
     }  # fmt: skip
     public = {name for name in dir(Cache) if not name.startswith("_")}
     assert public - calls.keys() == {"keys", "lock", "control", "last_chain", "statistics", "watch"}
