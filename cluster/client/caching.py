@@ -9,7 +9,8 @@
 One caller in the whole cluster calls the function, and the others wait for its result. If a result
 is requested in the last `refresh` seconds before it expires, the function is called again in the
 background, so that no caller waits for a result that is in use. `get_or_load` does all of this;
-this module adds keys that are made from the arguments.
+this module adds keys that are made from the arguments, and results such as rows and models
+(`results`).
 
 A failing cache does not stop the function. The function is called directly if the cluster does not
 answer, or if no key can be made that distinguishes the call or the function from others. Callers
@@ -18,15 +19,18 @@ get `Contended` only if `timeout` is set and another caller takes longer than th
 
 import functools
 import inspect
-from collections.abc import Callable
-from typing import Any, Generic, ParamSpec, Protocol, TypeVar, cast
+from collections.abc import Callable, Coroutine
+from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
+from cluster.client.adapters.cached_methods import CachedMethod, lacks_receiver, receiver_of
 from cluster.client.adapters.call_keys import CallKeys
 from cluster.client.adapters.descriptions import name_of
 from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited, run_with
+from cluster.client.entry import Consistency
 from cluster.client.methods import cache as _cache
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.loading.load_request import Loading
+from cluster.client.results.codec import ResultCodec
 from cluster.client.values import (
     Duration,
     Key,
@@ -41,19 +45,45 @@ __all__ = ["CachedFunction", "cached"]
 P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
 
+_NEEDS_ASYNC_CLIENT: Final = (
+    "is an async function, but its client is a blocking one: connect with cluster.client.asyncio "
+    "or cluster.client.trio"
+)
+_NEEDS_BLOCKING_CLIENT: Final = (
+    "is a plain function, but its client is an async one: connect with cluster.client.blocking"
+)
+
 
 class CachedFunction(Protocol[P, R_co]):
     """A function whose results are cached."""
 
     key_of: Callable[..., Key]
-    """The key of a call, to delete or write its result: `cache.delete(report.key_of(7))`."""
+    """The key of a call, as in `cache.ttl(report.key_of(7))`. For a method, give `self` first."""
     __wrapped__: Callable[..., Any]
     """The function without the cache."""
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
         """Return the cached result of a call, or call the function."""
 
-    def __get__(self, instance: object, owner: type | None = None) -> Callable[..., R_co]:
+    @overload
+    def invalidate(  # type: ignore[overload-overlap]  # no plain function returns a coroutine
+        self: "CachedFunction[P, Coroutine[Any, Any, Any]]", *args: P.args, **kwargs: P.kwargs
+    ) -> Coroutine[Any, Any, None]: ...
+
+    @overload
+    def invalidate(self, *args: P.args, **kwargs: P.kwargs) -> None: ...
+
+    def invalidate(self, *args: Any, **kwargs: Any) -> Any:
+        """Delete the result of the call with these arguments; await it if the function is async.
+
+        A run of the function that began earlier does not store its result afterwards.
+
+        Raises:
+            ClusterError: the result may still be there, for instance after a `Timeout`.
+            TypeError: the function does not take these arguments.
+        """
+
+    def __get__(self, instance: object, owner: type | None = None) -> "CachedFunction[..., R_co]":
         """Bind the function to an object, as a method."""
 
 
@@ -66,6 +96,10 @@ def cached(
     timeout: Duration | None = None,
 ) -> Callable[[Callable[P, R_co]], CachedFunction[P, R_co]]:
     """Return a decorator that caches the results of a function in the cluster.
+
+    Results may be plain values, tuples, named tuples, enumerations, dataclasses, attrs classes and
+    pydantic models, also within each other. Name their classes in the return annotation: without
+    it, each process has to call the function once before it can use such results of others.
 
     Args:
         cache: the client that `connect` returns, or a function that returns it, for programs that
@@ -106,8 +140,9 @@ def cached(
             def call(*args: P.args, **kwargs: P.kwargs) -> Any:
                 return made.get(args, kwargs)
 
-        call.key_of = made.key_of  # type: ignore[attr-defined]  # functions take any attribute
-        return cast("CachedFunction[P, R_co]", call)
+        vars(call).update(key_of=made.key_of, invalidate=made.invalidate)
+        is_method = receiver_of(function) == "self"
+        return cast("CachedFunction[P, R_co]", CachedMethod(call) if is_method else call)
 
     return decorate
 
@@ -133,6 +168,7 @@ class _Results(Generic[P]):
         """Whether keys can be made for this function; if not, it is called each time."""
         self._look_for_flaw()
         self._cache = cache
+        self._codec = ResultCodec(function)
         self._wait_s = wait_s
         self._fresh_s = ttl_s if ttl_s is None else ttl_s - refresh_s
         self._refresh_s = refresh_s
@@ -145,14 +181,35 @@ class _Results(Generic[P]):
 
     def get(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Return the result of a call, or an awaitable of it if the function is async."""
+        return run_with(self._client(), functools.partial(self._get, args, kwargs))
+
+    def invalidate(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Delete the result of a call, or return an awaitable for that if the function is async."""
+        if lacks_receiver(self._function, args, kwargs):
+            raise TypeError(
+                f"{self._name}.invalidate does not know its object or class, since another "
+                "decorator hides it or it was taken from the class: pass that as the first argument"
+            )
+        return run_with(self._client(), functools.partial(self._delete, args, kwargs))
+
+    def _client(self) -> Any:
+        """Return the client, or raise `WrongContext` if it does not suit the function."""
         cache = cache_from(self._cache)
         if is_awaited(cache) is not self.is_async:
-            kind, other = ("an async", "asyncio") if self.is_async else ("a plain", "blocking")
-            raise WrongContext(
-                f"{self._name} is {kind} function, and its cache is for others: give it one of "
-                f"cluster.client.{other}{' or trio' * self.is_async}"
-            )
-        return run_with(cache, functools.partial(self._get, args, kwargs))
+            mismatch = _NEEDS_ASYNC_CLIENT if self.is_async else _NEEDS_BLOCKING_CLIENT
+            raise WrongContext(f"{self._name} {mismatch}")
+        return cache
+
+    async def _delete(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any], cache: _cache.Cache
+    ) -> None:
+        # A delete at ONE may miss the owners that decide whether a running load is stored.
+        is_weak = cache._consistency is Consistency.ONE  # noqa: SLF001 - of this package
+        try:
+            key = self.key_of(*args, **kwargs)
+            await cache.delete(key, consistency=Consistency.QUORUM if is_weak else None)
+        except InvalidKey as error:  # such a call is never cached
+            warn(f"{self._name} has no result to invalidate for such arguments", error)
 
     async def _get(self, args: tuple[Any, ...], kwargs: dict[str, Any], cache: _cache.Cache) -> Any:
         async def call() -> Any:
@@ -209,6 +266,7 @@ class _Results(Generic[P]):
                 timeout_s=self._wait_s,
                 refresh_wait_s=0.0,
                 refresher=refresh,
+                codec=self._codec,
             )
         except InvalidKey as error:  # its text names the key's length, which varies
             warn(f"{self._name} is called without its cache", error)

@@ -41,6 +41,8 @@ _NAMES: Final = {
 """The stored name of each class. The last three are subclasses that stand in for their base."""
 HEADS: Final = tuple(b"\x81" + msgpack.packb([name]) for name in _READERS)
 """The bytes with which these values begin."""
+CACHED_RESULT: Final = "cached result"
+"""The name in a value of the same form that only a cached function can read (`results.trees`)."""
 _FOLD: Final = "[fold=1]"
 
 
@@ -110,6 +112,10 @@ def text_of(value: Any) -> str:
 
 def typed(name: str, content: Any) -> Any:
     """Make a value from the name of its type, and its text or members; or raise `ValueError`."""
+    if name == CACHED_RESULT:
+        raise ValueError(
+            "it holds objects that a cached function has returned; only that can read it"
+        )
     if name not in _READERS:
         raise ValueError(f"the type {name!r:.80} is none of {', '.join(_READERS)}")
     if type(content) is not (list if name.endswith("set") else str):

@@ -8,6 +8,7 @@ from secrets import token_urlsafe
 from typing import Annotated
 
 from fastapi import Cookie, Depends, FastAPI, HTTPException, Request, Response
+from pydantic import BaseModel
 
 from cluster.client.asyncio import connect
 from cluster.client.caching import cached
@@ -28,11 +29,17 @@ app = FastAPI(lifespan=lifespan)
 calls = RateLimit(lambda: app.state.cache, "reports", 100, per=60)
 
 
+class Report(BaseModel):
+    """What the service knows about a user."""
+
+    user: int
+
+
 @app.get("/reports/{user}")
 @cached(lambda: app.state.cache, ttl=300, refresh=60)
-async def report(user: int) -> dict[str, int]:
+async def report(user: int) -> Report:
     """One worker computes the report for all, and refreshes it before it expires."""
-    return {"user": user}
+    return Report(user=user)
 
 
 async def within_limit(request: Request) -> None:
@@ -43,7 +50,7 @@ async def within_limit(request: Request) -> None:
 
 
 @app.get("/limited/reports/{user}", dependencies=[Depends(within_limit)])
-async def limited_report(user: int) -> dict[str, int]:
+async def limited_report(user: int) -> Report:
     """The same report, behind the rate limit."""
     return await report(user)
 

@@ -23,6 +23,7 @@ from pathlib import PosixPath, PurePath, WindowsPath
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
+from cluster.client.adapters.cached_methods import CachedMethod
 from cluster.errors import InvalidKey
 
 _DIGEST_BYTES: Final = 16
@@ -258,7 +259,7 @@ def _text_of_class(kind: type) -> str:
 
     Classes that functions make may share a name, like the named tuples for the rows of queries.
     """
-    name = f"{_imported_name(kind.__module__)}.{kind.__qualname__}"
+    name = f"{imported_name(kind.__module__)}.{kind.__qualname__}"
     if _is_importable(kind):
         return name
     texts = [_text_of_class(base) for base in kind.__bases__]
@@ -268,7 +269,7 @@ def _text_of_class(kind: type) -> str:
     return f"{name}<{digest(str(texts))}>"
 
 
-def _imported_name(module: str) -> str:
+def imported_name(module: str) -> str:
     """Return the name by which others import a module, also if it runs as the program."""
     if module not in ("__main__", "__mp_main__"):
         return module
@@ -334,8 +335,9 @@ def text_of_used(value: Any, above: list[Any]) -> str:
         return str(value.__name__)
     if hasattr(kind, "get_or_load") or issubclass(kind, logging.Logger):  # changes no result
         return "-"
-    if hasattr(kind, "cache_info") or (kind is FunctionType and hasattr(value, "key_of")):
-        return text_of_used(value.__wrapped__, above)  # a cached function
+    is_cached = kind in (FunctionType, CachedMethod) and hasattr(value, "key_of")
+    if is_cached or hasattr(kind, "cache_info"):
+        return text_of_used(value.__wrapped__, above)
     if kind is not FunctionType:
         return text_of(value)
     return _text_of_function(value, above)

@@ -94,6 +94,7 @@ class Calls:
         consistency: ConsistencyOrName | None = None,
         timeout_s: Duration | None = None,
         fresh_s: float = 0.0,
+        decode: Callable[[bytes], Any] | None = None,
     ) -> Any:
         """Return the value of a key from the near cache; see `NearCache.get`."""
         near = self._near_for(consistency, timeout_s)
@@ -101,7 +102,7 @@ class Calls:
             return MISSED
         if near.is_rest_due(key):
             await self._driver.sleep(0)
-        return near.get(key, fresh_s)
+        return near.get(key, fresh_s, decode)
 
     def _reading(
         self, keys: list[bytes], consistency: ConsistencyOrName | None, timeout_s: Duration | None

@@ -152,6 +152,11 @@ class Lease:
         """Whether an attempt to release the lease may have succeeded without an answer."""
 
     @property
+    def body(self) -> bytes:
+        """The value of the lease while this client holds it."""
+        return self._body
+
+    @property
     def is_held(self) -> bool:
         """Whether the lease was taken and has not ended since."""
         return not self._is_over and not self.lost and self._now() < self._ends_at

@@ -127,12 +127,15 @@ class NearCache:
         self._rest_at = self._hits + every if every > 1 else 0
         return True
 
-    def get(self, key: bytes, fresh_s: float = 0.0) -> Any:
+    def get(
+        self, key: bytes, fresh_s: float = 0.0, decode: Callable[[bytes], Any] | None = None
+    ) -> Any:
         """Return the value of a key, or `ABSENT`; `MISSED`: nodes must be asked.
 
         Args:
             key: the key.
             fresh_s: seconds that must remain until the key expires.
+            decode: returns the value of a record; None: as for all reads of the client.
 
         Raises:
             WrongContext: the client does not work in this thread, process or event loop.
@@ -166,7 +169,7 @@ class NearCache:
         if record is NOTHING:
             return ABSENT
         try:
-            value = self._decode(record)
+            value = (decode or self._decode)(record)
         except InvalidValue:  # the read from the nodes raises the error
             return MISSED
         if type(value) in _IMMUTABLE and getsizeof(value) <= entry.size:

@@ -120,13 +120,38 @@ async def test_processes_do_not_queue_for_a_value_that_is_too_large_to_be_kept(t
         async def ask(cache):
             results.append(len(await cache.get_or_load("report", load)))
 
-        for loads in (3, 1):  # the second time, each process knows that waiting is of no use
+        for loads in (2, 1):  # the second time, each process knows that waiting is of no use
             with trio.fail_after(loads * 5.0 + 2):
                 async with trio.open_nursery() as nursery:
                     for number in range(CALLERS):
                         nursery.start_soon(ask, clients[number % len(clients)])
         assert results == [VALUE_MAX + 1] * 2 * CALLERS
         assert len(calls) == 2 * len(clients)
+
+
+@in_time
+async def test_a_value_without_a_copy_delays_nobody_by_more_than_one_loader(town):
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(town.client(name)) for name in "abcd"]
+        took = []
+
+        async def load():
+            await trio.sleep(5)
+            return object()
+
+        async def ask(cache, after_s):
+            await trio.sleep(after_s)
+            asked_at = trio.current_time()
+            await cache.get_or_load("report", load)
+            took.append(trio.current_time() - asked_at)
+
+        async with trio.open_nursery() as nursery:
+            for cache in clients[:3]:
+                for after_s in (0, 0, 0, 3, 7):
+                    nursery.start_soon(ask, cache, after_s)
+            nursery.start_soon(ask, clients[3], 6)
+        assert len(took) == 16
+        assert max(took) < 2 * 5 + 1
 
 
 @in_time

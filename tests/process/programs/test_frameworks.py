@@ -83,7 +83,7 @@ CASES = {
     "fastapi": (FASTAPI, "{'user': 7} 422\n"),
     "fastapi-limit": (FASTAPI_LIMIT, "{'user': 7} {200}\n429 True\n"),
     "fastapi-session": (FASTAPI_SESSION, "1 2 1 3 1\n"),
-    "cached": (PLAIN, "{'user': 7, 'full': False}\n"),
+    "cached": (PLAIN, "Report(user=7, rows=[('tea', 3)])\n"),
     "limit": (PLAIN, "[True, True, True, True, True, False]\n[4, 3, 2, 1, 0, 0]\n"),
 }
 
@@ -133,7 +133,7 @@ AWAY = {
         FASTAPI_LIMIT.replace("101", "2").partition("print(answers[100]")[0],
         "{'user': 7} {200}\n",
     ),
-    "cached": (PLAIN, "{'user': 7, 'full': False}\n"),
+    "cached": (PLAIN, "Report(user=7, rows=[('tea', 3)])\n"),
 }
 
 

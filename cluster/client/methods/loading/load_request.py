@@ -6,7 +6,7 @@
 import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
@@ -19,6 +19,9 @@ from cluster.client.values import (
     ttl_to_ms,
 )
 from cluster.errors import InvalidValue
+
+if TYPE_CHECKING:
+    from cluster.client.methods.loading.load_codec import LoadCodec
 
 Loader = Callable[[], Awaitable[Any]]
 
@@ -45,6 +48,7 @@ class Loading:
         timeout_s: seconds that the caller waits for the loaders of others; None: a day.
         refresh_wait_s: seconds that the caller waits for a new value before it gets the old one.
         refresher: takes the place of `loader` in the background; None: the same.
+        codec: encodes and decodes the value; None: it is stored as `set` stores it.
 
     Raises:
         InvalidKey: the key is not valid.
@@ -60,6 +64,7 @@ class Loading:
     timeout_s: float | None = None
     refresh_wait_s: float = REFRESH_WAIT_S
     refresher: Loader | None = None
+    codec: "LoadCodec | None" = None
     encoded: bytes = attrs.field(init=False)
     """The key as bytes."""
 

@@ -3,7 +3,7 @@
 Three rules decide what a caller gets:
 
 1. A loaded value is stored only if its key was not written or deleted since the miss (`misses`).
-2. It is stored or shared only if its copy is the same, also in type (`differences`).
+2. It is stored or shared only if its copy is the same, also in type (`load_codec`).
 3. A caller shares the outcome of another caller's loader only if that loader began after the call.
    An earlier one may have read data that was changed and invalidated since.
 
@@ -15,6 +15,8 @@ under a key next to the value. The others wait:
   loads, and the first loader that is done stores its value.
 * A caller that has waited for two loaders that stored no value loads without the lease. So callers
   do not queue for a source that fails, or for a key that is invalidated all the time.
+* One loader is enough if its value cannot be kept (`unkept_notes`), or if the caller cannot read
+  the value that it has stored.
 * If the cluster does not answer, the loader is called without it.
 
 A value that may be served stale is stored for longer than it is fresh, by the clock of the nodes.
@@ -34,9 +36,10 @@ from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.loading.refreshes import Refreshes
 from cluster.client.methods.loading.stored_values import StoredValue, StoredValues
 from cluster.client.methods.loading.turns import Failed, Loaded, LoadTurns, Turn
+from cluster.client.methods.loading.unkept_notes import Unkept, leave_note, read_note
 from cluster.client.methods.retry_pauses import PASSING, Waiting
-from cluster.client.near.outcomes import ABSENT, MISSED
-from cluster.client.values import expires_at
+from cluster.client.near.outcomes import MISSED
+from cluster.client.values import expires_at, record_of
 from cluster.core.storage.record import LOADING_SUFFIX, body_of
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Contended, StoreFull
@@ -64,9 +67,8 @@ class Loads:
 
     async def get(self, wanted: Loading) -> Any:
         """Return the value, loaded if necessary; see `Cache.get_or_load`."""
-        calls = self._calls
-        held = await calls._nearby(calls._prefix + wanted.encoded, fresh_s=wanted.stale_s)
-        if held is not MISSED and held is not ABSENT:
+        held = await self._stored.read_nearby(wanted)
+        if held is not MISSED:
             return held
         ticket = self._turns.draw_ticket()
         waiting = Waiting(self._driver, wanted.wait_s)
@@ -93,8 +95,8 @@ class Loads:
                 if turn.ticket > ticket:
                     if isinstance(outcome, Failed) and turn.vain_loads:
                         raise outcome.error.with_traceback(outcome.trace)
-                    if isinstance(outcome, Loaded) and outcome.body and not wanted.strict:
-                        return self._stored.value_of(outcome.body)
+                    if isinstance(outcome, Loaded) and (copy := self._copy_of(wanted, outcome)):
+                        return copy.value
                 found = await self._stored.read(wanted)
                 if isinstance(found, StoredValue):
                     return found.value
@@ -107,6 +109,12 @@ class Loads:
             return await self._load_with_lease(mine, waiting)
         finally:
             self._turns.end(mine)
+
+    def _copy_of(self, wanted: Loading, loaded: Loaded) -> StoredValue | None:
+        """Decode the value of another caller's loader, so that no two callers share an object."""
+        if loaded.body is None or wanted.strict:
+            return None
+        return self._stored.hit_in(wanted, record_of(loaded.body))
 
     async def _wait_for_turn(
         self, wanted: Loading, turn: Turn, waiting: Waiting
@@ -125,7 +133,7 @@ class Loads:
             Contended: the caller's time is up, and no loader has ended meanwhile.
         """
         if waiting.left_s:
-            return isinstance(awaited.outcome, Loaded) and awaited.outcome.body is None
+            return awaited.has_no_copy
         if mine.vain_loads or awaited.vain_loads:
             return True
         raise _others_load()
@@ -142,6 +150,8 @@ class Loads:
             except _BEARABLE as error:
                 fault = error
             else:
+                if turn.has_no_copy:  # the callers that wait here have waited for one loader
+                    self._turns.end(turn)
                 return await self._load(turn, lease, miss)
         finally:
             await lease.leave()
@@ -167,7 +177,10 @@ class Loads:
                     raise
                 await waiting.pause(error)
                 continue
-            turn.vain_loads += self._was_released(awaited, lease.other)
+            if awaited is not None and self._was_released(awaited, lease.other):
+                turn.vain_loads += 1
+                if await self._is_waiting_useless(turn, body_of(awaited)):
+                    return None
             has_waited_enough = turn.vain_loads >= (VAIN_LOADS_MAX if waiting.left_s else 1)
             if is_taken or has_waited_enough or self._stored.was_refused(turn.wanted):
                 return None
@@ -179,9 +192,19 @@ class Loads:
             if found is not None:
                 return found
 
-    def _was_released(self, awaited: bytes | None, present: bytes | None) -> bool:
+    async def _is_waiting_useless(self, turn: Turn, holder: bytes) -> bool:
+        """Whether the next loader would bring this caller no value, like the one that has ended.
+
+        Raises:
+            ClusterError: the cluster does not answer.
+        """
+        why = await read_note(self._calls, turn.wanted, holder)
+        turn.has_no_copy = why is Unkept.NO_COPY
+        return why is not None or await self._stored.is_unreadable(turn.wanted)
+
+    def _was_released(self, awaited: bytes, present: bytes | None) -> bool:
         """Whether a lease has lost its holder before its expiry, given two records of it."""
-        if awaited is None or (present is not None and body_of(present) == body_of(awaited)):
+        if present is not None and body_of(present) == body_of(awaited):
             return False
         return cluster_time_s(self._driver) < (expires_at(awaited) or 0.0)
 
@@ -262,6 +285,9 @@ class Loads:
                 await miss.abandon()
             else:
                 turn.is_stored = await self._stored.store(wanted, miss, loaded.body)
+            if lease.is_held and self._stored.was_refused(wanted):
+                why = Unkept.NO_COPY if turn.has_no_copy else Unkept.REFUSED
+                await leave_note(self._calls, wanted, lease.body, why)
         return loaded.value
 
     async def _load_without_cluster(self, turn: Turn, fault: ClusterError) -> Any:
@@ -282,6 +308,7 @@ class Loads:
             raise
         loaded = Loaded(value, self._stored.body_of(turn.wanted, value))
         turn.outcome = loaded
+        turn.has_no_copy = loaded.body is None
         return loaded
 
 

@@ -1,5 +1,6 @@
 """The cluster as loads use it: its errors are counted, and reach only callers that want them."""
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, AnyStr, Final
 
 import attrs
@@ -7,13 +8,12 @@ import attrs
 from cluster.client.machine.statistics import LoadStatistics
 from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import kind_of, warn
-from cluster.client.methods.loading.differences import difference
+from cluster.client.methods.loading.load_codec import NOT_ACCEPTED, CopyDiffers, LoadCodec
 from cluster.client.methods.loading.load_request import Loading
 from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.retry_pauses import PASSING
+from cluster.client.near.outcomes import ABSENT, MISSED
 from cluster.client.values import expires_at, has_value
-from cluster.core.storage import record as rec
-from cluster.core.storage.clock import STAMP_BYTES
 from cluster.errors import ClusterError, InvalidValue, Timeout, ValueTooLarge
 
 if TYPE_CHECKING:
@@ -29,6 +29,8 @@ slow.
 
 REMEMBERED_MAX: Final = 1_000
 """Loaders, and keys, of which a client remembers that their results were not kept."""
+
+_PLAIN: Final = LoadCodec()
 
 
 @attrs.frozen
@@ -50,6 +52,17 @@ class StoredValues:
         """When a caller waits for its whole timeout again; None while the cluster answers."""
         self._warned: Final = set[str]()
         self._refused: Final = set[bytes]()
+
+    async def read_nearby(self, wanted: Loading) -> Any:
+        """Return the value if it is fresh and in the near cache, else `MISSED`."""
+        calls = self._calls
+        if calls._near is None:
+            return MISSED
+        codec = wanted.codec or _PLAIN
+        decode = partial(codec.decode, calls._values)
+        key = calls._prefix + wanted.encoded
+        held = await calls._nearby(key, fresh_s=wanted.stale_s, decode=decode)
+        return held if held is not ABSENT and codec.accepts(held) else MISSED
 
     async def read(self, wanted: Loading) -> StoredValue | ClusterError | None:
         """Return the stored value, None if there is none, or why the cluster does not answer.
@@ -81,31 +94,38 @@ class StoredValues:
         if not has_value(record):
             return None
         try:
-            value = self._calls._values.decode(record)
+            value = self._decode(wanted, record)
         except InvalidValue as error:  # perhaps stored by another release of the program
             self.bear(wanted, error)
             self._statistics.unreadable += 1
             return None
         return StoredValue(value, wanted.is_fresh(expires_at(record), cluster_time_s(self._driver)))
 
+    async def is_unreadable(self, wanted: Loading) -> bool:
+        """Whether the key has a value that this program cannot read; raises `ClusterError`."""
+        record = await self._calls._read_value(wanted.encoded, None)
+        return record is not None and self.hit_in(wanted, record) is None
+
+    def _decode(self, wanted: Loading, record: bytes) -> Any:
+        codec = wanted.codec or _PLAIN
+        value = codec.decode(self._calls._values, record)
+        if not codec.accepts(value):
+            raise InvalidValue(NOT_ACCEPTED)
+        return value
+
     def body_of(self, wanted: Loading, value: Any) -> bytes | None:
         """Encode a loaded value; None if other callers would not read the same."""
         try:
-            body = self._calls._values.encode(value)
-            why = difference(value, self.value_of(body))
+            return (wanted.codec or _PLAIN).encode(self._calls._values, value)
+        except CopyDiffers as error:
+            why = str(error)
         except InvalidValue as error:
             self.bear(wanted, error)
             why = str(error)
-        if not why:
-            return body
         self._statistics.last_fault = why
         self._statistics.not_stored += 1
         self._note_refusal(wanted, why)
         return None
-
-    def value_of(self, body: bytes) -> Any:
-        """Decode a body, so that each caller gets an object of its own."""
-        return self._calls._values.decode(rec.make(bytes(STAMP_BYTES), body))
 
     async def store(self, wanted: Loading, miss: Miss, body: bytes) -> bool:
         """Store a loaded value, unless its key has changed; returns whether it was stored."""

@@ -48,6 +48,7 @@ class Turn:
         overdue_at: when other callers stop waiting for the loader, on the client's clock.
         outcome: of the loader; None until it has one.
         is_stored: whether the cluster has a fresh value now.
+        has_no_copy: whether the value has no faithful copy, so that waiters cannot share it.
     """
 
     wanted: Loading
@@ -57,6 +58,7 @@ class Turn:
     overdue_at: float = inf
     outcome: Loaded | Failed | None = None
     is_stored: bool = False
+    has_no_copy: bool = False
 
 
 class LoadTurns:

@@ -1,0 +1,95 @@
+"""Lets `shop.price.invalidate(item)` know its object, as `shop.price(item)` does.
+
+A bound method of Python passes attributes on to its function, which does not learn the object. So
+the class gets a stand-in for the function. Frameworks inspect methods, and pydantic refuses other
+objects in a class. So both stand-ins pass on everything else, also `__class__` for `isinstance`.
+"""
+
+import inspect
+from collections.abc import Callable
+from functools import partial
+from types import MethodType
+from typing import Any
+
+
+def receiver_of(function: Callable[..., Any]) -> str:
+    """Return `self` or `cls` for a function in a class that takes it first, else an empty text."""
+    inner = inspect.unwrap(function) if inspect.isfunction(function) else None
+    if not inspect.isfunction(inner) or not _owner_name(function):
+        return ""
+    first = inner.__code__.co_varnames[0] if inner.__code__.co_argcount else ""
+    return first if first in ("self", "cls") else ""
+
+
+def lacks_receiver(function: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+    """Whether a function is a method, and these arguments do not begin with its object or class."""
+    receiver = receiver_of(function)
+    if not receiver or receiver in kwargs:
+        return False
+    if not args:
+        return True
+    kind = args[0] if isinstance(args[0], type) else args[0].__class__
+    return all(base.__qualname__ != _owner_name(function) for base in kind.__mro__)
+
+
+def _owner_name(function: Any) -> str:
+    """Return the name of the class in which a function was defined; empty if there is none."""
+    name: str = function.__qualname__.rpartition(".")[0]
+    return "" if name.endswith("<locals>") else name
+
+
+class _StandIn:
+    """Behaves as its target does."""
+
+    __slots__ = ("__weakref__", "_target")
+
+    def __init__(self, target: Callable[..., Any]) -> None:
+        object.__setattr__(self, "_target", target)
+
+    def __getattribute__(self, name: str) -> Any:
+        return getattr(_target_of(self), name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        setattr(_target_of(self), name, value)
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        return _target_of(self)(*args, **kwargs)
+
+    def __eq__(self, other: object) -> bool:
+        return bool(_target_of(self) == other)
+
+    def __hash__(self) -> int:
+        return hash(_target_of(self))
+
+    def __repr__(self) -> str:
+        return repr(_target_of(self))
+
+
+def _target_of(stand_in: _StandIn) -> Any:
+    return object.__getattribute__(stand_in, "_target")
+
+
+class CachedMethod(_StandIn):
+    """Stands for a cached function in its class."""
+
+    __slots__ = ()
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        """Return the function itself for the class, and a bound method for an object."""
+        function = _target_of(self)
+        return function if instance is None else _BoundMethod(function, instance)
+
+
+class _BoundMethod(_StandIn):
+    """Stands for a bound method. It has the same arguments, with which `weakref` makes it again."""
+
+    __slots__ = ()
+
+    def __init__(self, function: Callable[..., Any], instance: object) -> None:
+        _StandIn.__init__(self, MethodType(function, instance))
+
+    def __getattribute__(self, name: str) -> Any:
+        method = _target_of(self)
+        if name == "invalidate":
+            return partial(method.invalidate, method.__self__)
+        return getattr(method, name)

@@ -1,0 +1,41 @@
+"""Encodes the values of loaders, but only those that later callers would read unchanged."""
+
+from typing import Any, Final
+
+from cluster.client.methods.loading.differences import difference
+from cluster.client.values import ValueCodec, record_of
+
+NOT_ACCEPTED: Final = "a stored result does not fit the return annotation of its function"
+
+
+class CopyDiffers(Exception):
+    """A value can be encoded, but would be read as another one. The message shows neither."""
+
+
+def check_copy(value: Any, copy: Any) -> None:
+    """Raise `CopyDiffers` unless a copy is the same as a value, also in type."""
+    if why := difference(value, copy):
+        raise CopyDiffers(why)
+
+
+class LoadCodec:
+    """Stores loaded values as `set` does. Cached functions have a subclass that stores more."""
+
+    def encode(self, values: ValueCodec, value: Any) -> bytes:
+        """Encode a value as a body.
+
+        Raises:
+            InvalidValue: the value cannot be encoded.
+            CopyDiffers: it would come back changed.
+        """
+        body = values.encode(value)
+        check_copy(value, values.decode(record_of(body)))
+        return body
+
+    def decode(self, values: ValueCodec, record: bytes) -> Any:
+        """Decode the value of a record, or raise `InvalidValue`."""
+        return values.decode(record)
+
+    def accepts(self, _value: Any, /) -> bool:
+        """Whether a decoded value may stand for a result of the loader."""
+        return True

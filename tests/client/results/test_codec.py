@@ -1,0 +1,396 @@
+"""Which results come back from their stored form, and which stored ones a function uses."""
+
+import collections
+import dataclasses
+import datetime as dt
+import enum
+import functools
+import ipaddress
+import json
+import random
+import sqlite3
+import sys
+from contextlib import closing
+from decimal import Decimal
+from fractions import Fraction
+from pathlib import Path
+from types import MappingProxyType, ModuleType
+from typing import (
+    Annotated,
+    Any,
+    Generic,
+    Literal,
+    NamedTuple,
+    NewType,
+    Optional,
+    TypedDict,
+    TypeVar,
+)
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import attrs
+import msgpack
+import pydantic
+import pytest
+
+from cluster.client.methods.loading.load_codec import CopyDiffers
+from cluster.client.results.codec import ResultCodec
+from cluster.client.values import ValueCodec, record_of
+from cluster.errors import InvalidValue
+
+T = TypeVar("T")
+VALUES = ValueCodec()
+State = enum.StrEnum("State", "OPEN PAID")
+Rank = enum.IntEnum("Rank", "FIRST")
+Right = enum.Flag("Right", "READ WRITE")
+
+
+class Line(NamedTuple):
+    item: str
+    state: State = State.OPEN
+
+
+@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
+class Price:
+    amount: float
+    tags: tuple[Any, ...] = ()
+
+
+@dataclasses.dataclass
+class Doubled:
+    number: int
+    label: str = dataclasses.field(init=False, compare=False)
+
+    def __post_init__(self):
+        self.number *= 2
+        self.label = f"#{self.number}"
+
+
+@dataclasses.dataclass
+class Sale(Doubled):
+    rate: int = 10
+
+
+@dataclasses.dataclass
+class Box(Generic[T]):
+    content: T
+
+
+class PriceBox(Box[Price]):
+    pass
+
+
+@dataclasses.dataclass
+class Category:
+    name: str
+    children: "list[Category]"
+    best: "Price | None" = None
+
+
+@attrs.frozen(cache_hash=True)
+class Account:
+    _owner: str = attrs.field(converter=lambda name: f"{name}!")
+    rights: Right = Right.READ | Right.WRITE
+
+
+class User(pydantic.BaseModel, extra="allow"):
+    name: Annotated[str, pydantic.AfterValidator(lambda name: f"{name}!")] = pydantic.Field(
+        alias="userName"
+    )
+    note: str = pydantic.Field("", exclude=True)
+    joined: dt.datetime | None = None
+    home: pydantic.HttpUrl | None = None
+    price: Price | None = None
+    _visits: int = 0
+
+
+class Page(pydantic.BaseModel, Generic[T]):
+    items: list[T]
+
+
+class Prices(pydantic.RootModel[list[Price]]):
+    pass
+
+
+class Summary(TypedDict):
+    best: Price
+
+
+Tree = dict[str, "Tree | Price"]
+TEA = Price(amount=3)
+ADA = User(userName="Ada", note="n", joined="2030-01-31T09:30:00", home="http://a.b", age=3)
+
+
+def codec_for(annotation=Any):
+    """Return the codec of a function in a process that has not called it yet."""
+
+    def function():
+        """Never called."""
+
+    function.__annotations__["return"] = annotation
+    return ResultCodec(function)
+
+
+def read(codec, body):
+    value = codec.decode(VALUES, record_of(body))
+    if not codec.accepts(value):
+        raise InvalidValue("it does not fit")
+    return value
+
+
+def in_another_process(annotation, result):
+    return read(codec_for(annotation), codec_for(annotation).encode(VALUES, result))
+
+
+@pytest.mark.parametrize(
+    ("annotation", "result"),
+    [
+        (Any, [(1, "tea", Decimal("9.90"), UUID(int=7), dt.date(2030, 1, 31)), ()]),
+        (Any, {(1, 2): {(3,)}, "large": (2**70, -(2**70), 2**63)}),
+        (Any, (dt.datetime(2030, 1, 1, tzinfo=ZoneInfo("Europe/Berlin")), float("nan"))),
+        (Any, [Path("/a"), ipaddress.ip_network("10.0.0.0/8"), Fraction(1, 3), bytearray(b"a")]),
+        (Any, [collections.Counter("aab"), collections.OrderedDict(b=1, a=2)]),
+        (Any, [collections.defaultdict(list, a=[1]), collections.deque([1], 5)]),
+        (list[Line], [Line("tea"), Line("rum", State.PAID)]),
+        (dict[State, Rank], {State.PAID: Rank.FIRST}),
+        (Literal[State.PAID], State.PAID),
+        (Right, Right(0)),
+        (Optional[Price], Price(amount=3, tags=["a list"])),  # noqa: UP045 - programs write it
+        (Price | User | None, ADA),
+        (dict[Price, frozenset[Account]], {TEA: frozenset([Account("Ada")])}),
+        (Doubled, Doubled(2)),
+        (Box[Price], Box[Price](TEA)),
+        (PriceBox, PriceBox(TEA)),
+        (Category, Category("all", [Category("tea", [], TEA)])),
+        (Page[User], Page[User](items=[ADA])),
+        (Prices, Prices([TEA])),
+        (Summary, {"best": TEA}),
+        (Tree, {"a": {"b": TEA}}),
+        (Annotated[NewType("Cost", Price), "sys.exit()"], TEA),
+        ("Sequence[Price | OnlyForTypeCheckers]", (TEA,)),
+        (list["Price"], [TEA]),
+    ],
+)
+def test_a_hit_in_another_process_is_the_same_as_the_miss(annotation, result):
+    copy = in_another_process(annotation, result)
+    assert type(copy) is type(result)
+    assert repr(copy) == repr(result)
+
+
+def drawn_key(rng, depth):
+    if not depth or rng.random() < 0.4:
+        return rng.choice([None, True, -1, 2**64, 0.5, "a", b"a", *State, *Rank, TEA])
+    return rng.choice([Line, lambda *items: items])(*(drawn_key(rng, depth - 1) for _ in "ab"))
+
+
+def drawn_result(rng, depth):
+    if not depth:
+        return drawn_key(rng, 2)
+    items = [drawn_result(rng, depth - 1) for _ in range(rng.randrange(3))]
+    by_key = {drawn_key(rng, 2): item for item in items}
+    return rng.choice([items, tuple(items), by_key, Box(items)])
+
+
+def test_any_nesting_comes_back():
+    rng = random.Random(1)
+    writer, reader = (codec_for(Box[Line | Price | Rank] | Any) for _ in "ab")
+    for _ in range(300):
+        result = drawn_result(rng, rng.randrange(4))
+        copy = read(reader, writer.encode(VALUES, result))
+        assert (copy, repr(copy)) == (result, repr(result))
+
+
+def test_a_model_keeps_what_its_dump_would_lose():
+    user = ADA.model_copy()
+    user._visits = 7
+    user.joined = pydantic.TypeAdapter(dt.datetime).validate_python("2030-01-31T09:30+01:00")
+    copy = in_another_process(User, user)
+    assert copy == user
+    assert (copy.name, copy.note, copy._visits, copy.age) == ("Ada!", "n", 7, 3)
+    assert copy.model_dump_json(exclude_unset=True) == user.model_dump_json(exclude_unset=True)
+
+
+def test_a_remembered_hash_is_not_stored():
+    account = Account("Ada")
+    before = codec_for().encode(VALUES, account)
+    hash(account)
+    assert codec_for().encode(VALUES, account) == before
+
+
+def test_rows_of_sqlite_keep_their_columns():
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.row_factory = sqlite3.Row
+        rows = database.execute('SELECT 1 AS id, 2 AS id, 1 + 1, 4 AS "a""; --"').fetchall()
+    (copy,) = in_another_process(list[sqlite3.Row], rows)
+    assert [copy] == rows
+    assert (copy["ID"], copy["1 + 1"], copy.keys()) == (1, 2, rows[0].keys())
+
+
+@pytest.mark.parametrize("result", [None, "a", b"a", [], {"a": [1.5, dt.date(2030, 1, 1), {2}]}])
+def test_plain_results_are_stored_as_by_set(result):
+    assert codec_for(list[Price] | None).encode(VALUES, result) == VALUES.encode(result)
+
+
+def test_the_stored_form_stays_readable():
+    body = (
+        b"\x03\x81\x91\xadcached result\x92\x92\xa4list\xa5tuple\xc4\x07\x92\x00\x93\x01\x07\xa1a"
+    )
+    assert codec_for().encode(VALUES, [(7, "a")]) == body
+    with pytest.raises(InvalidValue, match="that a cached function has returned"):
+        VALUES.decode(record_of(body))
+
+
+@pytest.mark.parametrize(
+    ("annotation", "result"),
+    [
+        (Any, TEA),
+        (pydantic.BaseModel, ADA),
+        (Doubled, Sale(1)),
+        (Box, Box(TEA)),
+        ("models.Price", TEA),
+        (Price, {"amount": 3}),
+        (list[Price], (TEA,)),
+    ],
+)
+def test_what_the_annotation_does_not_tell_is_learned_from_one_result(annotation, result):
+    body = codec_for(annotation).encode(VALUES, result)
+    reader = codec_for(annotation)
+    with pytest.raises(InvalidValue):
+        read(reader, body)
+    reader.encode(VALUES, result)
+    assert repr(read(reader, body)) == repr(result)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "annotation"),
+    [
+        ({"amount": 3}, Price | None),
+        ([{"amount": 3}], list[Price]),
+        ({"tea": {"amount": 3}}, dict[str, Price]),
+        ("paid", State),
+        ([[1, "tea"]], list[tuple[int, str]]),
+        ([(1, "tea")], list[dict]),
+        (TEA, Category),
+    ],
+)
+def test_a_result_of_an_earlier_annotation_is_not_used(earlier, annotation):
+    with pytest.raises(InvalidValue, match="not fit"):
+        read(codec_for(annotation), codec_for().encode(VALUES, earlier))
+
+
+def test_the_annotation_is_found_behind_wrappers():
+    class Shop:
+        def __call__(self) -> Price: ...
+
+        @functools.wraps(__call__)
+        def wrapped(self): ...
+
+    body = codec_for().encode(VALUES, TEA)
+    for function in (Shop(), Shop().wrapped, functools.partial(Shop.__call__, None), Price):
+        assert read(ResultCodec(function), body) == TEA
+
+
+def module_of(source):
+    module = ModuleType("shop")
+    imports = "import attrs, dataclasses, enum, pydantic, typing\n"
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setitem(sys.modules, "shop", module)
+        exec(imports + source, vars(module))
+    return module
+
+
+DATACLASS = "@dataclasses.dataclass\nclass Item:\n a: int = 1\n"
+ATTRS = "@attrs.define\nclass Item:\n a: int = 1\n"
+MODEL = "class Item(pydantic.BaseModel):\n a: typing.Annotated[int, lambda: 0] = 1\n"
+ROW = "class Item(typing.NamedTuple):\n a: int = 1\n"
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        *((each, each + " b: int = 2") for each in (DATACLASS, ATTRS, MODEL, ROW)),
+        *((each, each.replace("int", "float")) for each in (DATACLASS, ATTRS, MODEL, ROW)),
+        (DATACLASS, DATACLASS.replace(" a:", " b:")),
+        (DATACLASS, DATACLASS + " def __post_init__(self): self.b = 2"),
+        (DATACLASS, ROW),
+        (MODEL, MODEL + " _b: int = 2"),
+        ("class Item(enum.Enum):\n A = 1", "class Item(enum.Enum):\n A = 2"),
+    ],
+)
+def test_a_result_whose_class_has_changed_is_not_used(before, after):
+    old, same, new = (module_of(source).Item for source in (before, before, after))
+    body = codec_for().encode(VALUES, [old(1) if issubclass(old, enum.Enum) else old()])
+    assert type(read(codec_for(list[same]), body)[0]) is same
+    with pytest.raises(InvalidValue, match=r"'shop\.Item', which has changed"):
+        read(codec_for(list[new]), body)
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr
+
+
+class RowOfOrm:
+    def _asdict(self): ...
+
+
+def in_a_circle():
+    category = Category("all", [])
+    category.children.append(category)
+    return category
+
+
+@pytest.mark.parametrize(
+    ("result", "text"),
+    [
+        ([Box(object())], "type object in Box cannot be stored: return plain values"),
+        (Login(password="sesame"), "SecretStr in Login cannot be stored: every client could read"),
+        ([RowOfOrm()], r"RowOfOrm cannot be stored: return tuple\(row\), row._asdict\(\)"),
+        (MappingProxyType({}), r"return dict\(value\)"),
+        (collections.defaultdict(lambda: "sesame"), r"return dict\(value\)"),
+        (in_a_circle(), "Category contains itself"),
+        (functools.reduce(lambda inner, _: (inner,), range(5000), ()), "RecursionError"),
+        (("sesame\ud800",), "UnicodeEncodeError"),
+    ],
+    ids=range(8),
+)
+def test_a_refusal_names_the_cause_and_no_value(result, text):
+    with pytest.raises(InvalidValue, match=text) as refused:
+        codec_for().encode(VALUES, result)
+    assert "sesame" not in str(refused.value)
+
+
+def test_a_result_that_would_come_back_changed_is_refused():
+    class Seasons(dt.tzinfo):
+        def utcoffset(self, moment):
+            return moment and dt.timedelta(hours=1)
+
+        def dst(self, _moment): ...
+
+    with pytest.raises(CopyDiffers, match="datetime would come back changed"):
+        codec_for().encode(VALUES, Box(dt.datetime(2030, 1, 1, tzinfo=Seasons())))
+
+
+def test_no_result_goes_around_a_serializer():
+    with pytest.raises(CopyDiffers, match="tuple would come back as list"):
+        codec_for().encode(ValueCodec(json), (1, 2))
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        [["this.Zen#0"], msgpack.packb([0])],
+        [["tuple"], msgpack.packb([1])],
+        [["tuple"], msgpack.packb([])],
+        [["tuple"], b"\xdd\xff\xff\xff\xff" * 4000],
+        [["date"], msgpack.packb([0, 7])],
+        [[7], b""],
+        None,
+    ],
+    ids=range(7),
+)
+def test_malformed_data_is_refused_and_imports_nothing(content):
+    body = b"\x03\x81" + msgpack.packb(["cached result"]) + msgpack.packb(content)
+    with pytest.raises(InvalidValue):
+        read(codec_for(Price | tuple), body)
+    assert "this" not in sys.modules
