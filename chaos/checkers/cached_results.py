@@ -1,6 +1,7 @@
 """A cached function returns its caller's data, and nothing that was invalidated before the call.
 
 The source of truth has a version for each key. A writer raises it, and then invalidates the key.
+A result from the cache is the same as one that the caller's own function makes of that data.
 """
 
 from collections.abc import Sequence
@@ -25,12 +26,19 @@ class Invalidation:
 
 @attrs.frozen
 class CachedCall:
-    """A call for a key, and the key and version of the data that it has returned."""
+    """A call for a key, and the key and version of the data that it has returned.
+
+    Attributes:
+        returned: the `repr` of the result.
+        computed: the `repr` of what the caller's own function makes of the same data.
+    """
 
     key: str
     invoke_s: float
     data_of: str
     version: int
+    returned: str
+    computed: str
 
 
 def check(
@@ -56,6 +64,8 @@ def _may_be_lost(one: Invalidation, doubts: Sequence[Doubt]) -> bool:
 def _fault_of(call: CachedCall, invalidations: Sequence[Invalidation]) -> str:
     if call.data_of != call.key:
         return f"the data of {call.data_of}"
+    if call.returned != call.computed:
+        return f"{call.returned}, where its function returns {call.computed}"
     for each in invalidations:
         if each.key == call.key and each.complete_s < call.invoke_s and each.version > call.version:
             at = moment(each.complete_s)

@@ -1,20 +1,23 @@
 """A program with a cached function, whose source of truth changes while results are computed.
 
-As in a web application, the function takes its key from a context variable.
+As in a web application, the function takes its key from a context variable. It returns a model,
+rows or a plain list, by the version of its data. Its processes may have two releases of the model.
 """
 
+import dataclasses
+import enum
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import trio
 
 from chaos.checkers.cached_results import CachedCall, Invalidation
 from chaos.clients.redis.link import Command, ErrorReply, RedisLink
 from cluster.client import Cache
-from cluster.client.caching import cached
+from cluster.client.caching import CachedFunction, cached
 from cluster.errors import ClusterError, ConnectionLost, Unavailable
 
 WRITTEN: Final = "written"
@@ -34,6 +37,41 @@ class SourceError(Exception):
     """Raised by a call of the function that is meant to fail."""
 
 
+class _Data(NamedTuple):
+    """What the function has read from its source."""
+
+    key: str
+    version: int
+
+
+class _State(enum.IntEnum):
+    READY = 1
+
+
+def _report_class(*added_fields: Any) -> type:
+    fields = [("data", _Data), ("state", _State), *added_fields]
+    return dataclasses.make_dataclass("Report", fields, frozen=True)
+
+
+_REPORTS: Final = (_report_class(), _report_class(("currency", str, "none")))
+"""The model in each release of the program. Both have the same name."""
+
+RELEASES: Final = range(len(_REPORTS))
+
+
+def _result_of(data: _Data, release: int) -> Any:
+    """Return what the function of a release makes of its data."""
+    added = ["EUR"] * release
+    results = (_REPORTS[release](data, _State.READY, *added), [tuple(data)], list(data))
+    return results[data.version % len(results)]
+
+
+def _data_in(result: Any) -> _Data:
+    if not isinstance(result, list):
+        return _Data(*result.data)
+    return _Data(*result[0]) if len(result) == 1 else _Data(*result)
+
+
 class CachedProgram:
     """The source of truth, and the history of all processes that use it.
 
@@ -51,23 +89,38 @@ class CachedProgram:
         self._refresh_s: Final = refresh_s
         self._versions: Final = Counter[str]()
 
-    async def call(self, cache: Cache, key: str, takes_s: float, *, fails: bool = False) -> None:
+    async def call(
+        self, cache: Cache, key: str, takes_s: float, *, fails: bool = False, release: int = 0
+    ) -> None:
         """Call the function, and record its result. It reads the source first, and then works."""
-
-        @cached(cache, self._ttl_s, refresh=self._refresh_s, key=_KEY.get)
-        async def report() -> Any:
-            data = [_KEY.get(), self._versions[_KEY.get()]]
-            await trio.sleep(takes_s)
-            if fails:
-                raise SourceError
-            return data
-
+        report = self._function(cache, takes_s, release, fails=fails)
         _KEY.set(key)
         invoke_s = self._now_s()
         with suppress(SourceError):  # no error of the cluster may reach the caller
             result = await report()
             if result != WRITTEN:
-                self.calls.append(CachedCall(key, invoke_s, *result))
+                data = _data_in(result)
+                computed = _result_of(data, release)
+                self.calls.append(CachedCall(key, invoke_s, *data, repr(result), repr(computed)))
+
+    def _function(
+        self, cache: Cache, takes_s: float, release: int, *, fails: bool
+    ) -> CachedFunction[[], Any]:
+        async def report() -> Any:
+            data = _Data(_KEY.get(), self._versions[_KEY.get()])
+            await trio.sleep(takes_s)
+            if fails:
+                raise SourceError
+            return _result_of(data, release)
+
+        report.__annotations__["return"] = _REPORTS[release] | list | str
+        return cached(cache, self._ttl_s, refresh=self._refresh_s, key=_KEY.get)(report)
+
+    async def invalidate(self, cache: Cache, key: str) -> None:
+        """Change the source, and have the function invalidate its result."""
+        report = self._function(cache, 0.0, RELEASES[0], fails=False)
+        _KEY.set(key)
+        await self._change(key, "invalidate", report.invalidate())
 
     async def delete(self, cache: Cache, key: str) -> None:
         """Change the source, and delete the key."""

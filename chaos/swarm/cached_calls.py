@@ -10,7 +10,7 @@ from typing import Final
 import trio
 
 from chaos.checkers import cached_results
-from chaos.clients.cached_function import FLUSHED_KEY, CachedProgram
+from chaos.clients.cached_function import FLUSHED_KEY, RELEASES, CachedProgram
 from chaos.swarm.plan import Plan
 from chaos.world import World
 from cluster.client import Cache
@@ -34,7 +34,7 @@ _QUIET: Final = logging.NullHandler()
 
 
 class CachedCalls:
-    """The processes of one program with a cached function."""
+    """The processes of one program with a cached function. Each runs one of its releases."""
 
     def __init__(self, world: World, plan: Plan) -> None:
         self._world: Final = world
@@ -47,7 +47,8 @@ class CachedCalls:
         """Call and invalidate until cancelled."""
         async with trio.open_nursery() as nursery:
             for number in range(PROCESSES):
-                nursery.start_soon(self._process, self._world.new_client(), number == 0)
+                release = self._rng.choice(RELEASES)
+                nursery.start_soon(self._process, self._world.new_client(), release, number == 0)
 
     def judge(self) -> None:
         """Report wrong results. The world knows what power cuts may have lost only at the end."""
@@ -55,24 +56,25 @@ class CachedCalls:
         doubts = self._world.doubts()
         self._world.found(cached_results.check(program.calls, program.invalidations, doubts))
 
-    async def _process(self, name: str, is_writer: bool) -> None:
+    async def _process(self, name: str, release: int, is_writer: bool) -> None:
         connecting = self._world.client(name=name, timeout_s=1.0, patience_s=inf)
         async with connecting as client, trio.open_nursery() as nursery:
             for _ in range(CALLERS):
-                nursery.start_soon(self._call, client.cache)
+                nursery.start_soon(self._call, client.cache, release)
             if is_writer:
                 await self._invalidate(client.cache)
 
-    async def _call(self, cache: Cache) -> None:
+    async def _call(self, cache: Cache, release: int) -> None:
         rng = self._rng
         while True:
             await trio.sleep(rng.expovariate(1 / CALL_PAUSE_S))
             fails = rng.random() < FAILING_SHARE
-            await self._program.call(cache, rng.choice(KEYS), rng.choice(TAKES_S), fails=fails)
+            key, takes_s = rng.choice(KEYS), rng.choice(TAKES_S)
+            await self._program.call(cache, key, takes_s, fails=fails, release=release)
 
     async def _invalidate(self, cache: Cache) -> None:
         program = self._program
-        by_python = (program.delete, program.set, program.clear)
+        by_python = (program.invalidate, program.delete, program.set, program.clear)
         ways = [partial(way, cache, key) for way in by_python for key in KEYS]
         async with AsyncExitStack() as stack:
             if self._has_redis:

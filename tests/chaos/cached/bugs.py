@@ -7,7 +7,8 @@ from cluster.client import caching
 from cluster.client.methods.loading.caller_context import CallerContext
 from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.loading.turns import LoadTurns
-from cluster.core.storage import record as rec
+from cluster.client.results import forms, shapes
+from cluster.client.values import Packed
 from cluster.core.storage import scanning
 from cluster.redis.core.commands import cell
 from cluster.redis.port.keyspace import Keyspace
@@ -15,8 +16,7 @@ from cluster.redis.port.keyspace import Keyspace
 
 def results_stored_by_a_plain_set():
     async def store(miss, body, ttl_s):
-        value = miss._calls._values.decode(rec.make(bytes(16), body))
-        return bool(await miss._calls.set(miss._key, value, ttl_s))
+        return bool(await miss._calls.set(miss._key, Packed(body[1:]), ttl_s))
 
     return patch.object(Miss, "store", store)
 
@@ -29,6 +29,25 @@ def late_callers_that_share_a_result():
         turn.ticket = float("inf")
 
     return patch.object(LoadTurns, "begin_loader", begin)
+
+
+@contextmanager
+def classes_that_are_known_by_name_alone():
+    forms.form_of_class.cache_clear()
+    try:
+        with patch.object(shapes, "digest", lambda _shape: ""):
+            yield
+    finally:
+        forms.form_of_class.cache_clear()
+
+
+def invalidations_that_spare_absent_keys():
+    async def delete(results, args, kwargs, cache):
+        key = results.key_of(*args, **kwargs)
+        if await cache.exists(key):
+            await cache.delete(key)
+
+    return patch.object(caching._Results, "_delete", delete)
 
 
 def redis_deletes_that_leave_claims():

@@ -14,6 +14,8 @@ from tests.chaos.kit.search import search_plans
     [
         bugs.results_stored_by_a_plain_set,
         bugs.late_callers_that_share_a_result,
+        bugs.classes_that_are_known_by_name_alone,
+        bugs.invalidations_that_spare_absent_keys,
         bugs.redis_deletes_that_leave_claims,
         bugs.clears_that_leave_claims,
         bugs.flushes_that_leave_claims,

@@ -3,7 +3,7 @@
 import pytest
 
 from chaos.checkers import cached_results
-from chaos.clients.cached_function import FLUSHED_KEY, CachedProgram
+from chaos.clients.cached_function import FLUSHED_KEY, RELEASES, CachedProgram
 from chaos.history.violation import CACHED_RESULTS
 from tests.chaos.cached import bugs
 from tests.chaos.scripted.kit import REDIS, shows, under_way
@@ -15,6 +15,7 @@ pytestmark = pytest.mark.swarm
     {
         bugs.results_stored_by_a_plain_set: CACHED_RESULTS,
         bugs.late_callers_that_share_a_result: CACHED_RESULTS,
+        bugs.invalidations_that_spare_absent_keys: CACHED_RESULTS,
         bugs.redis_deletes_that_leave_claims: CACHED_RESULTS,
         bugs.clears_that_leave_claims: CACHED_RESULTS,
     },
@@ -23,14 +24,15 @@ pytestmark = pytest.mark.swarm
 async def test_a_key_is_invalidated_while_it_is_loaded(world):
     program = CachedProgram(world.now_s, 60)
     async with world.cache() as cache, world.redis_link(world.new_client()) as link:
-        ways = {program.delete: cache, program.set: cache, program.clear: cache}
+        by_python = (program.invalidate, program.delete, program.set, program.clear)
+        ways = dict.fromkeys(by_python, cache)
         for way, by in (ways | {program.redis_delete: link}).items():
             key = way.__name__
             async with under_way(program.call, cache, key, 1.0, for_s=0.2):
                 await way(by, key)
                 await world.sleep(0.4)
                 await program.call(cache, key, 0.0)
-    assert len(program.invalidations) == 4
+    assert len(program.invalidations) == 5
     world.found(cached_results.check(program.calls, program.invalidations))
 
 
@@ -52,6 +54,18 @@ async def test_two_keys_are_refreshed(world):
         for key in "ababab":
             await program.call(cache, key, 0.0)
             await world.sleep(0.2)
+    world.found(cached_results.check(program.calls, program.invalidations))
+
+
+@shows({bugs.classes_that_are_known_by_name_alone: CACHED_RESULTS})
+async def test_two_releases_of_a_model_share_a_key(world):
+    program = CachedProgram(world.now_s, 60)
+    async with world.cache() as cache:
+        for _ in range(3):  # a model, rows, and a plain list
+            for release in (*RELEASES, *reversed(RELEASES)):
+                await program.call(cache, "key", 0.0, release=release)
+            await program.invalidate(cache, "key")
+    assert len(program.calls) == 12
     world.found(cached_results.check(program.calls, program.invalidations))
 
 
