@@ -3,15 +3,18 @@
 import argparse
 import datetime as dt
 import math
+import sys
 
 from actors._trace_files.ids import ids_of
 from actors._views.slow import COUNT, COUNT_MAX
 from actors._views.story import LINES
 
+_PROGRAM = "python -m actors"
+
 
 def parse(argv: list[str] | None = None) -> argparse.Namespace:
     """The arguments, checked; bad ones end the program with a message and status 2."""
-    parser = _parser()
+    parser = _parser(_PROGRAM if argv is not None else _name_as_called())
     args = parser.parse_args(argv)
     args.chains = () if args.chain is None else ids_of(args.chain)
     if args.chain is not None and not args.chains:
@@ -31,10 +34,13 @@ def parse(argv: list[str] | None = None) -> argparse.Namespace:
     return args
 
 
-def _parser() -> argparse.ArgumentParser:
-    parser = argparse.ArgumentParser(
-        prog="python -m actors", description="Show trace files of actor systems."
-    )
+def _name_as_called() -> str:
+    """Return the name of this program. One that runs it as a command puts its own into `argv`."""
+    return _PROGRAM if sys.argv[0].endswith((".py", ".pyc")) else sys.argv[0]
+
+
+def _parser(name: str) -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog=name, description="Show trace files of actor systems.")
     add = parser.add_argument
     add("files", nargs="+", metavar="TRACE", help="trace files, one a node")
     add("--chain", metavar="ID", help="only this request, in any form that is shown")
@@ -55,7 +61,10 @@ def _parser() -> argparse.ArgumentParser:
         "--slow", type=_count, nargs="?", const=COUNT, metavar="N",
         help=f"the N slowest calls ({COUNT}), with --actor messages; put it after the files",
     )  # fmt: skip
-    view("--failed", type=_count, nargs="?", const=COUNT, metavar="N", help="the last failed calls")
+    view(
+        "--failed", type=_count, nargs="?", const=COUNT, metavar="N",
+        help=f"the last N failed calls ({COUNT}), each with its reason",
+    )  # fmt: skip
     view(
         "--story", type=_count, nargs="?", const=LINES, metavar="N",
         help=f"what the actors have decided, in the last N lines ({LINES})",

@@ -241,3 +241,16 @@ def test_a_reader_that_leaves_early_is_no_error(tmp_path):
     assert process.stderr.read() == b""
     process.stderr.close()
     assert process.wait() == 141
+
+
+@pytest.mark.parametrize(
+    ("called", "shown"),
+    [("hypercache trace", "hypercache trace"), ("/lib/actors/__main__.py", "python -m actors")],
+)
+def test_the_usage_names_the_program_as_it_was_called(capsys, monkeypatch, called, shown):
+    monkeypatch.setattr("sys.argv", [called, "n1.trace", "--tree"])
+    with pytest.raises(SystemExit):
+        main()
+    said = capsys.readouterr().err
+    assert said.startswith(f"usage: {shown} ")
+    assert f"{shown}: error: --tree" in said
