@@ -4,6 +4,9 @@ The header is a map; every record is an array of the 14 fields of `TraceRecord`,
 separate task writes them from a bounded buffer. Records that do not fit are dropped and counted, so
 tracing never slows an actor down. If the file cannot be written any more, only the tracing ends,
 not the node. `reader` reads the files.
+
+Another program, such as logrotate, may empty, rename or remove the file. The writer then begins a
+new one under the same name.
 """
 
 import contextlib
@@ -32,8 +35,11 @@ VERSION: Final = 1
 BUFFER_MAX: Final = 50_000  # records that wait to be written
 SLICE: Final = 500  # records packed in one go, about 0.3 ms
 GATHER_S: Final = 0.05  # records are collected this long and written together
+CHECK_S: Final = 1.0  # while a sample leaves nothing to write, the file is checked this often
 FILE_BYTES_MAX: Final = 4 << 30
 FLUSH_TIMEOUT_S: Final = 2.0  # for the last slices: a pipe may have no reader
+
+DROPPED: Final = "records dropped"  # the type of a note whose outcome is their number
 
 _FORMAT_WITHIN: Final = 64  # bytes from the start of a file
 _LOG = logging.getLogger("actors")
@@ -85,7 +91,9 @@ class TraceWriter:
         self._older_files = older_files
         self._file_bytes_max = file_bytes_max
         self._file: io.FileIO
-        self._part = 0  # how many files were full
+        self._part = 0  # how many files came before this one
+        self._size = 0  # the bytes that were written to this one
+        self._dropped_noted = 0
         self._buffer: deque[Record] = deque()
         self._buffer_max = buffer_max
         self._bytes_left = math.inf if older_files else file_bytes_max
@@ -122,7 +130,7 @@ class TraceWriter:
             OSError: If the file cannot be made. Later errors end the tracing and are logged.
         """
         ACTIVE.set(NOBODY)
-        self._file = self._begin_file()
+        self._begin_file()
         kept = self._trace.kept
         kept.sift()
         kept.on_notable = None if self._sample is None else self._add_notable
@@ -138,17 +146,23 @@ class TraceWriter:
             self._trace.detach()
             await self._end()
 
-    def _begin_file(self) -> io.FileIO:
+    def _begin_file(self) -> None:
         file = _open(self.path)
-        part = {"part": self._part} if self._part else {}  # shows followers that the file is new
         try:
-            self._write(file, msgpack.packb(part | self._header))
+            self._write_header(file)
         except OSError:
             file.close()
             raise
-        return file
+        self._file = file
+
+    def _write_header(self, file: io.FileIO) -> None:
+        part = {"part": self._part} if self._part else {}  # shows followers that the file is new
+        header = msgpack.packb(part | self._header)
+        self._write(file, header)
+        self._size = len(header)
 
     async def _serve(self) -> None:
+        check_at = trio.current_time() + CHECK_S
         while True:
             await self._wake.wait()
             await trio.sleep(GATHER_S)
@@ -156,7 +170,10 @@ class TraceWriter:
             self._is_woken = False
             if self._sample is not None:
                 self._trace.kept.sift()
-            while self._buffer:
+            if self._bytes_left and self.dropped > self._dropped_noted:
+                self._buffer.append(self._gap())
+            while self._buffer or trio.current_time() >= check_at:
+                check_at = trio.current_time() + CHECK_S
                 self._packed = self._pack_slice()
                 if self._threads:
                     await trio.to_thread.run_sync(self._write_packed, abandon_on_cancel=True)
@@ -190,7 +207,7 @@ class TraceWriter:
                 self._append(self._packed)
                 while self._buffer:
                     self._append(self._pack_slice())
-                if self.dropped:
+                if self.dropped > self._dropped_noted:
                     self._write(self._file, self._packer.pack(self._gap()))
             finally:
                 self._file.close()  # by the writing thread, which may be stuck
@@ -211,22 +228,39 @@ class TraceWriter:
 
     def _write_packed(self) -> None:
         with self._writing:
-            found = os.fstat(self._file.fileno())
-            if stat.S_ISREG(found.st_mode) and not found.st_nlink:
-                raise FileNotFoundError(errno.ENOENT, "the file has been removed")
             packed = self._packed
             self._packed = b""
             self._append(packed)
 
     def _append(self, packed: bytes) -> None:
         found = os.fstat(self._file.fileno())
-        is_full = stat.S_ISREG(found.st_mode) and found.st_size + len(packed) > self._file_bytes_max
-        if packed and is_full and self._older_files:
-            self._rotate(stat.S_IMODE(found.st_mode))
+        if not stat.S_ISREG(found.st_mode):
+            self._write(self._file, packed)
+            return
+        mode = stat.S_IMODE(found.st_mode)
+        if _is_vacated(self.path, found):
+            self._begin_next_file(mode)
+        elif not found.st_nlink:
+            raise FileNotFoundError(errno.ENOENT, "the file has been removed")
+        elif packed and self._older_files and found.st_size + len(packed) > self._file_bytes_max:
+            self._rotate(mode)
+        self._write_behind_header(packed)
+
+    def _write_behind_header(self, packed: bytes) -> None:
+        """Write records. If the file turns out to have been emptied, begin it again with them.
+
+        The size is checked afterwards, since the file may be emptied at any moment.
+        """
         self._write(self._file, packed)
+        if os.fstat(self._file.fileno()).st_size < self._size + len(packed):
+            self._file.truncate(0)
+            self._part += 1
+            self._write_header(self._file)
+            self._write(self._file, packed)
+        self._size += len(packed)
 
     def _rotate(self, mode: int) -> None:
-        """Begin a new file with the same permissions; the oldest one is dropped."""
+        """Keep the full file as an older one, and begin the next; the oldest one is dropped."""
         path = self.path.resolve()
         if not _is_trace_or_free(path):
             raise FileExistsError(errno.EEXIST, "another file has taken its place")
@@ -235,10 +269,14 @@ class TraceWriter:
         for target, source in itertools.pairwise([*reversed(older), path]):
             with contextlib.suppress(FileNotFoundError):  # not made yet, or moved by the operator
                 source.replace(target)
-        path.touch(mode)
+        self._begin_next_file(mode)
+
+    def _begin_next_file(self, mode: int) -> None:
+        """Continue in a new file. Unless it exists already, it gets these permissions."""
+        self.path.touch(mode)
         self._part += 1
         with self._file:
-            self._file = self._begin_file()
+            self._begin_file()
 
     @staticmethod
     def _write(file: io.FileIO, data: bytes) -> None:
@@ -247,12 +285,26 @@ class TraceWriter:
             rest = rest[file.write(rest) :]
 
     def _gap(self) -> Record:
-        """Return a note for the end of the file with the number of missing records."""
+        """Return a note with the number of records that were dropped since the last such note."""
         trace = self._trace
+        count = self.dropped - self._dropped_noted
+        self._dropped_noted = self.dropped
         return (
-            trace.next_seq(), trace.clock(), Kind.NOTE.value, "", 0, 0, 0, 0, "records dropped",
-            0, 0.0, 0.0, str(self.dropped), 0,
+            trace.next_seq(), trace.clock(), Kind.NOTE.value, "", 0, 0, 0, 0, DROPPED,
+            0, 0.0, 0.0, str(count), 0,
         )  # fmt: skip
+
+
+def _is_vacated(path: Path, written: os.stat_result) -> bool:
+    """Whether the written file has left its path, and a new one may begin there."""
+    try:
+        found = path.stat()
+    except FileNotFoundError:
+        return os.access(path.parent, os.W_OK)
+    except OSError:  # the path cannot be checked, but the open file can still be written
+        return False
+    is_empty = stat.S_ISREG(found.st_mode) and not found.st_size
+    return is_empty and not os.path.samestat(found, written) and os.access(path, os.W_OK)
 
 
 def _is_trace_or_free(path: Path) -> bool:
@@ -274,7 +326,8 @@ def _open(path: Path) -> io.FileIO:
     writes is refused, too: two traces in one file would be unreadable.
     """
     # Without a buffer; and not emptied before it is known to be ours.
-    file = io.FileIO(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_NONBLOCK, 0o666), "wb")
+    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK
+    file = io.FileIO(os.open(path, flags, 0o666), "wb")
     try:
         if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
             _lock(file)

@@ -1,9 +1,7 @@
 """The ring of trace records, and writing and reading trace files."""
 
 import contextlib
-import errno
 import gc
-import io
 import math
 import os
 from collections import Counter
@@ -26,6 +24,7 @@ from actors.tracing import (
     write_ring,
 )
 from tests.actors.kit.small_actors import boom, child, system
+from tests.actors.kit.trace_files import limit_disk
 from tests.actors.kit.world import live
 
 PATIENCE_S = 30.0
@@ -201,7 +200,7 @@ async def test_a_full_buffer_and_a_full_file_drop_and_count(tmp_path, caplog):
                 trace.append(record(trace))
             await trio.sleep(1)
             nursery.cancel_scope.cancel()
-    assert (small.written, small.dropped) == (10, 5)
+    assert (small.written, small.dropped) == (10 + 1, 5)  # with the note about the dropped ones
     assert (short.written, short.dropped) == (0, 15)
     assert caplog.text.count(f"{tmp_path / 'b'} is at its limit") == 1
     with TraceReader(tmp_path / "a") as reader:
@@ -210,11 +209,12 @@ async def test_a_full_buffer_and_a_full_file_drop_and_count(tmp_path, caplog):
 
 
 @virtual()
-async def test_a_disk_that_fails_ends_the_tracing_only(tmp_path, caplog):
+async def test_a_disk_that_fails_ends_the_tracing_only(tmp_path, caplog, monkeypatch):
     trace = log()
-    writer = TraceWriter("/dev/full", trace, threads=False)
-    with pytest.raises(OSError, match="No space"):
-        await writer.run()
+    with monkeypatch.context() as patch:
+        limit_disk(patch, 0)
+        with pytest.raises(OSError, match="No space"):
+            await TraceWriter(tmp_path / "full", trace, threads=False).run()
     good = TraceWriter(tmp_path / "a", trace, threads=False)
 
     def fail(file, data):
@@ -247,16 +247,17 @@ async def test_the_tracing_alone_ends_where_no_thread_can_be_started(tmp_path, c
 
 
 @virtual()
-async def test_a_file_that_was_removed_ends_the_tracing(tmp_path, caplog):
+async def test_a_file_that_was_removed_with_its_folder_ends_the_tracing(tmp_path, caplog):
     trace = log()
-    writer = TraceWriter(tmp_path / "a", trace, threads=False)
+    (tmp_path / "folder").mkdir()
+    writer = TraceWriter(tmp_path / "folder" / "a", trace, threads=False)
     async with trio.open_nursery() as nursery:
         await nursery.start(writer.run)
-        (tmp_path / "a").rename(tmp_path / "b")  # as rotation does: no reason to end
+        (tmp_path / "folder").rename(tmp_path / "moved")  # the open file can still be written
         trace.append(record(trace))
         await trio.sleep(1)
         assert not writer.failed
-        (tmp_path / "b").unlink()
+        (tmp_path / "moved" / "a").unlink()
         trace.append(record(trace))
     assert writer.failed
     assert caplog.text.count("ends: the file has been removed") == 1
@@ -275,19 +276,9 @@ async def test_two_traces_never_share_a_file(tmp_path):
         assert len(list(reader)) == 1
 
 
-class SmallDisk(io.FileIO):
-    """A disk with room for 2000 bytes. A longer write is cut there, as the system does it."""
-
-    def write(self, data):
-        room = 2000 - self.tell()
-        if not room:
-            raise OSError(errno.ENOSPC, "No space left on device")
-        return super().write(data[:room])
-
-
 @virtual()
 async def test_a_disk_that_runs_full_keeps_what_it_has_taken(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(trace_writer, "_open", lambda path: SmallDisk(path, "w"))
+    limit_disk(monkeypatch, 2000)
     trace = log()
     writer = TraceWriter(tmp_path / "a", trace, threads=False)
     async with trio.open_nursery() as nursery:

@@ -11,6 +11,7 @@ from actors.tracing import TraceLog, TraceReader
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import NodeFailed
 from cluster.process.trace_recording import LAST_LINES_MAX, TRACE_FAILURES, last_lines, recording
+from tests.actors.kit.trace_files import limit_disk
 
 
 class Fragile(Behaviour):
@@ -55,10 +56,11 @@ async def test_a_file_that_cannot_be_made_names_option_and_reason(tmp_path):
 
 
 @virtual()
-async def test_a_full_disk_is_counted_and_keeps_nobody_from_running():
+async def test_a_full_disk_is_counted_and_keeps_nobody_from_running(tmp_path, monkeypatch):
+    limit_disk(monkeypatch, 0)
     registry, ran = Registry(), system()
     with trio.move_on_after(5) as limit:
-        async with recording("/dev/full", ran.trace, 1.0, registry, threads=False):
+        async with recording(str(tmp_path / "n1.trace"), ran.trace, 1.0, registry, threads=False):
             await ran.run()
     assert limit.cancelled_caught
     assert registry.snapshot()[TRACE_FAILURES]["series"][0]["value"] == 1

@@ -1,5 +1,8 @@
 """Hand-made trace files, for tests of the commands that show them."""
 
+import errno
+import io
+
 from actors.__main__ import main
 from actors.tracing import TraceLog, write_ring
 
@@ -60,3 +63,16 @@ def run(capsys, *args):
     status = main([str(arg) for arg in args])
     captured = capsys.readouterr()
     return status, captured.out.splitlines(), captured.err
+
+
+def limit_disk(monkeypatch, size_bytes):
+    """Give each new trace file so much room. A longer write is cut there, as the system does it."""
+
+    class SmallFile(io.FileIO):
+        def write(self, data):
+            room = size_bytes - self.tell()
+            if not room:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            return super().write(data[:room])
+
+    monkeypatch.setattr("actors._trace_files.writer._open", lambda path: SmallFile(path, "w"))
