@@ -17,7 +17,7 @@ import time
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from actors._calls.search import Source, files_as_source
 from actors._errors import TraceFormatError
@@ -41,14 +41,33 @@ EXIT_PIPE: Final = 141  # the exit status that shells give for SIGPIPE
 LINES_AT_ONCE: Final = 1000
 
 
-def _of_calls(source: Source, wanted: Filter, args: argparse.Namespace) -> list[str]:
+def _listed(calls: list[dict[str, Any]], args: argparse.Namespace) -> list[str]:
+    if args.json or not calls:
+        return list(map(json.dumps, calls))
+    return list(calls_view.table(calls))
+
+
+def _of_failed_calls(
+    source: Source, wanted: Filter, args: argparse.Namespace, warnings: list[str]
+) -> list[str]:
+    """The lines about the last failed calls. Adds a warning for all that these lines leave out."""
+    calls = calls_view.listed_calls(source, args.failed + 1, failed=True, wanted=wanted)
+    if len(calls) > args.failed:
+        warnings.append("earlier failed calls are not shown: see --failed N")
+    warnings += calls_view.missing_failures(source)
+    if not (calls or warnings or args.json):
+        return ["no call failed"]
+    return _listed(calls[: args.failed], args)
+
+
+def _of_calls(
+    source: Source, wanted: Filter, args: argparse.Namespace, warnings: list[str]
+) -> list[str]:
     """The lines about calls; none if the view or the trace is about the messages of actors."""
-    if args.failed or (args.slow and args.actor is None):
-        count = args.failed or args.slow
-        calls = calls_view.listed_calls(source, count, failed=bool(args.failed), wanted=wanted)
-        if args.json:
-            return list(map(json.dumps, calls))
-        return list(calls_view.table(calls)) if calls else ["no call failed"] * bool(args.failed)
+    if args.failed:
+        return _of_failed_calls(source, wanted, args, warnings)
+    if args.slow and args.actor is None:
+        return _listed(calls_view.listed_calls(source, args.slow, wanted=wanted), args)
     if (args.tree or args.sequence) and wanted.chain and not (args.actor or args.type or args.node):
         (call,) = calls_view.calls_in(source, [wanted.chain])
         if call.is_call:
@@ -113,6 +132,7 @@ def _print(lines: Iterator[str]) -> None:
 
 def _show(args: argparse.Namespace) -> int:
     """Show the chain, by the first meaning of its id that finds any entry."""
+    warnings: list[str] = []
     for chain in args.chains or (None,):
         errors: list[str] = []
         with ExitStack() as stack:
@@ -124,7 +144,7 @@ def _show(args: argparse.Namespace) -> int:
             if filled or not _filters(args):
                 shown = nodes if args.node is None else nodes & {args.node}
                 source = files_as_source([reader.path for reader in readers], errors)
-                _print(iter(calls := _of_calls(source, wanted, args) if readers else []))
+                _print(iter(calls := _of_calls(source, wanted, args, warnings) if readers else []))
                 try:
                     if not (calls or args.failed) or (args.slow and args.json):
                         _print(_lines(filled or streams, shown, chain or 0, args))
@@ -134,9 +154,11 @@ def _show(args: argparse.Namespace) -> int:
     for message in dict.fromkeys(errors):
         _tell(f"error: {message}")
     if (args.failed or args.slow or args.chains) and any(it.header.is_sampled for it in readers):
-        _tell(
-            "warning: with --trace-sample below 1, quick calls and quick parts of calls are missing"
+        warnings.append(
+            "with --trace-sample below 1, quick calls and quick parts of calls are missing"
         )
+    for message in warnings:
+        _tell(f"warning: {message}")
     if not filled and _filters(args) and readers:
         _tell(f"nothing found of {_filters(args)}; these files are of {', '.join(sorted(nodes))}")
         return EXIT_BAD_FILE if errors else EXIT_NOTHING_FOUND

@@ -22,6 +22,15 @@ BYTES: Final = 13
 WIDTH: Final = 14
 
 HOLD_NOTES: Final = frozenset({"Stall", "Silence", "Busy", "Watched"})
+REASON: Final = "Reason"
+"""The type of a note whose outcome says why its call or request has failed."""
+LEAVES_OUT: Final = "leaves out failed calls, as there are too many"
+"""The type of a decision whose amount counts the failed calls that have no record."""
+STORY_KINDS: Final = frozenset({"decision", "fault", "restart"})
+STORY_STALL_S: Final = 0.5
+"""A story leaves shorter stalls out: they slow calls down, but lead to no decision."""
+STORY_GAP_S: Final = 5.0
+"""A decision that is repeated after a longer pause begins a new line of a story."""
 
 
 def is_end(record: Record) -> bool:
@@ -36,6 +45,13 @@ def is_hold(record: Record) -> bool:
     if record[KIND] == "fault":
         return not record[CAUSE_ID] and (">" not in record[ACTOR] or "dropped" in record[OUTCOME])
     return record[TYPE] in HOLD_NOTES and record[KIND] == "note"
+
+
+def is_in_story(record: Record) -> bool:
+    """Whether a record belongs to the story of its node. Those of a call are in its tree."""
+    if record[KIND] == "note":
+        return record[TYPE] == "Stall" and record[TOOK] >= STORY_STALL_S and not record[CHAIN_ID]
+    return record[KIND] in STORY_KINDS and not record[CHAIN_ID]
 
 
 def subject_of(record: Record) -> int:

@@ -137,7 +137,7 @@ class TraceLog:
         next_seq: Returns the next sequence number.
         new_id: Returns the next message id, unique over all logs with different prefixes.
         clock: Returns seconds; the trio clock unless another was given.
-        kept: The records of slow and failed calls, which outlast the ring.
+        kept: The records of decisions and of slow and failed calls, which outlast the ring.
     """
 
     def __init__(

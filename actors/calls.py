@@ -1,4 +1,4 @@
-"""Calls in a trace, for the console and the reports of runs. These names are not public."""
+"""Calls and stories in a trace, for the console, commands and reports. No name is public."""
 
 # ruff: noqa: PLC0414 - only public modules have `__all__`
 
@@ -10,7 +10,12 @@ from actors._calls.search import memory_as_source as memory_as_source
 from actors._calls.search import records_of as records_of
 from actors._calls.search import with_silences as with_silences
 from actors._calls.structure import CallStructure as CallStructure
+from actors._fields import LEAVES_OUT as LEAVES_OUT
+from actors._fields import REASON as REASON
 from actors._views.calls import call_diagram as call_diagram
 from actors._views.calls import calls_in as calls_in
 from actors._views.calls import listed_calls as listed_calls
 from actors._views.calls import tree as tree
+from actors._views.story import episode_lines as episode_lines
+from actors._views.story import gather_kept as gather_kept
+from actors._views.story import kept_records as kept_records

@@ -42,6 +42,6 @@ __all__ = [
 
 
 def explain_calls(paths: Iterable[str | Path], chains: Iterable[int]) -> dict[int, str]:
-    """Return where the time of each call went, by the readable parts of these trace files."""
+    """Return why each call has failed and where its time went, by these trace files."""
     calls = calls_in(files_as_source(paths, []), chains)
     return {call.chain: printable(explain(call)) for call in calls}

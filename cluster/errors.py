@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from typing import Any, Self
 
 from cluster.core.messages.operations import Effect, FailureCode, FailureDetail
+from cluster.core.telemetry.calls import CALLER_LEFT, REASON_CHARS_MAX
 
 __all__ = [
     "BatchError",
@@ -300,3 +301,32 @@ def error_for(
     error = Overloaded(message, retry_after_s) if is_busy else _BY_CODE[code](message)
     old = (each for each, text in _TEXTS_OF_0_2.items() if re.match(text, message))
     return error.with_detail(detail or next(old, FailureDetail.OTHER))
+
+
+_ABOUT_THE_CLUSTER = frozenset((
+    ClockSkew, Contended, Draining, NotOwner, Overloaded, StoreFull, Timeout, Unauthorized,
+    Unavailable, ValueTooLarge,
+))  # fmt: skip
+"""The errors whose messages are only about nodes, levels, sizes and times."""
+_FIXED_REASONS: dict[type[BaseException], str] = {
+    Forbidden: "the caller's identity lacks the permission for this operation or key",
+    InternalError: "a node failed while it worked on the request",
+    InvalidKey: "a key is not valid",
+    InvalidValue: "a value or an argument is not valid",
+    WrongValue: "the value of the key does not allow this operation",
+}
+
+
+def reason_of(error: BaseException) -> str:
+    """Return why a call has ended with an error, for traces. The text has no key and no value.
+
+    Some messages may quote a bad argument, or come from the caller's own code or from a node of an
+    earlier release. Their errors get a fixed text.
+    """
+    if isinstance(error, BatchError) and error.errors:
+        return reason_of(next(iter(error.errors.values())))
+    if type(error) in _ABOUT_THE_CLUSTER:
+        return str(error)[:REASON_CHARS_MAX]
+    if not isinstance(error, Exception):
+        return CALLER_LEFT
+    return _FIXED_REASONS.get(type(error), f"the call ended with {type(error).__name__}")

@@ -1,4 +1,4 @@
-"""Says where the time of a call went.
+"""Says why a call has failed, and where its time went.
 
 Only the critical path counts: from the end of the call back to the answer that it waited for, to
 the sending of that request, and so on. A slow owner that the call did not need is never named.
@@ -26,6 +26,7 @@ from actors._calls.structure import (
 SAME_S: Final = 2e-6  # wall clocks as floats are no more exact
 PROMPT_S: Final = 0.001  # a step that follows an answer so soon is its effect
 NEXT_ROUND_S: Final = 0.02  # the same for a new round, which no timer begins so soon
+QUICK_S: Final = 0.01  # the time of a quicker failure is of no interest beside its reason
 SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
 WAY_MIN_S: Final = 0.1  # in a shorter trip, no timer of a client is due that could show a stall
@@ -69,9 +70,18 @@ def fault_text(fault: CallEvent, length: str = "") -> str:
 
 
 def explain(call: CallStructure) -> str:
-    """Return one line that says where the time of a call went."""
-    if call.end is None:
+    """Return one line: the reason of a call's error, if it has one, and where its time went."""
+    end = call.end
+    if end is None:
         return "the end of this call is not in the trace"
+    if call.reason and end.record.took < QUICK_S:
+        return call.reason + _meanwhile(call, end, "")
+    line = _where_time_went(call)
+    line += _meanwhile(call, end, line) + _stalls_around(call, end, line)
+    return f"{call.reason}. It {line}" if call.reason else line
+
+
+def _where_time_went(call: CallStructure) -> str:
     path = _CriticalPath(call)
     seconds: dict[tuple[tuple[str, str], ...], float] = defaultdict(float)
     frames: dict[object, set[_Blame]] = defaultdict(set)
@@ -97,7 +107,7 @@ def explain(call: CallStructure) -> str:
         texts.append(f"{milliseconds(rest_s)} in shorter steps")
     line = f"waited {'; '.join(texts)}" if texts else "ended at once"
     size = f"carried {call.size_bytes / 1e6:.1f} MB and " if call.size_bytes else ""
-    return size + line + _meanwhile(call, call.end, line) + _stalls_around(call, call.end, line)
+    return size + line
 
 
 def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:

@@ -11,7 +11,7 @@ from typing import Final
 import attrs
 
 from actors._calls.search import OF_CALLS, CallRecords, span_of
-from actors._fields import KIND, is_end, is_hold
+from actors._fields import KIND, REASON, TYPE, is_end, is_hold
 from actors._trace import TraceRecord
 from actors._trace_files.entries import Entry
 
@@ -82,6 +82,7 @@ class CallStructure:
 
     Attributes:
         end: Its end at the caller, or else at the coordinator; None if neither is recorded.
+        reason: Why it has failed; empty if it has not, or if no record says why.
         is_call: False for a chain of plain messages between actors.
         roots: The work that has this end, then all work that no recorded exchange leads to.
         holds: The times in which nodes may have done no work.
@@ -92,13 +93,15 @@ class CallStructure:
 
     def __init__(self, chain: int, records: CallRecords) -> None:
         steps = [it for it in records.entries if it[2][KIND] in OF_CALLS and not is_hold(it[2])]
-        events = [CallEvent.of(each) for each in steps]
+        events = [CallEvent.of(each) for each in steps if each[2][TYPE] != REASON]
+        reasons = [CallEvent.of(each) for each in steps if each[2][TYPE] == REASON]
         events.sort(key=lambda each: each.end_s)
         ends = [each for each in events if each.is_end and each.record.chain_id == chain]
         self.chain, self.left_out = chain, records.left_out
         self.end = max(
             ends, key=lambda end: (end.record.kind == "call", end.record.took), default=None
         )
+        self.reason = _reason_of(self.end, reasons)
         self.is_call = bool(ends) or any(
             it.record.kind != "note" or it.record.type in REQUESTS for it in events
         )
@@ -223,6 +226,15 @@ class CallStructure:
             if is_there and 0 <= begin_s - hold.end_s < STEP_S:
                 return hold.begin_s
         return begin_s
+
+
+def _reason_of(end: CallEvent | None, reasons: list[CallEvent]) -> str:
+    """Return the caller's reason for a failure. Clients up to 0.4.0 report none, but nodes may."""
+    if end is None or end.record.outcome == "ok" or not reasons:
+        return ""
+    caller = end.record.actor, end.record.chain_id
+    own = [each for each in reasons if (each.record.actor, each.record.chain_id) == caller]
+    return max(own or reasons, key=lambda each: each.end_s).record.outcome
 
 
 def _sent_s(exchange: PeerExchange) -> float:

@@ -1,1 +1,1 @@
-"""The records of slow and failed calls, which stay in memory after the ring has lost them."""
+"""The records of decisions and of slow and failed calls, which outlast the ring in memory."""

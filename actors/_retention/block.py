@@ -7,7 +7,7 @@ from typing import Any, Final, cast
 
 from actors._fields import CAUSE_ID, CHAIN_ID, KIND, MESSAGE_ID, OUTCOME, TOOK, TYPE, WIDTH, Record
 
-_RARE_KINDS: Final = frozenset({"call", "fault"})
+_RARE_KINDS: Final = frozenset({"call", "decision", "fault"})
 
 
 class RecordBlock:
@@ -35,7 +35,7 @@ class RecordBlock:
         return self._where(map(eq, self._kinds, repeat(kind))) if kind in self._kinds else set()
 
     def unusual_rows(self, slow_s: float) -> list[int]:
-        """Return the rows of calls and faults, and of all that took long or has failed."""
+        """Return the rows of calls, decisions and faults, and of all that was slow or failed."""
         rows = self._where(map(ge, self._fields[TOOK::WIDTH], repeat(slow_s)))
         rows |= self._where(map(_RARE_KINDS.__contains__, self._kinds))
         outcomes = map(self._fields[OUTCOME::WIDTH].__getitem__, self._endings)

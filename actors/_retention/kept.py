@@ -28,11 +28,13 @@ from actors._fields import (
     Record,
     is_end,
     is_hold,
+    is_in_story,
     subject_of,
 )
 from actors._retention.block import RecordBlock
 from actors._retention.followed import CALL_RECORDS_MAX, FollowedRequests
 from actors._retention.longest import ENTRY_BYTES, LongestEvents
+from actors._retention.story import KeptStory
 from actors._retention.watched import WatchedTimes
 
 SLOW_S: Final = 0.01
@@ -52,12 +54,14 @@ class KeptCalls:
         fresh: The fields of the records that are not sifted yet. Writers extend it, and call
             `on_due` if it then has `due_at` items.
         on_notable: Takes the records of all that is slow or has failed, some more than once.
+        story: The latest decisions, as far as they are sifted.
     """
 
     def __init__(self) -> None:
         self.fresh: Final[list[Any]] = []
         self.due_at = BLOCK_FIELDS
         self.on_notable: Callable[[list[Record]], None] | None = None
+        self.story: Final = KeptStory()
         self._wake: Callable[[], None] | None = None
         self._followed: Final = FollowedRequests()
         self._longest: Final = {
@@ -123,7 +127,10 @@ class KeptCalls:
             self._silence_s = max(self._silence_s, *map(operator.sub, times[1:], times))
             self._recorded_at = now = times[-1]
             self.fresh.clear()
-            notable = self._notable_in(block)
+            unusual = {row: block[row] for row in block.unusual_rows(SLOW_S)}
+            for record in filter(is_in_story, unusual.values()):
+                self.story.add(record)
+            notable = self._notable_in(block, unusual)
             wanted = self._new_pins.union(*(chains for _, _, chains in notable)) - {0}
             self._followed.add(block, wanted, now)
             for record, took_s, chains in notable:
@@ -135,9 +142,10 @@ class KeptCalls:
             del versions[: -self._pins[chain]]
         self._new_pins.clear()
 
-    def _notable_in(self, block: RecordBlock) -> list[tuple[Record, float, list[int]]]:
+    def _notable_in(
+        self, block: RecordBlock, rows: dict[int, Record]
+    ) -> list[tuple[Record, float, list[int]]]:
         """Return the records to keep, each with its length and the chains to keep with it."""
-        rows = {row: block[row] for row in block.unusual_rows(SLOW_S)}
         calls = {each[CHAIN_ID] for each in rows.values() if each[KIND] == "call"}
         blocked_s: dict[int, float] = {}
         found = []

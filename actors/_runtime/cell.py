@@ -9,6 +9,7 @@ import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
+import attrs
 import trio
 
 from actors._messaging.current_actor import ACTIVE
@@ -120,6 +121,8 @@ class Cell(Recipient):
         """Count and trace that another incarnation follows."""
         self.restarts += 1
         self.note("restart", waited=delay_s)
+        (record,) = self.trace.last_of(self.path, 1)
+        self.trace.kept.story.add(attrs.astuple(record))
 
     def close(self) -> None:
         """End for good, and free the name."""

@@ -8,8 +8,9 @@ from actors._calls.conditions import milliseconds
 from actors._calls.explanation import explain, fault_text
 from actors._calls.search import Source, records_of, span_of, worst_calls
 from actors._calls.structure import CallEvent, CallStructure, PeerExchange, PlaceWork
-from actors._fields import CHAIN_ID, TOOK
+from actors._fields import BYTES, CHAIN_ID, LEAVES_OUT, OUTCOME, TOOK, TYPE
 from actors._trace_files.entries import Filter
+from actors._trace_files.writer import DROPPED
 from actors._views.columns import aligned
 from actors._views.lines import as_json, printable, time_text
 from actors._views.mermaid import Diagram
@@ -117,7 +118,7 @@ def _of_fault(fault: CallEvent, depth: int) -> _ShownStep:
 
 
 def tree(call: CallStructure) -> Iterator[str]:
-    """Yield the steps as indented lines, and last where the time went."""
+    """Yield the steps as indented lines, and last the cause."""
     steps = _steps(call)
     for each in call.decisions:  # not in JSON, whose rows stay as released
         steps.append(_ShownStep(1, each.end_s, each, f"{each.record.type} {each.record.outcome}"))
@@ -162,17 +163,35 @@ def call_diagram(call: CallStructure) -> Iterator[str]:
 def listed_calls(
     source: Source, count: int, *, failed: bool = False, wanted: Filter | None = None
 ) -> list[dict[str, Any]]:
-    """Return the slowest or the last failed calls: end, `seconds`, `caller`, `key`, `why`."""
+    """Return the slowest or the last failed calls.
+
+    Each has the fields of its end, and `seconds`, `caller`, `key`, `reason` and `why`.
+    """
     ends = worst_calls(source, count, wanted or Filter(), failed=failed)
     calls = calls_in(source, [end[2][CHAIN_ID] for end in ends])
     return [
         {
             "slow": "call", "seconds": end[2][TOOK], "since": time_text(span_of(end)[0]),
             "caller": CallEvent.of(end).place, "why": explain(call), **json.loads(as_json(end)),
-            "key": call.key,
+            "key": call.key, "reason": call.reason,
         }
         for end, call in zip(ends, calls, strict=True)
     ]  # fmt: skip
+
+
+def missing_failures(source: Source) -> Iterator[str]:
+    """Yield a sentence for each limit that has kept failed calls out of the traces."""
+    calls = 0
+    records = 0
+    for _, _, record in source():
+        if record[TYPE] == LEAVES_OUT:
+            calls += record[BYTES]
+        elif record[TYPE] == DROPPED and record[OUTCOME].isdecimal():
+            records += int(record[OUTCOME][:20])
+    if calls:
+        yield f"too many calls failed at once: {calls:,} more were only counted"
+    if records:
+        yield f"failed calls may be missing: {records:,} records could not be written"
 
 
 def table(calls: list[dict[str, Any]]) -> Iterator[str]:

@@ -13,23 +13,18 @@ from typing import Final
 
 import attrs
 
-from actors._fields import KIND, TYPE
-from actors._trace import Kind, TraceRecord
+from actors._fields import STORY_GAP_S, is_in_story
+from actors._trace import Kind, TraceLog, TraceRecord
 from actors._trace_files.entries import Entry
 from actors._views.columns import aligned
 from actors._views.lines import WALL_FROM, printable, time_text
 
 LINES: Final = 50
-GAP_S: Final = 5.0
-"""A decision that is repeated after a longer pause begins a new line."""
-STALL_S: Final = 0.5
-"""Shorter stalls are left out: they slow calls down, but lead to no decision."""
 EPISODES_MAX: Final = 100_000
 NAMES_MAX: Final = 5
 HEADINGS: Final = ("since", "for s", "nodes", "actor", "decision")
 
 _STANDS_STILL: Final = "stands still"
-_KINDS: Final = frozenset({Kind.DECISION.value, Kind.FAULT.value, Kind.RESTART.value})
 
 
 @attrs.define(kw_only=True)
@@ -71,7 +66,7 @@ class Story:
 class _Lines:
     """Joins close episodes that have the same key, and keeps the last `EPISODES_MAX` lines.
 
-    A line takes episodes that begin at most `GAP_S` after the time that `open_at` returns for it.
+    A line takes episodes that begin at most `STORY_GAP_S` after the time that `open_at` returns.
     """
 
     def __init__(
@@ -107,7 +102,7 @@ class _Lines:
         line = self.kept[number - self.forgotten]
         if episode.what == _STANDS_STILL:  # a node may note one stall twice
             return episode.since_s <= line.until_s
-        if episode.since_s > self._open_at(line) + GAP_S:
+        if episode.since_s > self._open_at(line) + STORY_GAP_S:
             return False
         return all(self._by_verdict.get(each, -1) < number for each in episode.verdicts)
 
@@ -131,6 +126,24 @@ def gather(
     return Story(lines[-count:], is_cut=by_peers.forgotten > 0 or len(lines) > count)
 
 
+def kept_records(trace: TraceLog) -> list[TraceRecord]:
+    """Return the records of its story that a node has in memory."""
+    trace.kept.sift()
+    return [TraceRecord(*each) for each in trace.kept.story]
+
+
+def gather_kept(entries: Iterable[Entry], count: int) -> Story:
+    """Return the last `count` lines from the `kept_records` of several nodes, in any order."""
+
+    def begin_of(entry: Entry) -> tuple[float, str, int]:
+        wall_s, node, raw = entry
+        record = TraceRecord(*raw)
+        covered_s = record.took if record.kind == Kind.DECISION else 0.0
+        return wall_s - covered_s, node, record.seq
+
+    return gather(sorted(entries, key=begin_of), count)
+
+
 def _key_of_peers(episode: Episode) -> Hashable:
     if episode.what == _STANDS_STILL:  # each node keeps the length of its own stall
         return _key_of_nodes(episode)
@@ -144,24 +157,20 @@ def _key_of_nodes(episode: Episode) -> Hashable:
 def _episode_of(entry: Entry) -> Episode | None:
     """Return a record as a line of its own; None if it is no part of a story."""
     wall_s, node, raw = entry
-    if raw[KIND] not in _KINDS and raw[TYPE] != "Stall":
+    if not is_in_story(raw):
         return None
     record = TraceRecord(*raw)
-    if record.chain_id:
-        return None  # it is in the tree of its call
     at_s = wall_s if record.kind == Kind.RESTART else wall_s - record.waited
     actor = record.actor.removeprefix(f"/{node}").removeprefix("/")
     episode = Episode(since_s=at_s, until_s=at_s, nodes=[node], actor=actor, what=record.type)
     if record.kind == Kind.DECISION:
         peers = record.outcome.split(",") if record.outcome else []
-        return attrs.evolve(episode, peers=peers, amount=record.bytes)
+        return attrs.evolve(episode, since_s=at_s - record.took, peers=peers, amount=record.bytes)
     if record.kind == Kind.RESTART:
         return attrs.evolve(episode, what="restarts this actor", amount=1)
     if record.kind == Kind.FAULT:
         return _of_fault(record, episode)
-    if record.kind == Kind.NOTE and record.took >= STALL_S:
-        return attrs.evolve(episode, since_s=at_s - record.took, what=_STANDS_STILL)
-    return None
+    return attrs.evolve(episode, since_s=at_s - record.took, what=_STANDS_STILL)
 
 
 def _of_fault(record: TraceRecord, episode: Episode) -> Episode:
@@ -178,16 +187,21 @@ def _of_fault(record: TraceRecord, episode: Episode) -> Episode:
 
 
 def table(story: Story) -> Iterator[str]:
-    """Yield the lines for people, each day below its date."""
+    """Yield the story of trace files for people."""
     if not story.episodes:
         yield "no decisions: nothing happened, or the files are of a release before 0.4.0"
         return
     if story.is_cut:
         yield "... earlier lines are left out: see --story N and --until TIME"
-    heading, *lines = aligned([HEADINGS, *map(_row, story.episodes)], frozenset({0, 2, 3, 4}))
+    yield from episode_lines(story.episodes)
+
+
+def episode_lines(episodes: Sequence[Episode]) -> Iterator[str]:
+    """Yield episodes as a table, each day below its date."""
+    heading, *lines = aligned([HEADINGS, *map(_row, episodes)], frozenset({0, 2, 3, 4}))
     yield heading
     last_day = ""
-    for episode, line in zip(story.episodes, lines, strict=True):
+    for episode, line in zip(episodes, lines, strict=True):
         day = _day_text(episode.since_s)
         if day != last_day:
             yield day

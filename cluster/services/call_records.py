@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from actors.calls import REASON
 from actors.tracing import TraceLog
 from cluster.core.telemetry.calls import OK, SLOW_S, Call
 from cluster.core.telemetry.slow_requests import SlowRequest
@@ -27,6 +28,7 @@ def note_call(node: NodeContext, actor: str, call: Call, now: float, client: str
             keys=(call.key,) if call.key else (),
             key_count=call.key_count,
             client=client,
+            reason=call.reason,
         )
         node.refs.replicator.tell(slow)
 
@@ -54,5 +56,7 @@ def _records(call: Call) -> Iterator[tuple[float, str, str, dict[str, Any]]]:
     for at, kind, name, node, request, took_s in call.kept_steps():
         link = _LINK_FIELDS.get(kind, "cause")
         yield at, kind, name, {link: request, "outcome": node, "took": took_s}
+    if call.reason:
+        yield call.ended, "note", REASON, {"outcome": call.reason}
     end = {"outcome": call.outcome, "took": call.took_s, "bytes": call.key_count}
     yield call.ended, "call", call.name, end

@@ -1,4 +1,6 @@
-"""Writes the decisions of subsystems into the trace; `python -m actors --story` shows them.
+"""Writes the decisions of subsystems into the trace.
+
+`hypercache story` and `python -m actors --story` show them.
 
 A decision is a phrase whose subject is the node, and which the names of peers complete:
 "keeps hints for" n3. Its amount counts what the phrase names.

@@ -3,7 +3,7 @@
 from typing import Final
 
 from cluster.core.messages import operations as op
-from cluster.wire.client_messages import CLIENT_MESSAGES
+from cluster.wire.client_messages import CLIENT_MESSAGES, RingRequest
 from cluster.wire.family import MessageFamily
 from cluster.wire.formats.values import Columns
 from cluster.wire.handshake import Hello
@@ -21,6 +21,8 @@ CLIENT_FAMILY: Final = MessageFamily(
     },
     rare={
         Hello: "journal_boots",
+        RingRequest: "unreached",
+        op.CallReport: "reason",
         op.Write: "trace",
         op.Delete: "trace",
         op.Read: "trace",

@@ -35,7 +35,13 @@ class FrameHeader:
 
 @attrs.frozen
 class RingRequest:
-    """Asks for the receiver's ring."""
+    """Asks for the receiver's ring.
+
+    A client names in `unreached` the ring members that do not answer it. Releases up to 0.4.0
+    neither send nor read that.
+    """
+
+    unreached: list[str] = attrs.field(factory=list)
 
 
 @attrs.frozen

@@ -235,7 +235,7 @@ def test_fields_at_the_end_are_ignored_and_defaults_filled_in():
     assert decode_rows([[TAGS[Refused], 1, 3, "busy"]]) == [
         Refused(1, FailureCode.OVERLOADED, "busy", 0)
     ]
-    assert decode_rows([[TAGS[RingRequest], "new"]]) == [RingRequest()]
+    assert decode_rows([[TAGS[RingRequest], [], "new"]]) == [RingRequest()]
     reply = [TAGS[WriteReply], 1, b"s", [[0, b"t", "new"]], [], 3, 2]
     with pytest.raises(ProtocolError, match=r"restamped\[0\]: list of 3, expected list of 2"):
         decode_rows([reply])

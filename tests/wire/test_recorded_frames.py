@@ -33,7 +33,8 @@ def test_a_recorded_frame_is_read_and_written_as_ever(line):
     if repr(message) == text:
         assert written.hex(" ") == frame.hex(" ")
     else:  # it has got more fields since
-        assert repr(message).startswith(text.removesuffix(")") + ", ")
+        had_fields = not text.endswith("()")
+        assert repr(message).startswith(text.removesuffix(")") + ", " * had_fields)
         row_at = ROW_AT + (2 if written[ROW_AT - 1] == LONG_ROW else 0)
         assert written[row_at:].startswith(frame[ROW_AT:])
 

@@ -5,12 +5,14 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final, TypeAlias
 
-from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members
+from cluster.cli.asking import EACH_BY_ITSELF, ask_all, find_members, first_answer
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
 from cluster.client.control.answers import bytes_of
 from cluster.core.messages.operations import FailureDetail
+from cluster.core.telemetry.calls import SLOW_S
+from cluster.errors import ClusterError
 from cluster.parsing.values import between, whole
 
 CLIENT_COLUMNS: Final = ("node", "address", "identity", "connected_s", "in_flight", "protocol")
@@ -20,6 +22,9 @@ LIMIT_MAX: Final = 100
 
 ROUNDS_MAX: Final = 30
 """How often a busy node is asked again that has searched only a part of its keys."""
+
+EXPLAINED_MAX: Final = 5
+"""Slow requests whose cause is looked up. For each of them, all nodes search their traces."""
 
 Row: TypeAlias = Mapping[str, Any]
 
@@ -33,7 +38,7 @@ def add_commands(commands: Commands) -> None:
         (
             "slow-requests",
             _slow_requests,
-            "list the slowest requests of the last ten minutes, with trace ids",
+            "list the slowest requests of the last ten minutes, with their causes",
         ),
     ):
         commands.add(name, run, text, without_level=EACH_BY_ITSELF).add_argument(
@@ -65,12 +70,34 @@ async def _large_keys(shell: Shell, arguments: argparse.Namespace) -> int:
 
 async def _slow_requests(shell: Shell, arguments: argparse.Namespace) -> int:
     bodies = await _ask(shell, "slow_requests", limit=arguments.limit)
+    requests = slowest_requests(bodies)[: arguments.limit]
+    causes = await _causes_of(shell, requests)
     rows = [
-        {"client": "", **row, "at": time.strftime("%H:%M:%S", time.localtime(row["at_ms"] / 1000))}
-        for row in slowest_requests(bodies)[: arguments.limit]
+        {
+            "client": "",
+            "reason": "",
+            **row,
+            "at": time.strftime("%H:%M:%S", time.localtime(row["at_ms"] / 1000)),
+            "cause": causes[row["chain"]],
+        }
+        for row in requests
     ]
     columns = ("took_s", "at", "node", "op", "level", "outcome", "key_count", "chain", "keys")
-    return _show(shell, bodies, (*columns, "client"), rows)
+    return _show(shell, bodies, (*columns, "client", "cause"), rows)
+
+
+async def _causes_of(shell: Shell, requests: Sequence[Row]) -> dict[str, str]:
+    """Return by chain why a request has failed, or else where the time of a slow one went."""
+    causes = {row["chain"]: row.get("reason", "") for row in requests}
+    slow = [row["chain"] for row in requests if row["took_s"] >= SLOW_S]
+    for chain in [each for each in slow if not causes[each]][:EXPLAINED_MAX]:
+        try:
+            _, body = await first_answer(shell, "sequence", {"chain": f"0x{chain}"})
+        except ClusterError as error:
+            shell.output.remark(f"the causes of slow requests are missing: {error}")
+            break
+        causes[chain] = body.get("why", "")
+    return causes
 
 
 async def _ask(shell: Shell, topic: str, **arguments: int) -> list[Any]:

@@ -2,7 +2,8 @@
 
 Only the client knows how long its caller has waited, and which requests belong together. A message
 about each call would cost too much. So it reports the slowest, and those whose chain the program
-gets to see: by an error or by `last_chain`.
+gets to see: by an error or by `last_chain`. In a flood of failures it goes on reporting a few, with
+the number of those that it leaves out.
 
 Any thread may call this module. A race can only cost a report, or allow one more.
 """
@@ -21,8 +22,8 @@ from weakref import ref
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.trace_context import current_context, end_span, start_span
 from cluster.core.messages.operations import CallReport, chain_of
-from cluster.core.telemetry.calls import LARGE_BYTES, OK, SLOW_S, STEPS_MAX, Call, Step
-from cluster.errors import ClusterError
+from cluster.core.telemetry.calls import CALLER_LEFT, LARGE_BYTES, OK, SLOW_S, STEPS_MAX, Call, Step
+from cluster.errors import ClusterError, reason_of
 
 PERIOD_S: Final = 10.0
 SLOWEST: Final = 5
@@ -76,8 +77,8 @@ class WholeCall:
     def __init__(self, call: Call, now: Callable[[], float], on_end: Callable[[Call], Any]) -> None:
         self.call, self.now, self._on_end = call, now, on_end
         self._outer, self._span, self.context = _WHOLE.get(), None, current_context()
-        self.failure = ""
-        """The outcome of the last operation that has failed."""
+        self.failure: ClusterError | None = None
+        """The error of the last operation that has failed."""
 
     def __enter__(self) -> None:
         if self.context and not self.call.outcome:
@@ -86,7 +87,8 @@ class WholeCall:
 
     def __exit__(self, kind: object, error: BaseException | None, _: object) -> None:
         call = self.call
-        call.outcome = call.outcome or _outcome_of(error)
+        if not call.outcome:
+            note_outcome(call, error)
         if kind is not GeneratorExit:  # else the caller and its clock are gone
             _WHOLE.set(self._outer)
             call.ended = self.now()
@@ -105,7 +107,7 @@ class WholeCall:
             call.chain = call.chain or operation.chain
         self.add(operation.steps)
         if operation.error:
-            self.failure = _outcome_of(operation.error)
+            self.failure = operation.error
 
     def add_wait(self, wait: Call) -> None:
         """Add a wait to the call."""
@@ -136,6 +138,8 @@ class CallLog:
         self.due_at = inf
         self.unreported = 0
         self.session_id = session_id
+        self._left_out = 0
+        """Failed calls without a report; the next report tells their number."""
         self._numbers: Final = count(-1, -1)  # those of requests count up
         self._stalls: Final = deque[Step](maxlen=STALLS_MAX)
         self._ticked_at = inf
@@ -173,16 +177,16 @@ class CallLog:
             if whole is not None:
                 whole.add_operation(each, name)
             elif name and (now - started > fast_s or each.error or span or each is operations[-1]):
-                outcome = OK
-                if each.open:
-                    outcome = CANCELLED
-                elif each.error is not None:
-                    outcome = _outcome_of(each.error)
                 keys = each.keys
                 steps = [*each.steps]
                 call = Call(
-                    name, started, now, keys[0], len(keys), each.level, steps, each.chain, outcome
+                    name, started, now, keys[0], len(keys), each.level, steps, each.chain, OK
                 )
+                if each.open:
+                    call.outcome = CANCELLED
+                    call.reason = CALLER_LEFT
+                elif each.error is not None:
+                    note_outcome(call, each.error)
                 self.end(call)
                 if span is not None:
                     end_span(span, call)
@@ -203,9 +207,10 @@ class CallLog:
             heapq.heapreplace(self._slowest, call.took_s)
         else:
             self._others += 1
-        has_room = (is_slow or self._others <= OTHERS_MAX) and len(self.pending) < 2 * OTHERS_MAX
+        has_room = self._has_room(call, is_slow=is_slow)
         if not has_room and self.on_call is None:
             self.unreported += 1
+            self._left_out += call.outcome != OK
             call.chain = call.chain or call.first_request  # nodes know that one
         call.chain = call.chain or chain_of(self.session_id, next(self._numbers))
         if self.on_call is not None:
@@ -216,11 +221,19 @@ class CallLog:
                 self.due_at = call.ended + REPORT_AFTER_S
                 self.on_due()
 
+    def _has_room(self, call: Call, *, is_slow: bool) -> bool:
+        """Whether a call is reported. A failed one is left out only if a report will count it."""
+        if call.outcome != OK and not self.pending:
+            return True
+        return (is_slow or self._others <= OTHERS_MAX) and len(self.pending) < 2 * OTHERS_MAX
+
     def take_reports(self, now: float, *, started_before: float) -> list[CallReport]:
         """Take the pending calls up to the first that has started too late; the rest is put off."""
         reports = []
         while self.pending and self.pending[0].started < started_before:
-            reports.append(_report_of(self.pending.popleft(), now))
+            left_out = self._left_out
+            self._left_out -= left_out  # not 0: another thread may have added to it
+            reports.append(_report_of(self.pending.popleft(), now, left_out))
         self.put_off_reports(now)
         return reports
 
@@ -231,11 +244,11 @@ class CallLog:
             self.due_at = now + REPORT_AFTER_S
 
 
-def _report_of(call: Call, now: float) -> CallReport:
+def _report_of(call: Call, now: float, left_out: int) -> CallReport:
     """Return the report of a call. It has ages instead of times, since nodes have other clocks."""
     steps = [(float(now - step[0]), *step[1:]) for step in call.kept_steps()]
     head = call.chain, call.name, call.key, call.key_count, call.level, call.outcome
-    return CallReport(*head, call.took_s, now - call.ended, steps)
+    return CallReport(*head, call.took_s, now - call.ended, steps, call.reason, left_out)
 
 
 def _mark_errors(operation: BatchOperation, chain: int) -> None:
@@ -263,7 +276,11 @@ def _add_size(operation: BatchOperation, now: float) -> None:
         operation.steps += ([(now, "note", "Size", "", size_bytes, 0.0)],)
 
 
-def _outcome_of(error: BaseException | None) -> str:
-    if not isinstance(error, Exception):
-        return OK if error is None else CANCELLED
-    return re.sub(r"(?<=[a-z])(?=[A-Z])", "_", type(error).__name__).lower()
+def note_outcome(call: Call, error: BaseException | None) -> None:
+    """Give a call the outcome and the reason of the error that has ended it; None: it is done."""
+    if error is None:
+        call.outcome = OK
+        return
+    name = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", type(error).__name__).lower()
+    call.outcome = name if isinstance(error, Exception) else CANCELLED
+    call.reason = reason_of(error)

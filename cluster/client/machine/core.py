@@ -391,7 +391,9 @@ class ClientCore:
         """Return a frame that asks a node for its ring; waiting requests follow in the next one."""
         link.writing = True
         self._silence.probe_sent(link, now)
-        return Flush(FrameHeader(self.session.clock, 0, 0), [RingRequest()], has_more=True)
+        link.told_unreached = self._links.unreached()
+        request = RingRequest(link.told_unreached)
+        return Flush(FrameHeader(self.session.clock, 0, 0), [request], has_more=True)
 
     def send_now(self, address: str) -> None:
         """Send the requests that have waited for an answer of this node."""
@@ -414,7 +416,8 @@ class ClientCore:
         """Take the calls to report, with the address of the node that was heard last.
 
         A report is sent once. So it waits for a node that was heard since its call began: the
-        silence that has failed the call would swallow the report, too.
+        silence that has failed the call would swallow the report, too. If no node is heard
+        otherwise, `tick` probes one.
 
         Args:
             now: seconds on the client's clock.
@@ -515,6 +518,8 @@ class ClientCore:
         planned_at = self.actions.wake_at
         self.actions.wake_at = inf
         self.calls.ticked(planned_at, now)
+        if now >= self.calls.due_at and self.calls.pending:
+            self._silence.probe_unless_heard_after(self.calls.pending[-1].started)
         self._act_on_silence(now, planned_at)
         if now >= self._routes_until:
             self._reroute(now)
@@ -596,6 +601,7 @@ class ClientCore:
             self._routes_until = min(self._routes_until, coordinators.together_until)
         self.actions.wake_by(self._routes_until)
         self._silence.plan_heartbeat(now)
+        self._silence.tell_unreached()
         if was_expecting:  # requests may have waited for their coordinator to connect
             self._operations.place_waiting()
 

@@ -121,6 +121,10 @@ class ClientLink:
     """Whether the node has a ring, so that it answers requests for it."""
     is_to_tell: bool = False
     """Whether the node should be asked for its ring."""
+    told_unreached: list[str] = attrs.field(factory=list)
+    """The members that the last such request has named; see `Links.unreached`."""
+    failed_at: float = -inf
+    """When a request last timed out at the node, or the node reached too few owners for one."""
     unanswered_since: float = inf
     """Since when a request is unanswered without any other answer; inf: no answer is pending."""
     silent: bool = False
@@ -261,6 +265,16 @@ class Links:
         if not late:  # also while no ring is known, and so no owner
             return inf
         return inf if len(owners) - len(late) >= level.needed(len(owners)) else max(late)
+
+    def unreached(self) -> list[str]:
+        """Return the ring members that are silent, or to which connecting has failed."""
+        return [node_id for node_id in self.members if self._is_unreached(node_id)]
+
+    def _is_unreached(self, node_id: str) -> bool:
+        if node_id in self.up:
+            return self.up[node_id].silent
+        links = filter(None, map(self.by_address.get, self.members[node_id]))
+        return any(link.is_away or link.silent for link in links)
 
     @property
     def is_complete(self) -> bool:

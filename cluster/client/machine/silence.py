@@ -6,8 +6,9 @@
     the node owes none        idle      it is probed, and then owes an answer  `HEARTBEAT_S`
                               forgotten its connection is replaced unprobed    `ASLEEP_S`
 
-A *probe* is a request for the ring, which a node answers at once. This module moves no requests and
-changes no routes: it tells `core` when that is needed.
+A *probe* is a request for the ring, which a node answers at once. It names the members that do
+not answer this client, for the node's story. This module moves no requests and changes no routes:
+it tells `core` when that is needed.
 """
 
 import random
@@ -177,6 +178,18 @@ class SilenceJudge:
         """
         assert late, "the silence of the others is measured from that of a late node"
         self.probe([link for link in self._links.up.values() if link.is_unheard(late)])
+
+    def probe_unless_heard_after(self, since: float) -> None:
+        """Probe an idle node, unless any node was heard after a time."""
+        links = self._links.up.values()
+        if all(link.heard_at <= since for link in links):
+            self.probe([link for link in links if link.unanswered_since == inf][:1])
+
+    def tell_unreached(self) -> None:
+        """Probe the nodes that answer, if their last probe has named other unreached members."""
+        unreached = self._links.unreached()
+        answering = (link for link in self._links.up.values() if not link.is_awaited)
+        self.probe([link for link in answering if link.told_unreached != unreached])
 
     def probe_sent(self, link: ClientLink, now: float) -> None:
         """Note that the probe for a node leaves now, and begin to wait for its answer."""

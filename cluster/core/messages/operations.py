@@ -324,7 +324,9 @@ class DirectMissed:
 class CallReport:
     """A call as the client's caller saw it, see `telemetry.calls.Call`. There is no answer.
 
-    `ago_s` and the times of steps are seconds before the report was sent.
+    `ago_s` and the times of steps are seconds before the report was sent. `left_out` counts the
+    failed calls before this one that the client does not report, as there were too many. Releases
+    up to 0.4.0 neither send nor read `reason` and `left_out`.
     """
 
     chain: int
@@ -336,6 +338,8 @@ class CallReport:
     took_s: float
     ago_s: float
     steps: list[tuple[float, str, str, str, int, float]]
+    reason: str = ""
+    left_out: int = 0
 
 
 def sum_of(boots: Iterable[tuple[str, int]]) -> int:

@@ -15,6 +15,10 @@ LARGE_BYTES: Final = 200_000
 """A slow call whose values have so many bytes gets a note `Size`."""
 STEPS_MAX: Final = 128
 """Steps that are kept of a call: half of them from its start, and half from its end."""
+REASON_CHARS_MAX: Final = 500
+"""Characters that are kept of the reason for a failure."""
+CALLER_LEFT: Final = "the caller stopped waiting: it was cancelled or interrupted"
+"""The reason of a call that has ended without an answer or an error of its own."""
 
 Step: TypeAlias = tuple[float, str, str, str, int, float]
 """Time, kind (`attempt`, `answer`, `wait`), type, node, chain of the request, length of a wait.
@@ -34,6 +38,7 @@ class Call:
             the answers that come after their end.
         chain: its id in traces; 0: it has none yet.
         outcome: `ok`, or the name of its error; empty while it runs.
+        reason: why it has failed, without any key or value; empty if it has not.
     """
 
     name: str
@@ -45,6 +50,7 @@ class Call:
     steps: list[list[Step]] = attrs.field(factory=list)
     chain: int = 0
     outcome: str = ""
+    reason: str = ""
 
     @property
     def took_s(self) -> float:

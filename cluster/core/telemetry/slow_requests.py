@@ -35,6 +35,7 @@ class SlowRequest:
         key_count: how many keys it has.
         database: of a Redis command; None for other requests.
         client: the address of the client, if known; that of Redis has its name after a blank.
+        reason: why it has failed; see `Call`.
     """
 
     took_s: float
@@ -47,6 +48,7 @@ class SlowRequest:
     key_count: int
     database: int | None = None
     client: str = ""
+    reason: str = ""
 
     def is_within(self, prefixes: tuple[bytes, ...]) -> bool:
         """Whether an identity with these prefixes of keys may see it."""

@@ -105,6 +105,7 @@ TOPICS: Final[Mapping[str, Permission]] = {
     "config": _needs(ADMIN),
     "actors": _needs(ADMIN),
     "trace": _needs(ADMIN),
+    "story": _needs(ADMIN),
     "clients": _needs(ADMIN),
     "busiest_clients": _needs(ADMIN),
     "sequence": _needs(ADMIN),

@@ -5,16 +5,20 @@ from collections.abc import Iterable
 from math import inf
 from typing import Final
 
+from actors import Context
+from actors.calls import LEAVES_OUT
 from cluster.core.messages.operations import CallReport, chain_of
-from cluster.core.telemetry.calls import STEPS_MAX, Call
+from cluster.core.telemetry.calls import OK, REASON_CHARS_MAX, STEPS_MAX, Call
 from cluster.errors import ProtocolError
 from cluster.services.call_records import note_call
+from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.node_context import NodeContext
 
 PER_SECOND_MAX: Final = 200
 TEXT_MAX: Final = 64
 KEY_MAX: Final = 1024
 SECONDS_MAX: Final = 1e8
+LEFT_OUT_MAX: Final = 1_000_000_000
 LEFT_MAX: Final = 1_000
 """Clients that have left, and whose addresses are still known."""
 _KINDS: Final = ("attempt", "answer", "wait")
@@ -22,26 +26,31 @@ _NOTES: Final = ("Stall", "Size")
 
 
 class CallReports:
-    """The reports of all clients of one node."""
+    """The reports of all clients of one node. `sums` counts the failed calls that get no record."""
 
-    def __init__(self, node: NodeContext) -> None:
+    def __init__(self, node: NodeContext, sums: DecisionSums) -> None:
         self._node: Final = node
+        self._sums: Final = sums
         self._left, self._until = 0, -inf
         self._dropped: Final = node.registry.counter(
             "hypercache_dist_call_reports_dropped_total",
             f"Calls that clients have reported beyond {PER_SECOND_MAX} a second; traces lack them.",
         ).labels()
 
-    def take(self, session_id: int, report: CallReport, arrived_at: float = inf) -> None:
+    def take(
+        self, ctx: Context[SumsDue], session_id: int, report: CallReport, arrived_at: float
+    ) -> None:
         """Record a call; raises `ProtocolError` if it makes no sense.
 
         Its times count back from `arrived_at`, since a report may wait long for its turn.
         """
         now = self._node.environment.now()
+        self._sums.add(ctx, LEAVES_OUT, "", min(report.left_out, LEFT_OUT_MAX))
         if now >= self._until:
             self._left, self._until = PER_SECOND_MAX, now + 1.0
         if not self._left:
             self._dropped.value += 1
+            self._sums.add(ctx, LEAVES_OUT, "", int(report.outcome != OK))
             return
         self._left -= 1
         sent = min(now, arrived_at)
@@ -55,6 +64,7 @@ class CallReports:
         call = Call(
             report.name[:TEXT_MAX], ended - _seconds(report.took_s), ended, report.key[:KEY_MAX],
             report.key_count, report.level, [steps], chain, report.outcome[:TEXT_MAX],
+            report.reason[:REASON_CHARS_MAX],
         )  # fmt: skip
         note_call(self._node, f"client-{chain >> 32:x}", call, now)
 

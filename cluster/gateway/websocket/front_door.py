@@ -53,6 +53,7 @@ from cluster.gateway.websocket.client_writer import (
     weigh,
 )
 from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
+from cluster.gateway.websocket.cut_off_clients import CutOffClients
 from cluster.gateway.websocket.graceful_close import GracefulClose
 from cluster.gateway.websocket.metrics import FrontDoorMetrics
 from cluster.gateway.websocket.readers import ClientReader, PeerReader, ReaderContext, may_follow
@@ -61,6 +62,7 @@ from cluster.net.compressed_connection import compressed
 from cluster.net.handshake import Ask, Seal, accept_handshake, dial_handshake
 from cluster.net.interface import AcceptedConnection, Connection, Keep
 from cluster.net.websocket.pending_handshakes import PendingHandshakes
+from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.inboxes import ToFrontDoor
 from cluster.services.messages.front_door import (
     BootProven,
@@ -195,7 +197,7 @@ class _ListeningEnded:
     outcome: Outcome[None]
 
 
-FrontDoorMessage: TypeAlias = ToFrontDoor | _Listening | _ListeningEnded
+FrontDoorMessage: TypeAlias = ToFrontDoor | _Listening | _ListeningEnded | SumsDue
 _Context: TypeAlias = Context[FrontDoorMessage]
 
 
@@ -206,13 +208,15 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._node: Final = node
         self._options: Final = options
         self._local: LocalNode | None = None
+        self._decisions: Final = DecisionSums(node.trace)
         self._reader_context: Final = ReaderContext(
             node,
             node.refs.replicator,
             options.access_control,
             node.registry.counter(*CLIENTS_FULL).labels(),
             RequestSamples(node),
-            CallReports(node),
+            CallReports(node, self._decisions),
+            CutOffClients(node, self._decisions),
             tickets=options.tickets,
         )
         self._connected: Final[dict[int, tuple[Principal, InFlight, float]]] = {}
@@ -293,6 +297,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 ctx.reply(self._connected_clients(ctx.now()))
             case GetClientAddresses():
                 ctx.reply(self._addresses.of_chains(message.chains))
+            case SumsDue():
+                self._decisions.on_due(ctx)
             case _:
                 assert_never(message)
 
@@ -507,6 +513,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._addresses.connected(number, hello.boot, principal.remote)
         grown = (ctx.incarnation << CONNECTION_BITS) + number
         reader = ClientReader(
+            ctx,
             reader_context,
             connection,
             codec,
@@ -524,6 +531,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         finally:
             del self._connected[number]
             self._addresses.left(number, has_asked=reader.heard_at > -math.inf)
+            reader_context.cut_off.left(grown)
             unread.close()
             self._clients.connection_ended(number)
             session.tell_control(HangUp())

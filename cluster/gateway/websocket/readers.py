@@ -14,7 +14,7 @@ from typing import Any, Final, get_args
 import attrs
 import trio
 
-from actors import Ref
+from actors import Context, Ref
 from cluster.core.identity.fair_line import (
     BYTES_PER_WORK,
     DECODING_WORK,
@@ -84,8 +84,10 @@ from cluster.gateway.websocket.arrived_frames import ArrivedFrames
 from cluster.gateway.websocket.batches import ArrivedBatch
 from cluster.gateway.websocket.call_reports import CallReports
 from cluster.gateway.websocket.client_writer import SendRing, ToClientWriter
+from cluster.gateway.websocket.cut_off_clients import CutOffClients
 from cluster.gateway.websocket.request_samples import RequestSamples
 from cluster.net.interface import Connection
+from cluster.services.decisions import SumsDue
 from cluster.services.inboxes import ToReplicator
 from cluster.services.messages.anti_entropy import DigestHeard
 from cluster.services.messages.failure_detector import SwimHeard
@@ -143,6 +145,7 @@ class ReaderContext:
     clients_full: Counter
     samples: RequestSamples
     reports: CallReports
+    cut_off: CutOffClients
     view: RingView | None = None
     header: FrameHeader = attrs.field(factory=lambda: FrameHeader(0, 0, 0))
     links: dict[str, Ref[Outgoing]] = attrs.field(factory=dict)
@@ -218,6 +221,7 @@ class ClientReader:
 
     def __init__(
         self,
+        ctx: Context[SumsDue],
         context: ReaderContext,
         connection: Connection,
         codec: Codec,
@@ -254,6 +258,7 @@ class ClientReader:
         self._session_id: Final = session_id
         self._ticket = ticket
         """The last ticket on this connection; at first that of the `Welcome`."""
+        self._ctx: Final = ctx
         self._number: Final = number
         self._session: Final = session
         self._ring_told = 0
@@ -429,13 +434,24 @@ class ClientReader:
             self._tell_session(message)
         elif isinstance(message, RingRequest):
             self._ring_told = 0
+            self._context.cut_off.heard(
+                self._ctx, self._number, self._principal.remote, message.unreached,
+                self._context.links,
+            )  # fmt: skip
         elif isinstance(message, Follow):
             self._follow(message)
         elif isinstance(message, CallReport):
-            if self._principal.may(REQUESTS[CallReport], (message.key,)):
-                self._context.reports.take(self._session_id, message, arrived_at)
+            self._take_report(message, arrived_at)
         else:
             raise ProtocolError(f"a client sends no {type(message).__name__}")
+
+    def _take_report(self, report: CallReport, arrived_at: float) -> None:
+        """Record a call. A key that the client may not use is left out: its users would see it."""
+        if not self._principal.may(REQUESTS[CallReport]):
+            return
+        if not self._principal.may(REQUESTS[CallReport], (report.key,)):
+            report = attrs.evolve(report, key=b"")
+        self._context.reports.take(self._ctx, self._session_id, report, arrived_at)
 
     def _follow(self, message: Follow) -> None:
         """Subscribe a client to changes; to none if it may not read all keys."""

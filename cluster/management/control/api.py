@@ -49,6 +49,7 @@ from cluster.management.control.record_topics import RecordTopics
 from cluster.management.control.ring_bodies import ring_head
 from cluster.management.control.ring_topics import RingTopics
 from cluster.management.control.sequence import SequenceTopic, trace_body
+from cluster.management.control.story import story_body
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls.certificates import Certificates
 from cluster.parsing.converter import plain
@@ -353,6 +354,7 @@ class ControlApi(ControlAccess):
             "hints_drained": self._hints_drained,
             "actors": self._actors,
             "trace": self._trace,
+            "story": self._story,
             "events": self._events,
             **self._live.topics,
             **self._overview.topics,
@@ -507,6 +509,10 @@ class ControlApi(ControlAccess):
         in which this node did no work. Keys are left out.
         """
         return trace_body(self._system.trace, given)
+
+    async def _story(self, _: Arguments, _timeout_s: float) -> Any:
+        """The trace records of the latest decisions of this node, with its stalls and restarts."""
+        return story_body(self._system.trace)
 
     async def _events(self, given: Arguments, _timeout_s: float) -> Any:
         """The remembered events with a number above `after`, and the last number."""

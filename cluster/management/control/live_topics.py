@@ -111,6 +111,7 @@ class LiveTopics:
                 "op": each.op,
                 "level": each.level,
                 "outcome": each.outcome,
+                "reason": each.reason,
                 "chain": f"{each.chain:x}",
                 "keys": [text_or_b64(key) for key in each.keys],
                 "key_count": each.key_count,

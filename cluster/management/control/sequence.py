@@ -90,7 +90,7 @@ class SequenceTopic:
         """The diagram of a request as lines of Mermaid; none if no node remembers it.
 
         The request is the one with the id `chain`, or a new read of `key`. `why` says where its
-        time went.
+        time went. If it has failed, `why` begins with the `reason`.
         """
         members = (await self._answer("members", {}, timeout_s))["members"]
         if given.has("key", "key_b64"):
@@ -104,6 +104,7 @@ class SequenceTopic:
             "chain": f"{call.chain:x}",
             "mermaid": [*call_diagram(call)],
             "why": why,
+            "reason": call.reason,
             "silent": sorted(search.silent),
         }
 

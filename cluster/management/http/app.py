@@ -23,11 +23,11 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Match, Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from cluster.client.machine.call_log import WholeCall
+from cluster.client.machine.call_log import WholeCall, note_outcome
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity_resolver import ANONYMOUS
 from cluster.core.storage import record as records
-from cluster.core.telemetry.calls import OK, Call
+from cluster.core.telemetry.calls import Call
 from cluster.core.telemetry.prometheus_text import CONTENT_TYPE
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, context_of
 from cluster.errors import (
@@ -475,12 +475,16 @@ def _as_call(page: Page, name: str, node: NodeContext) -> Page:
             try:
                 response = await page(request)
             except trio.Cancelled:
-                call.outcome = "timeout" if request.state.limit.cancel_called else ""
+                if request.state.limit.cancel_called:
+                    note_outcome(
+                        call, Timeout("the HTTP request was not done within its time limit")
+                    )
                 raise
             except HTTPException as error:
-                call.outcome = OK if error.status_code in ANSWERS else "invalid_value"
+                is_answer = error.status_code in ANSWERS
+                note_outcome(call, None if is_answer else InvalidValue(error.detail))
                 raise
-            call.outcome = whole.failure  # of some keys of a batch
+            note_outcome(call, whole.failure)  # of some keys of a batch
             return response
 
     return as_call

@@ -50,6 +50,20 @@ _OUTCOMES: Final = {
     },
 }
 """By the first word of an error. Others are not recorded, since a script may put a value there."""
+_REASONS: Final = {
+    "unavailable": "too few nodes can be reached",
+    "overloaded": "the node is overloaded",
+    "full": "a node has no memory left for the command",
+    "execabort": "the transaction was discarded, as one of its commands was refused",
+    "noauth": "the client has not authenticated",
+    "noperm": "the client's identity lacks the permission for this command or key",
+    "noscript": "the node does not know the script",
+    "wrongpass": "the client's user name or password is wrong",
+    "wrongtype": "the key holds another type of value than the command needs",
+    "error": "a command was answered with an error, whose text may quote keys or values",
+    "lost": "the connection ended before the answer was sent",
+}
+"""By outcome, for the failures that no error of the cluster explains."""
 _FIRST: Final = itemgetter(0)
 
 
@@ -72,6 +86,8 @@ class RunningCall:
         steps: see `Call`.
         context: of its span; empty if it has none.
         blocked_s: how long it has waited for an element, which is not slowness.
+        reason: why it has failed; it holds only while there is an `outcome`.
+        last_error: the message and the reason of the cluster's last error on this connection.
     """
 
     client: RespClient
@@ -85,10 +101,14 @@ class RunningCall:
     blocked_s: float = 0.0
     outcome: str = ""
     chain: int = 0
+    reason: str = ""
+    last_error: tuple[bytes, str] = b"", ""
 
-    def fail(self, outcome: str) -> int:
+    def fail(self, outcome: str, reason: str = "") -> int:
         """Note a failure, unless there was one before; returns the chain, which is final now."""
-        self.outcome = self.outcome or outcome
+        if not self.outcome:
+            self.outcome = outcome
+            self.reason = reason or _REASONS.get(outcome, "")
         self.chain = self.chain or chain_of(self.session, self.received)
         return self.chain
 
@@ -98,7 +118,8 @@ class RunningCall:
             if each[:1] == b"-":
                 outcome = _OUTCOMES.get(each.partition(b" ")[0])
                 if outcome or all(command.name != "CLIENT" for command in self.counts):
-                    self.fail(outcome or "error")
+                    message, reason = self.last_error
+                    self.fail(outcome or "error", reason if message in each else "")
 
     def keys(self) -> Iterator[tuple[bytes, bool]]:
         """The full names of the keys in `commands`, each with whether it is written."""
@@ -218,6 +239,7 @@ class CommandLog:
         client, spans = call.client, self.node.spans
         keys = [*dict(call.keys())] if is_slow or call.outcome else []
         ended.key, ended.key_count = b"".join(keys[:1]), len(keys)
+        ended.reason = call.reason if call.outcome else ""
         record_call(self._trace, self._path, ended, self.now())
         if is_slow:
             self._listed += 1
@@ -226,6 +248,7 @@ class CommandLog:
                 op=ended.name, level="", outcome=ended.outcome, chain=ended.chain,
                 keys=keys[:KEPT_KEYS_MAX], key_count=len(keys), database=client.database,
                 client=f"{client.remote} {client.name[:100].decode()}".rstrip(),
+                reason=ended.reason,
             )  # fmt: skip
             self.slow.add(row)
             self._slowlog.appendleft((next(self._slow_ids), row))

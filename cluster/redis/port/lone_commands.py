@@ -315,11 +315,12 @@ class LoneCommands:
 
     def _refuse(self, served: _Served, commands: Sequence[Words]) -> None:
         self._turns.note_refused(PORT, served.principal, 1, self._found_at)
-        problem = problem_of(self._turns.refusal())
+        refusal = self._turns.refusal()
+        problem = problem_of(refusal)
         data = encoded(problem if served.ordered is None else as_loading(problem))
         self._activity.commands += 1
         self._log.add(served.call, commands)
-        served.call.fail("overloaded")
+        served.call.fail("overloaded", str(refusal))
         self._send(served, None, data)
 
     def _begin(self, served: _Served, commands: Sequence[Words]) -> LocalCall | OrderedCall | None:

@@ -52,7 +52,7 @@ _TEXTS: Final = {
 }
 _DECISIONS: Final = {
     ObservedState.ALIVE: "declares alive",
-    ObservedState.UNREACHABLE: "hears only through others of",
+    ObservedState.UNREACHABLE: "needs other nodes to reach",
     ObservedState.SUSPECT: "suspects",
     ObservedState.DEAD: "declares dead",
     ObservedState.LEFT: "notes the clean shutdown of",

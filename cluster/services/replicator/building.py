@@ -42,9 +42,10 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     mail = PeerMail(coordinator)
 
     # These parts look after the local copies.
-    memory = MemoryManager(node, coordinator, copies.table, copies.memory_limit)
     readiness = Readiness(coordinator, voting, options.on_serving)
     recovering = CopyRecovery(node, dispatcher, mail, on_change=readiness.check, journal=ledger)
+    decisions = recovering.decisions  # an actor has one timer for its sums
+    memory = MemoryManager(node, coordinator, copies.table, copies.memory_limit, decisions)
     digests = DigestAnswers(node, coordinator, mail, voting, options)
     popular = PopularityReports(node, copies.table, coordinator.routes, mail)
     timers = ReplicatorTimers(node, coordinator, memory, popular, recovering)

@@ -1,7 +1,8 @@
 """The memory of a node: how much the replicator's table holds, and eviction.
 
 A part of the replicator's shell. It runs eviction in slices between messages, for as long as
-records have to be evicted, and publishes the metrics of memory, evicted and expired records.
+records have to be evicted, and publishes the metrics of memory, evicted and expired records. It
+also records refused writes and evictions for the node's story.
 """
 
 from typing import Any, Final
@@ -16,6 +17,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Registry
+from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.messages.replicator import Eviction, EvictionPage, GetEvictions
 from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
@@ -66,6 +68,7 @@ class MemoryManager:
         coordinator: Coordinator,
         table: RecordTable,
         memory_limit: MemoryLimit | None,
+        decisions: DecisionSums,
     ) -> None:
         """Start without eviction under way.
 
@@ -74,6 +77,7 @@ class MemoryManager:
             coordinator: writes eviction markers.
             table: the node's records.
             memory_limit: the memory limit; None: there is none.
+            decisions: those of the replicator.
         """
         rng = node.environment.random(f"eviction/{node.node_id}")
         self.evictor: Final[Evictor | None] = (
@@ -86,6 +90,11 @@ class MemoryManager:
         self._timer: Final = Timer(Evict(), self._late_s)
         self._has_logged_eviction = False
         self._coordinator: Final = coordinator
+        self._decisions: Final = decisions
+        self.refusals: Final = node.registry.counters(_REFUSED)["refusals"]
+        """Counts the refused writes, whichever limit has refused them."""
+        self.refusals_recorded = self.refusals.value
+        """`record_refusals` is due while this is behind."""
         self._show(node.registry, table)
         self._expired: Final = node.registry.counter(
             "hypercache_dist_expired_total", "Values removed after their time to live."
@@ -106,9 +115,8 @@ class MemoryManager:
             "hypercache_dist_memory_limit_bytes", "Value of --memory-max; 0: no limit."
         ).follow(lambda: 0 if memory_limit is None else memory_limit.bytes_max)
         registry.follow(self._coordinator, _DELAYED)
-        refusals = registry.counters(_REFUSED)["refusals"]
         if memory_limit is not None:
-            memory_limit.refusals = refusals  # it counts them itself
+            memory_limit.refusals = self.refusals  # it counts them itself
         if evictor is None:
             registry.counters(_EVICTED)  # they stay at 0
         else:
@@ -117,6 +125,12 @@ class MemoryManager:
     def expired(self, count: int) -> None:
         """Count values that were removed after they expired."""
         self._expired.value += count
+
+    def record_refusals(self, ctx: Context[SumsDue]) -> None:
+        """Record the writes that were refused since the last call."""
+        count = int(self.refusals.value - self.refusals_recorded)
+        self.refusals_recorded = self.refusals.value
+        self._decisions.add(ctx, "refuses writes, as its memory is full", "", count)
 
     def arm(self, ctx: Context[Evict]) -> None:
         """Set the timer for eviction if memory must be freed; call it only with an evictor."""
@@ -131,7 +145,7 @@ class MemoryManager:
         is_late = self._node.environment.buggify("replicator_evicts_late")
         return BUGGIFIED_LATE_S if is_late else 0.0
 
-    def evict(self) -> None:
+    def evict(self, ctx: Context[SumsDue]) -> None:
         """Run one slice of eviction."""
         evictor = self.evictor
         memory_limit = self._memory_limit
@@ -139,6 +153,7 @@ class MemoryManager:
         assert memory_limit is not None, "an evictor needs a memory limit"
         self._timer.fired()
         count = evictor.step()
+        self._decisions.add(ctx, "evicts records, as its memory is full", "", count)
         if count and not self._has_logged_eviction:
             self._has_logged_eviction = True
             self._node.log(

@@ -3,11 +3,12 @@
 from collections.abc import Container, Sequence
 from typing import Final
 
+from actors.calls import REASON
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import GET, PendingRequest
 from cluster.core.reserved_keys import PREFIX as RESERVED_PREFIX
 from cluster.core.storage.record import is_visible
-from cluster.core.telemetry.calls import LARGE_BYTES, SLOW_S
+from cluster.core.telemetry.calls import LARGE_BYTES, OK, SLOW_S
 from cluster.core.telemetry.metrics import Counter, Histogram
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
 from cluster.services.node_context import NodeContext
@@ -75,6 +76,7 @@ class ReplicatorMetrics:
     def __init__(self, node: NodeContext, counters: Counters, of_redis: Container[int]) -> None:
         registry = node.registry
         self._trace: Final = node.trace
+        self._path: Final = f"/{node.node_id}/replicator"
         self._of_redis: Final = of_redis
         """The sessions of the Redis port, which lists slow commands itself."""
         self._requests: Final = registry.counter(
@@ -132,6 +134,12 @@ class ReplicatorMetrics:
         # The list of the slowest has a floor for each minute; a new minute begins without one.
         if done.took_s > self.slow.floor_s or wall_ms >= self.slow.until_ms:
             self._note_slow(done, outcome, wall_ms)
+        if outcome != OK:
+            self._note_failure(done, outcome)
+
+    def _note_failure(self, done: PendingRequest, outcome: str) -> None:
+        """Trace why a request has failed, and count it if it had no quorum."""
+        self._trace.add("note", self._path, REASON, chain=done.chain, outcome=done.reason)
         if outcome in ("timeout", "unavailable"):
             self._failures.labels(done.op, done.level_name).value += 1
 
@@ -140,8 +148,7 @@ class ReplicatorMetrics:
         record_bytes = sum(len(record) for record in done.records if record)
         size_bytes = max(done.size_bytes, record_bytes)
         if size_bytes >= LARGE_BYTES:
-            path = f"/{self._trace.node}/replicator"
-            self._trace.add("note", path, "Size", chain=done.chain, bytes=size_bytes)
+            self._trace.add("note", self._path, "Size", chain=done.chain, bytes=size_bytes)
 
     def _note_slow(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
         """Offer a request to the list of the slowest, unless it is for Redis or reserved keys.
@@ -162,5 +169,6 @@ class ReplicatorMetrics:
                 chain=done.chain,
                 keys=done.keys[:KEPT_KEYS_MAX],
                 key_count=len(done.keys),
+                reason=done.reason,
             )
         )

@@ -150,6 +150,9 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._routes: Final = coordinator.routes
         self._table: Final = coordinator.copies.table
         self._parts: Final = parts
+        self._announcer: Final = parts.recovering.recovery.announcer
+        self._memory: Final = parts.memory
+        self._checks_invariants: Final = node.environment.checks_invariants
         self._phase = _Phase.IDLE
         self._boots_told = self._routes.known_boots.as_rows()
         """The boots of peers that the front door knows of."""
@@ -250,7 +253,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case _Expire():
                 parts.timers.sweep_expired(ctx)
             case Evict():
-                parts.memory.evict()
+                parts.memory.evict(ctx)
             case _Report():
                 parts.popular.report()
             case _Purge():
@@ -309,7 +312,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         if self._idle_waiters:
             self._coordinator.send_background_work()  # the node shuts down: delay nothing
         self._parts.outbox.flush(ctx)
-        if self._node.environment.checks_invariants:  # only in simulations
+        if self._checks_invariants:  # only in simulations
             self._coordinator.check_invariants()
         self._follow_changes(ctx)
 
@@ -341,13 +344,15 @@ class Replicator(Behaviour[ReplicatorMessage]):
 
     def _follow_changes(self, ctx: _Context) -> None:
         """Tell other actors what a batch has changed, and plan the work that follows from it."""
-        if self._parts.recovering.recovery.announcer.has_news:
+        if self._announcer.has_news:
             self._parts.recovering.settled(ctx)
         if self._parts.journal is not None:
             self._parts.journal.answer_question()
         # The rows stay the same object until a boot changes.
         if self._routes.known_boots.as_rows() is not self._boots_told:
             self._tell_new_boots()
+        if self._memory.refusals.value != self._memory.refusals_recorded:
+            self._memory.record_refusals(ctx)
         self._parts.timers.arm(ctx)
         if self._table.digests.has_news:
             self._parts.digests.watch(ctx)

@@ -1,10 +1,13 @@
 """Trace files that are sampled, and that rotate."""
 
+import os
+import shutil
 from contextlib import asynccontextmanager, closing
 
 import pytest
 import trio
 
+from actors.__main__ import main
 from actors._trace_files.entries import Filter
 from actors._views.follow import FollowedFile
 from actors.testing import virtual
@@ -95,7 +98,72 @@ async def test_rotation_leaves_other_files_alone(tmp_path, name):
             trace.add("note", PATH, "Step")
             await trio.sleep(1)
     assert other.read_bytes() == b"my notes"
-    assert read(tmp_path / "saved")[0].seq == 0
-    if other != path:
+    if other == path:
+        assert read(tmp_path / "saved")[0].seq == 0
+    else:
         assert read(path)[-1].seq == 49
         assert len(list(tmp_path.iterdir())) == 5
+
+
+def copy_and_truncate(path, saved):
+    shutil.copy(path, saved)
+    os.truncate(path, 0)
+
+
+def rename_and_create(path, saved):
+    path.rename(saved)
+    path.touch(0o600)
+
+
+def copy_and_remove(path, saved):
+    shutil.copy(path, saved)
+    path.unlink()
+
+
+@pytest.mark.parametrize(
+    "rotate", [copy_and_truncate, os.rename, rename_and_create, copy_and_remove]
+)
+@virtual()
+async def test_tracing_goes_on_when_another_program_rotates_the_file(tmp_path, rotate):
+    trace = log()
+    path = tmp_path / "n1.trace"
+    path.touch(0o600)
+    saved = [tmp_path / f"n1.trace.{number}" for number in range(3)]
+    async with writing(path, trace, file_bytes_max=2_000, older_files=2):
+        for each in saved:
+            for _ in range(10):
+                trace.add("note", PATH, "Step")
+                await trio.sleep(1)
+            rotate(path, each)
+        assert [record.seq for each in saved for record in read(each)] == list(range(30))
+        for _ in range(100):  # the writer's own rotation still works, too
+            trace.add("note", PATH, "Step")
+            await trio.sleep(1)
+    assert read(path)[-1].seq == 129
+    assert all(each.stat().st_mode & 0o777 == 0o600 for each in tmp_path.iterdir())
+
+
+@virtual()
+async def test_an_emptied_file_gets_its_header_even_if_the_sample_takes_nothing(tmp_path):
+    trace = log()
+    path = tmp_path / "n1.trace"
+    async with writing(path, trace, sample=0.0):
+        os.truncate(path, 0)
+        for _ in range(2):
+            handled(trace, 0.0, PATH, trace.new_id(), chain=0)
+            await trio.sleep(1)
+        assert read(path) == []
+
+
+@virtual()
+async def test_failed_calls_are_listed_with_a_warning_about_dropped_records(tmp_path, capsys):
+    trace = log()
+    async with writing(tmp_path / "n1", trace, buffer_max=10):
+        for _ in range(2):
+            for _ in range(15):
+                trace.add("call", "c1", "get", chain=trace.new_id(), outcome="timeout")
+            await trio.sleep(1)
+        assert main([str(tmp_path / "n1"), "--failed", "99"]) == 0  # the writer still runs
+    out, err = capsys.readouterr()
+    assert out.count("timeout") == 20
+    assert err == "warning: failed calls may be missing: 10 records could not be written\n"

@@ -7,7 +7,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.messages.operations import FailureCode
-from cluster.errors import InvalidValue, error_for
+from cluster.errors import Forbidden, InvalidValue, error_for
 from tests.cli.commands.test_survey import three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -30,7 +30,11 @@ def slow(took_s, *keys):
     }
 
 
-async def run(answers, *command):
+def why(chain):
+    return {"why": f"waited for {chain}"}
+
+
+async def run(answers, *command, sequence=why):
     """Run a command against these answers by node; the others are of an earlier release."""
     world = three_nodes()
     world.environment = {"HYPERCACHE_TARGET": "n1:1"}
@@ -40,6 +44,7 @@ async def run(answers, *command):
         world.nodes[f"{node}:1"][topic] = (
             InvalidValue("unknown topic") if answer is None else {"node": node, **answer}
         )
+        world.nodes[f"{node}:1"]["sequence"] = sequence
     ran = await world.run(*command)
     return ran, [line.split("\t") for line in ran.out.decode().splitlines()[1:]]
 
@@ -96,6 +101,20 @@ async def test_slow_requests_name_their_node_and_keys():
         ("0.5", "n1", "a"),
     ]
     assert ran.code == 0
+
+
+async def test_slow_requests_have_their_reason_and_the_slowest_others_their_cause():
+    failed = slow(0.001, "f") | {"outcome": "full", "reason": "n1 is full\x1b"}
+    requests = [*(slow(9 - at, name) for at, name in enumerate("abcdeg")), slow(0.002, "q"), failed]
+    answers = {name: {"requests": requests} for name in ("n1", "n2", "n3")}
+    _, rows = await run(answers, "slow-requests")
+    *causes, reason = (row[-1] for row in rows)
+    assert causes == [*(f"waited for 0x{name}" for name in "abcde"), "", ""]
+    assert reason.startswith("n1 is full")
+    assert reason.isprintable()
+    ran, rows = await run(answers, "slow-requests", sequence=Forbidden("no scope admin"))
+    assert ran.err == "hypercache: the causes of slow requests are missing: no scope admin\n"
+    assert (ran.code, rows[-1][-1]) == (0, reason)
 
 
 async def test_clients_are_listed_by_node_and_silent_nodes_are_named():

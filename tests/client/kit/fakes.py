@@ -127,7 +127,7 @@ class FakeNode:
             self.headers.append(header)
         replies: list[Any] = []
         if self.ring is not None and header.digest != self.ring.digest:
-            replies.append(RingState(list(self.ring.as_wire())))
+            replies.append(RingState(list(self.ring.as_wire()), roots=list(self.roots)))
         for message in messages:
             if isinstance(message, RingRequest):
                 continue

@@ -24,7 +24,7 @@ class Counted(World):
 
         def flush(*arguments):
             found = inner(*arguments)
-            self.heartbeats += found is not None and found.messages == [RingRequest()]
+            self.heartbeats += found is not None and [*map(type, found.messages)] == [RingRequest]
             return found
 
         core.flush = flush

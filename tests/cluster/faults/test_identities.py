@@ -39,6 +39,21 @@ def scopes(*names):
     return f"scopes = {list(names)}".replace("'", '"')
 
 
+@virtual()
+async def test_a_forbidden_call_is_recorded_without_its_key_and_the_story_needs_admin(identities):
+    path = identities(job=scopes("read", "write") + '\nkey_prefixes = ["job:"]')
+    async with memory_cluster(1, auth_file=path) as cluster, cluster.client(token="job") as cache:
+        with pytest.raises(Forbidden) as failure:
+            await cache.set("other", 1)
+        with pytest.raises(Forbidden, match="admin"):
+            await cache.control("story")
+        await trio.sleep(2)
+        records = cluster["n1"].node.system.trace.chain(failure.value.chain)
+        assert records[-1].outcome == "forbidden"
+        assert "lacks the permission" in records[-2].outcome
+        assert "other" not in repr(records)
+
+
 @pytest.mark.slow
 @virtual()
 async def test_a_cluster_with_identities_serves_those_who_are_known(identities):

@@ -114,6 +114,7 @@ async def test_hot_keys_and_slow_requests():
                 "op": "get",
                 "level": "QUORUM",
                 "outcome": "ok",
+                "reason": "",
                 "chain": "1f",
                 "keys": ["own:k"],
                 "key_count": 1,

@@ -1,8 +1,8 @@
 """Decides which calls fail without being sent, because the nodes that they need are silent.
 
 A web page that reads several keys one after the other should wait for an unresponsive cluster only
-once, and not for each key. So a key is *hopeless* if its owners have been silent for about as long
-as the caller would wait. Before it fails, the late nodes get a chance to give a sign of life.
+at first, and not for each key. So a key is *hopeless* if its owners have been silent for about as
+long as the caller would wait. Before it fails, the late nodes get a chance to give a sign of life.
 """
 
 from collections.abc import Sequence
@@ -41,8 +41,6 @@ class FailFast:
         self._router: Final = router
         self._links: Final = links
         self._slow_nodes: Final = slow_nodes
-        self._timed_out_at = -inf
-        """When an operation last failed because answers were missing."""
         self._next_signs_at = -inf
         """When late nodes may be asked for a sign of life again."""
         self._signs_due_at = -inf
@@ -51,11 +49,7 @@ class FailFast:
     @property
     def is_alert(self) -> bool:
         """Whether keys can be hopeless at present, so that new operations have to be checked."""
-        return self.silent_since < inf or (self.has_late and self._timed_out_at > -inf)
-
-    def note_timeout(self, now: float) -> None:
-        """Note that an operation has failed because answers were missing."""
-        self._timed_out_at = now
+        return self.silent_since < inf or (self.has_late and self._failed_at() > -inf)
 
     def hopeless_keys(
         self, operation: BatchOperation, indices: Sequence[int], now: float
@@ -73,30 +67,37 @@ class FailFast:
         return max(now + SIGN_S, self._signs_due_at)
 
     def error(self, operation: BatchOperation, hopeless: Sequence[int], now: float) -> ClusterError:
-        """Return the error for hopeless keys, which names the late nodes."""
+        """Return the error for hopeless keys, which names the nodes that do not answer."""
         silent_s = now - self._owners_silent_since(operation, hopeless[0])
         assert silent_s >= SILENT_MIN_S, "calls wait during a shorter silence"
-        return too_silent(operation, hopeless, silent_s, sorted(self._late_nodes()))
+        return too_silent(operation, hopeless, silent_s, sorted(self._missing_nodes()))
 
-    def late_owners(self, part: NodePart) -> set[str]:
-        """Return the late owners of a request's keys; empty if only its coordinator is late."""
-        late = self._late_nodes()
-        if type(part.operation) is ControlOperation or late <= {part.link.node_id}:
+    def missing_owners(self, part: NodePart) -> set[str]:
+        """Return the owners of a request's keys that are late or away; may omit its coordinator."""
+        missing = self._missing_nodes()
+        if type(part.operation) is ControlOperation or missing <= {part.link.node_id}:
             return set()
         keys = part.operation.keys
-        return late & {node for at in part.all_indices() for node in self._router.owners(keys[at])}
+        owners = {node for at in part.all_indices() for node in self._router.owners(keys[at])}
+        return missing & owners
 
-    def _late_nodes(self) -> set[str]:
-        return {node for node, link in self._links.up.items() if link.is_awaited}
+    def _missing_nodes(self) -> set[str]:
+        late = {node for node, link in self._links.up.items() if link.is_awaited}
+        return late.union(self._links.unreached())
+
+    def _failed_at(self) -> float:
+        """Return the latest time since which one node was both heard and has failed a request."""
+        links = self._links.up.values()
+        return max((min(link.heard_at, link.failed_at) for link in links), default=-inf)
 
     def _owners_silent_since(self, operation: BatchOperation, index: int) -> float:
         """Return since when too few owners of a key have answered; inf: enough have.
 
-        If other nodes answer, this counts only if an operation has timed out since then: those
-        nodes may reach owners that this client cannot.
+        If other nodes answer, this counts only if a request has failed at one of them since then:
+        they may reach owners that this client cannot.
         """
         if self.silent_since < inf or type(operation) is ControlOperation:
             return self.silent_since
         owners = self._router.owners(operation.keys[index])
         since = self._links.lacking_since(owners, operation.level)
-        return since if since < self._timed_out_at else inf
+        return since if since < self._failed_at() else inf

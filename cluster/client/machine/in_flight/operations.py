@@ -46,6 +46,8 @@ from cluster.errors import ClusterError
 IN_FLIGHT_MAX: Final = 10_000
 """Most operations that may be in flight."""
 
+_OWNERS_MISSING: Final = (FailureCode.TIMEOUT, FailureCode.UNAVAILABLE)
+
 
 class OperationsInFlight:
     """The operations in flight.
@@ -147,8 +149,8 @@ class OperationsInFlight:
 
     def refused(self, part: NodePart, refusals: list[RefusedKey], now: float) -> None:
         """Retry or fail the keys of a request that a node has refused."""
-        if any(refusal.code is FailureCode.TIMEOUT for refusal in refusals):
-            self.fail_fast.note_timeout(now)
+        if any(refusal.code in _OWNERS_MISSING for refusal in refusals):
+            part.link.failed_at = now
         self.retries.refused(part, refusals, now)
 
     def connected(self, link: ClientLink, now: float) -> None:
@@ -233,10 +235,17 @@ class OperationsInFlight:
             self._send_delayed(now)
         if now >= self.open.check_at:
             for operation in self.open.take_overdue(now):
-                self.fail_fast.note_timeout(now)
+                self._note_timeout(operation, now)
                 self._give_up(operation, "the deadline passed")
             self.placement.sweep()
         return min(self.open.check_at, self._delayed.at)
+
+    def _note_timeout(self, operation: BatchOperation, now: float) -> None:
+        """Note at which nodes an operation has waited in vain."""
+        for request_id in operation.request_ids:
+            for part in self.requests.waiting_for(request_id):
+                if part.sent:
+                    part.link.failed_at = now
 
     def _check_and_start(self, operation: BatchOperation, now: float) -> None:
         """Send a new operation, unless it lacks retry budget or has to wait for signs of life."""
@@ -276,8 +285,8 @@ class OperationsInFlight:
         for request_id in operation.request_ids:
             part = self.requests.answered(request_id)
             if part is not None and part.sent:
-                late_owners = self.fail_fast.late_owners(part)
-                timeout = no_answer(part, why, self._links.failures(), late_owners)
+                missing = self.fail_fast.missing_owners(part)
+                timeout = no_answer(part, why, self._links.failures(), missing)
                 operation.set_same_outcome(part.all_indices(), timeout)
         self._fail_unsent_keys(operation, why)
         self.open.complete_if_ready(operation)

@@ -174,6 +174,11 @@ class PendingRequest:
             return OK
         return next(iter(self.failures.values())).code.name.lower()
 
+    @property
+    def reason(self) -> str:
+        """The text of the first failure, which names no key or value; empty if there is none."""
+        return next(iter(self.failures.values())).message if self.failures else ""
+
     def reply(self, wall_ms: int, reply_bytes_max: int) -> ClientReply:
         """The reply; `Refused` if all keys failed for the same reason.
 

@@ -352,7 +352,7 @@ def _sum(
         return held, f"the key holds {_kind_of(held)}, no integer: delete it to count from 0"
     total = before + amount
     if not INTEGER_MIN <= total <= INTEGER_MAX:
-        return held, f"{before} and {amount} are more than 64 bits can hold"
+        return held, "the sum is more than 64 bits can hold"
     return rec.make(stamp, body_of_integer(total), expiry_ms), ""
 
 

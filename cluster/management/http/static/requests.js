@@ -6,13 +6,15 @@ import { bytes, clock, keyBase64, keyFrom, keyText, number, seconds, UNKNOWN, vi
 import { Loader } from "./parts.js";
 
 const ROWS = 20;
+const SLOW_S = 0.01;
+const EXPLAINED_MAX = 5; // slow requests whose cause is looked up: for each, all nodes search their traces
 
 export class RequestsPage {
   constructor() {
     this.parts = [
       new Part("Busiest clients", "/dist/busiest_clients", BUSIEST, busiest, "No client has sent requests in the last seconds."),
       new Part("Hot keys", "/dist/hot_keys", HOT, hottest, "No hot keys: there are too few requests."),
-      new Part("Slow requests", "/dist/slow_requests", SLOW, slowest, "No node has coordinated a request in the last ten minutes."),
+      new Part("Slow requests", "/dist/slow_requests", SLOW, (answers) => withCauses(slowest(answers)), "No node has coordinated a request in the last ten minutes."),
       new Part("Large keys", "/dist/large_keys", LARGE, largest, "There are no keys."),
     ];
     this.button = element("button", { type: "button", on: { click: () => this.load() } }, "Refresh");
@@ -49,7 +51,7 @@ export class Part {
       const silent = this.members.filter((each) => answers[running.indexOf(each)]?.status !== "fulfilled").map((each) => each.id);
       const gaps = found.flatMap((each) => each.gaps ?? []).map((gap) => ` Some may be missing: ${gap}.`);
       fill(this.silent, (silent.length ? `Without ${silent.join(", ")}: no answer.` : "") + gaps.join(""));
-      this.table.update(merge(found).slice(0, ROWS));
+      this.table.update((await merge(found)).slice(0, ROWS));
     });
     this.silent = element("p", { class: "quiet" });
     this.root = element("section", { class: "card", "aria-label": title }, this.loader.root, this.silent);
@@ -89,6 +91,20 @@ function slowest(answers) {
   return rows.sort((a, b) => b.took_s - a.took_s).filter((row) => !seen.has(row.chain) && seen.add(row.chain));
 }
 
+/** Gives each request its `cause`: why it has failed, or else where the time of a slow one went. */
+async function withCauses(requests) {
+  const rows = requests.slice(0, ROWS).map((row) => ({ ...row, cause: row.reason ?? "" }));
+  for (const row of rows.filter((each) => !each.cause && each.took_s >= SLOW_S).slice(0, EXPLAINED_MAX)) {
+    try {
+      row.cause = (await get("/actors/sequence", { chain: `0x${row.chain}` })).why;
+    } catch (error) {
+      row.cause = `The cause could not be looked up: ${error.message}`;
+      break;
+    }
+  }
+  return rows;
+}
+
 function largest(answers) {
   const found = new Map(answers.flatMap((each) => each.keys).map((row) => [keyBase64(row.key), row]));
   return [...found].map(([id, { key, bytes: size }]) => ({ id, key, size })).sort((a, b) => b.size - a.size);
@@ -118,6 +134,7 @@ const SLOW = [
   { label: "Consistency", means: "How many replicas had to answer: ONE, a majority (QUORUM), or ALL. LINEARIZABLE: a majority that agrees on the order of changes.", of: (row) => row.level || UNKNOWN },
   { label: "Client", means: "Its address, and the name of a Redis client.", of: (row) => row.client || UNKNOWN },
   { label: "Outcome", of: (row) => element("span", { class: row.outcome === "ok" ? "" : "state bad" }, row.outcome) },
+  { label: "Cause", means: `Why it has failed. For the ${EXPLAINED_MAX} slowest of the others, what it waited for; the link of any request shows that, too.`, wide: true, of: (row) => visible(row.cause) || UNKNOWN },
   { label: "Keys", wide: true, of: keysOf },
 ];
 

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { element, explained, fill, shape } from "./dom.js";
-import { keyFrom, keyText } from "./format.js";
+import { keyFrom, keyText, visible } from "./format.js";
 import { Loader } from "./parts.js";
 
 const TIMES = 100;
@@ -39,7 +39,7 @@ export class SequencePage {
     const body = await get("/actors/sequence", chain ? { chain } : { key_b64: key });
     const { participants, steps } = parse(body.mermaid);
     fill(this.silent, body.silent.length ? `${body.silent.join(", ")} did not answer.` : "");
-    fill(this.why, body.why ? `This call ${body.why}.` : steps.length ? "The end of this call is not recorded." : "");
+    fill(this.why, body.why ? `This call ${body.reason ? "failed: " : ""}${visible(body.why)}.` : steps.length ? "The end of this call is not recorded." : "");
     if (!steps.length) {
       fill(this.drawing, "The nodes have forgotten the trace of this request. Start them with --trace to keep traces in files.");
       return;

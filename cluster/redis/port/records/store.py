@@ -33,6 +33,7 @@ from cluster.errors import (
     Unauthorized,
     Unavailable,
     ValueTooLarge,
+    reason_of,
 )
 from cluster.gateway.own_client import ClientStore
 from cluster.redis.core.commands.answers import Problem
@@ -64,11 +65,15 @@ CODES: Final[Mapping[type[ClusterError], str]] = {
 
 def problem_of(error: ClusterError) -> Problem:
     """The answer to a command that the cluster could not execute."""
+    call = RUNNING.get()
+    if call is not None:
+        call.last_error = str(error).encode(errors="replace"), reason_of(error)
     if isinstance(error, ValueTooLarge):
         return Problem(f"ERR string exceeds maximum allowed size (proto-max-bulk-len): {error}")
     text = f"{CODES.get(type(error), 'ERR')} {error}"
-    if isinstance(error, Timeout | Unavailable | Overloaded) and (call := RUNNING.get()):
-        text += f" (chain {call.fail(type(error).__name__.lower()):x})"
+    if isinstance(error, Timeout | Unavailable | Overloaded) and call is not None:
+        chain = call.fail(type(error).__name__.lower(), reason_of(error))
+        text += f" (chain {chain:x})"
     return Problem(text, error.effect)
 
 

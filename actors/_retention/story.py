@@ -1,0 +1,71 @@
+"""Keeps the latest records of a node's story, so that it can be told without trace files.
+
+Some decisions are recorded every second for hours, such as hints or evictions. Their records are
+added up into one, so that they do not displace the decisions that explain them.
+"""
+
+from collections.abc import Iterator
+from typing import Final, TypeAlias
+
+from actors._fields import ACTOR, AT, BYTES, KIND, OUTCOME, STORY_GAP_S, TOOK, TYPE, WAITED, Record
+
+RECORDS_MAX: Final = 2_000
+
+_Subject: TypeAlias = tuple[str, str, str]
+"""The actor, the phrase and the peers of a decision."""
+
+
+class KeptStory:
+    """The records of one node's story. In a sum of decisions, `took` is the time that it covers.
+
+    Attributes:
+        dropped_until: The time of the latest record that had to be dropped; None: none was.
+    """
+
+    def __init__(self) -> None:
+        self.dropped_until: float | None = None
+        self._records: Final[dict[int, Record]] = {}
+        """By a running number, in the order of their last change."""
+        self._sums: Final[dict[_Subject, int]] = {}
+        """The number of the latest record of each decision that has amounts."""
+        self._count = 0
+
+    def __iter__(self) -> Iterator[Record]:
+        return iter(self._records.values())
+
+    def add(self, record: Record) -> None:
+        """Keep a record, or add it to the sum that it continues."""
+        self._count += 1
+        if record[KIND] == "decision" and record[BYTES]:
+            subject = _subject_of(record)
+            number = self._sums.get(subject)
+            if number is not None and _continues(record, self._records[number]):
+                record = _sum_of(self._records.pop(number), record)
+            self._sums[subject] = self._count
+        self._records[self._count] = record
+        if len(self._records) > RECORDS_MAX:
+            self._drop_oldest()
+
+    def _drop_oldest(self) -> None:
+        number = next(iter(self._records))
+        record = self._records.pop(number)
+        self.dropped_until = record[AT]
+        if self._sums.get(_subject_of(record)) == number:
+            del self._sums[_subject_of(record)]
+
+
+def _subject_of(record: Record) -> _Subject:
+    return record[ACTOR], record[TYPE], record[OUTCOME]
+
+
+def _time_of(record: Record) -> float:
+    return record[AT] - record[WAITED]
+
+
+def _continues(record: Record, earlier: Record) -> bool:
+    return _time_of(record) <= _time_of(earlier) + STORY_GAP_S
+
+
+def _sum_of(earlier: Record, record: Record) -> Record:
+    covered_s = earlier[TOOK] + _time_of(record) - _time_of(earlier)
+    return (*record[:TOOK], covered_s, record[OUTCOME], earlier[BYTES] + record[BYTES])

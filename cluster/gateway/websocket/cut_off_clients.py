@@ -1,0 +1,85 @@
+"""Records in the story of a node which clients cannot reach its peers.
+
+A client names the members that do not answer it in its requests for the ring. That is news only if
+this node reaches them: otherwise its story already says that they are away. The clients of one host
+count as one, since the network mostly treats them alike.
+"""
+
+from collections import Counter
+from collections.abc import Container, Iterable
+from math import inf
+from typing import Final
+
+import attrs
+
+from actors import Context
+from cluster.services.decisions import DecisionSums, SumsDue, record_decision
+from cluster.services.node_context import NodeContext
+
+PER_SECOND_MAX: Final = 20
+"""Records that name a host. Further changes are only counted."""
+FURTHER: Final = "hears of further clients that lose or regain"
+
+
+@attrs.frozen
+class _CutOffClient:
+    host: str
+    peers: frozenset[str] = frozenset()
+
+
+class CutOffClients:
+    """The connected clients that cannot reach some peers of this node."""
+
+    def __init__(self, node: NodeContext, sums: DecisionSums) -> None:
+        self._node: Final = node
+        self._sums: Final = sums
+        self._clients: Final[dict[int, _CutOffClient]] = {}
+        """By connection."""
+        self._counts: Final = Counter[tuple[str, str]]()
+        """How many of them there are, by host and peer."""
+        self._left = 0
+        self._until = -inf
+
+    def heard(
+        self,
+        ctx: Context[SumsDue],
+        connection: int,
+        address: str,
+        unreached: Iterable[str],
+        reachable: Container[str],
+    ) -> None:
+        """Note the members that a client cannot reach now; `reachable` has those of this node."""
+        host = address.rpartition(":")[0] or address
+        before = self._clients.get(connection, _CutOffClient(host)).peers
+        peers = frozenset(each for each in unreached if each in reachable or each in before)
+        self._clients[connection] = _CutOffClient(host, peers)
+        for peer in sorted(peers - before):
+            self._counts[host, peer] += 1
+            if self._counts[host, peer] == 1:
+                self._record(ctx, f"hears that clients cannot reach {peer} from", host, peer)
+        for peer in sorted(before - peers):
+            self._count_down(host, peer)
+            if not self._counts[host, peer]:
+                self._record(ctx, f"hears that clients reach {peer} again from", host, peer)
+
+    def left(self, connection: int) -> None:
+        """Forget the client of a connection that has ended."""
+        if (client := self._clients.pop(connection, None)) is not None:
+            for peer in client.peers:
+                self._count_down(client.host, peer)
+
+    def _count_down(self, host: str, peer: str) -> None:
+        assert self._counts[host, peer] > 0, "each client is counted for each of its peers"
+        self._counts[host, peer] -= 1
+        if not self._counts[host, peer]:
+            del self._counts[host, peer]
+
+    def _record(self, ctx: Context[SumsDue], what: str, host: str, peer: str) -> None:
+        if ctx.now() >= self._until:
+            self._left = PER_SECOND_MAX
+            self._until = ctx.now() + 1.0
+        if self._left:
+            self._left -= 1
+            record_decision(self._node.trace, ctx, what, [host])
+        else:
+            self._sums.add(ctx, FURTHER, peer, 1)

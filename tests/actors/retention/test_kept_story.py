@@ -1,0 +1,72 @@
+"""The story that a node keeps in memory is the one that its trace file tells."""
+
+import random
+
+import attrs
+import pytest
+
+from actors._retention.story import RECORDS_MAX
+from actors._views.story import gather
+from actors.calls import gather_kept, kept_records
+from actors.tracing import TraceLog
+
+VERDICTS = ("suspects", "declares dead", "declares alive")
+SUMS = ("keeps hints for", "replays hints to")
+
+
+class Nodes:
+    def __init__(self, *names):
+        self.now = 0.0
+        self.traces = [TraceLog(name, prefix=0, clock=lambda: self.now) for name in names]
+
+    def kept_story(self):
+        entries = [
+            (record.at, trace.node, attrs.astuple(record))
+            for trace in self.traces
+            for record in kept_records(trace)
+        ]
+        return gather_kept(entries, 10_000).episodes
+
+    def whole_story(self):
+        entries = [
+            (record[1], trace.node, record) for trace in self.traces for record in trace.raw()
+        ]
+        return gather(sorted(entries), 10_000).episodes
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_the_kept_story_equals_that_of_all_records(seed):
+    rng = random.Random(seed)
+    nodes = Nodes("n1", "n2")
+    for _ in range(200):
+        nodes.now += rng.choice([0.25, 0.25, 0.5, 1.0, 4.0])
+        trace, peer = rng.choice(nodes.traces), rng.choice(["n3", "n4"])
+        path = f"/{trace.node}"
+        trace.add("note", path, "Stall", took=rng.choice([0.125] * 9 + [0.5]))
+        if rng.random() < 0.3:
+            trace.add("decision", f"{path}/detector", rng.choice(VERDICTS), outcome=peer)
+        else:
+            trace.add("decision", f"{path}/hints", rng.choice(SUMS), outcome=peer, bytes=3)
+    assert nodes.kept_story() == nodes.whole_story()
+
+
+def test_hours_of_one_decision_do_not_displace_its_cause():
+    nodes = Nodes("n1")
+    (trace,) = nodes.traces
+    trace.add("decision", "/n1/peers", "cannot reach", outcome="n3")
+    for _ in range(2 * RECORDS_MAX):
+        nodes.now += 1
+        trace.add("decision", "/n1/hints", "keeps hints for", outcome="n3", bytes=2)
+    told = [(each.what, each.since_s, each.until_s, each.amount) for each in nodes.kept_story()]
+    assert told == [("cannot reach", 0, 0, 0), ("keeps hints for", 1, nodes.now, 4 * RECORDS_MAX)]
+    assert trace.kept.story.dropped_until is None
+
+
+def test_the_oldest_records_are_dropped_and_their_time_is_known():
+    nodes = Nodes("n1")
+    (trace,) = nodes.traces
+    for _ in range(RECORDS_MAX + 3):
+        nodes.now += 10
+        trace.add("decision", "/n1/hints", "keeps hints for", outcome="n3", bytes=2)
+    assert len(kept_records(trace)) == RECORDS_MAX
+    assert trace.kept.story.dropped_until == 30
