@@ -44,6 +44,7 @@ MODULES: Final[Mapping[str, Sequence[str]]] = {
     "survey": ("status", "ring", "keys"),
     "doctor": ("doctor", "acknowledge-loss"),
     "top": ("top",),
+    "story": ("story",),
     "activity": ("clients", "hot-keys", "large-keys", "slow-requests"),
     "sync": ("sync",),
     "drain": ("drain",),
