@@ -20,6 +20,7 @@ NEEDS = {
     "plan leave n1": ALL_SCOPES,
     "acknowledge-loss": ALL_SCOPES,
     "cancel": ALL_SCOPES,
+    "story": frozenset({Scope.ADMIN}),
 }
 """The scopes of commands that inspect or change the cluster. Data commands need those of
 requests.
@@ -41,7 +42,9 @@ class Noting(World):
 async def test_a_command_needs_no_other_scopes(command):
     world = Noting(nodes=three_nodes(n1=["a"]).nodes, environment={"HYPERCACHE_TARGET": "n1:1"})
     for topics in world.nodes.values():
-        topics.update(dict.fromkeys(("sync", "drain", "plan", "cancel"), InvalidValue("no")))
+        topics.update(
+            dict.fromkeys(("sync", "drain", "plan", "cancel", "story"), InvalidValue("no"))
+        )
         topics["acknowledge_loss"] = InvalidValue("no")
         topics["status"]["boot"] = 5
     await world.run(*command.split())

@@ -1,0 +1,66 @@
+"""`hypercache story` merges the decisions that the running nodes remember."""
+
+import json
+import re
+
+import pytest
+import trio
+
+from actors.__main__ import main
+from actors.testing import virtual
+from actors.tracing import write_ring
+from cluster.core.messages.operations import FailureCode
+from cluster.errors import Forbidden, Unavailable, error_for
+from tests.cli.commands.test_survey import three_nodes
+from tests.cli.kit.simulated_shell import SimulatedShell
+from tests.cluster.kit.memory_cluster import memory_cluster
+
+
+@pytest.mark.slow
+@virtual()
+async def test_it_is_the_story_of_the_trace_files(tmp_path, capsys):
+    async with memory_cluster() as cluster, cluster.client() as cache:
+        cluster.kill("n3")
+        for number in range(8):
+            await cache.set(f"secret-{number}", "secret")
+            await trio.sleep(1)
+        cluster["n1"].crash("anti_entropy")
+        await trio.sleep(3)
+        shell = SimulatedShell(cluster)
+        ran = await shell.run("story")
+        body = json.loads((await shell.run("story", "--json", "--limit", 2)).out)
+        for name in ("n1", "n2"):
+            write_ring(cluster[name].node.system.trace, tmp_path / name)
+    main([str(tmp_path / "n1"), str(tmp_path / "n2"), "--story"])
+    story = ran.out.decode()
+    assert (ran.code, story) == (0, capsys.readouterr().out)
+    assert re.search(r"(?s)cannot reach n3.*hints for n3: 8.*declares dead n3.*restarts", story)
+    assert "secret" not in story
+    assert ran.err.startswith("hypercache: n3 does not answer, so its decisions are missing: ")
+    assert [row["what"] for row in body["rows"]] == ["declares dead", "restarts this actor"]
+    assert (body["is_cut"], list(body["gaps"])) == (True, ["n3"])
+
+
+async def run(*answers):
+    world = three_nodes()
+    world.environment = {"HYPERCACHE_TARGET": "n1:1"}
+    for topics, answer in zip(world.nodes.values(), answers, strict=True):
+        topics["story"] = answer
+    return await world.run("story")
+
+
+async def test_each_node_whose_decisions_are_missing_is_named():
+    forgetful = {"node": "n1", "anchor_s": 0.0, "dropped_until_s": 1_700_000_000.0, "records": []}
+    released = error_for(FailureCode.INVALID, "unknown topic 'story'; known: status")
+    ran = await run(forgetful, released, Unavailable("no route"))
+    assert ran.err.splitlines()[:3] == [
+        "hypercache: n1 no longer has its decisions from before 2023-11-14 22:13:20 UTC",
+        "hypercache: n2 runs release 0.4.0 or earlier: its decisions are only in its trace file",
+        "hypercache: n3 does not answer, so its decisions are missing: no route",
+    ]
+    assert (ran.code, ran.out) == (0, b"")
+
+
+@pytest.mark.parametrize(("error", "code"), [(Unavailable("no route"), 3), (Forbidden("no"), 4)])
+async def test_it_fails_if_no_node_tells_its_story(error, code):
+    assert (await run(error, error, error)).code == code
