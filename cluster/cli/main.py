@@ -61,7 +61,7 @@ GROUPS: Final[Mapping[str, Sequence[str]]] = {
         *("ttl", "expire", "touch", "watch"),
     ),
     "See how a cluster is doing": (
-        *("status", "doctor"),
+        *("status", "doctor", "story"),
         *("top", "ring", "clients", "hot-keys", "large-keys", "slow-requests"),
     ),
     "Break, trace and measure": ("chaos", "trace", "bench"),
