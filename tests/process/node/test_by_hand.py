@@ -61,6 +61,8 @@ def test_the_example_of_the_help_keeps_three_copies():
     lines = re.findall(
         r"^  hypercache node (.*)", hypercache("node", "--help").stdout, re.MULTILINE
     )
+    readme = (Path(__file__).parents[3] / "README.md").read_text()
+    assert re.findall(r"^python -m cluster.node (.*)", readme, re.MULTILINE) == lines
     usual = ["7946", "7947", "7948", "8946", "8947", "8948"]
     ports = dict(zip(usual, free_ports(len(usual)), strict=True))
     with ExitStack() as stack, pytest.MonkeyPatch.context() as patch:

@@ -54,17 +54,6 @@ async def test_the_tutorial_and_the_readme_print_what_they_say(tmp_path):
         await play(CODE.search((ROOT / "README.md").read_text())[1], first)
 
 
-def test_the_node_of_the_readme_prints_what_it_says(tmp_path):
-    shown = re.search(r"\$ python (-m cluster.node .*)\n(.*\n)", (ROOT / "README.md").read_text())
-    command = [sys.executable, *shown[1].split(), "--bind", "127.0.0.1:0", "--http", "127.0.0.1:0"]
-    with subprocess.Popen(
-        command, cwd=tmp_path, env=environment(), stdout=subprocess.PIPE, text=True
-    ) as node:
-        printed = node.stdout.readline()
-        node.kill()
-    assert re.sub(r":\d+", "", printed) == re.sub(r":\d+", "", shown[2])
-
-
 def test_the_example_scenario_holds_and_its_traces_can_be_read(tmp_path):
     (tmp_path / "docs").symlink_to(ROOT / "docs")
     page = (ROOT / "docs/examples/README.md").read_text()
