@@ -10,6 +10,11 @@ def moment(at_s: float) -> str:
     return f"{at_s:.3f} s"
 
 
+def counted(count: float, noun: str, plural: str = "") -> str:
+    """Return a number with its noun: `1 fault`, `2 faults`. `plural` is for irregular nouns."""
+    return f"{count:.0f} {noun if round(count) == 1 else plural or f'{noun}s'}"
+
+
 def answer_of(operation: Operation) -> str:
     """Describe what a client read, or what its touch found, and when that was answered."""
     if operation.action in LIFE:

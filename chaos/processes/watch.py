@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from operator import getitem
 from typing import Any, Final
 
-from chaos.world.gauges import FRAMES, REPAIR_COUNTERS, REPAIRED, gauges_of
+from chaos.world.gauges import FRAMES, gauges_of, work_of
 
 Body = Mapping[str, Any]
 
@@ -51,17 +51,13 @@ def crashes(actors: Body) -> dict[str, tuple[int, str]]:
 
 
 def traffic(stats: Body) -> dict[str, float]:
-    """Return the counters that do not change while there are no requests.
+    """Return the frames that a node has sent to its peers, and the counters of its work.
 
     Frames of client connections are left out: the chaos run itself causes them when it asks.
     """
-    held = stats["replicator"]
-    return {
-        FRAMES: _sum(stats, "frames_total", kind="peer", direction="out")
-        - _sum(stats, "heartbeat_frames_total", kind="peer"),
-        **{name: held[name] for name in REPAIR_COUNTERS},
-        REPAIRED: counters(stats).get(REPAIRED, 0.0),
-    }
+    frames = _sum(stats, "frames_total", kind="peer", direction="out")
+    heartbeats = _sum(stats, "heartbeat_frames_total", kind="peer")
+    return {FRAMES: frames - heartbeats, **work_of(counters(stats))}
 
 
 def counters(stats: Body) -> dict[str, float]:

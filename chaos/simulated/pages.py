@@ -61,7 +61,21 @@ async def held_pages(lives: list[Life], database: int) -> HeldPages:
         for key in _page_keys(life, prefix)
         if key.removeprefix(prefix)[:size] not in used
     ]
-    return HeldPages(missing, unused, has_tail=bool(head.tail))
+    return HeldPages(missing, unused, any(_has_checkpoint_ahead(each, database) for each in lives))
+
+
+def _has_checkpoint_ahead(life: Life, database: int) -> bool:
+    """Whether this node leads the database, and has begun or planned a checkpoint.
+
+    A tail is no sign of that: it stays for good if it has only answers to polls, or no leader.
+    """
+    actor = behaviour_of(life, "ordered", OrderedActor)
+    sender = None if actor is None else actor._used.get(database)  # noqa: SLF001
+    leader = None if sender is None else sender.leader
+    if leader is None or leader.has_ended or leader._term is None:  # noqa: SLF001
+        return False
+    tree = leader._term._tree  # noqa: SLF001
+    return tree.is_running or tree._changed_at < inf  # noqa: SLF001
 
 
 async def _ask(life: Life, request: ReadHead | ReadPages) -> Any:

@@ -5,10 +5,11 @@ because queues fill up just when a node does not answer: when it is paused or la
 its actors is frozen.
 
 The nodes have timers of their own, so a scenario that waits for ever is no deadlock for trio. It is
-`Stuck` if nothing has happened for long and it waits for anything but time.
+`Stuck` if nothing has happened for long, and none of its tasks waits for time to pass.
 """
 
 from collections.abc import Mapping
+from itertools import combinations
 from typing import Final, TypeVar
 
 import trio
@@ -18,7 +19,9 @@ from actors.testing import describe_tasks
 from chaos.checkers.nodes.bounds import GaugeSample
 from chaos.checkers.usefulness.memory_samples import MemorySample
 from chaos.simulated.cluster import Life, SimulatedCluster
+from chaos.world.base import DifferingLeaf
 from chaos.world.gauges import gauges_of
+from cluster.core.storage.merkle import LEAVES
 from cluster.services.messages.peers import GetMembers
 from cluster.services.messages.replicator import GetReplicatorStatistics
 from cluster.services.replicator.replicator import Replicator
@@ -31,6 +34,10 @@ STUCK_S: Final = 600.0
 """Virtual seconds without an operation or an event until a run is stuck."""
 SLEEP: Final = "sleep_until"
 """The trio function in which a task waits for time to pass; `trio.sleep` calls it, too."""
+
+OUR_PACKAGES: Final = ("actors.", "chaos.", "cluster.")
+WORLD_MODULE: Final = "chaos.world"
+"""The module of `World.sleep`."""
 
 MEMORY_METRICS: Final = {
     "hypercache_dist_memory_bytes": "held_bytes",
@@ -61,16 +68,37 @@ class StuckWatch:
         Raises:
             Stuck: none has changed for long, and the scenario does not just sleep.
         """
-        if signs != self._signs or self._sleeps():
+        quiet_s = now_s - self._since_s
+        if signs != self._signs or _sleeper_in(self._scenario) is not None:
             self._signs, self._since_s = signs, now_s
-        elif now_s - self._since_s > STUCK_S:
+        elif quiet_s > STUCK_S / 2 and _has_sleeping_task(self._scenario):  # this look is slow
+            self._since_s = now_s
+        elif quiet_s > STUCK_S:
             raise Stuck(
                 f"nothing has happened for {STUCK_S:g} virtual seconds:\n{describe_tasks()}"
             )
 
-    def _sleeps(self) -> bool:
-        frames = self._scenario.iter_await_frames()
-        return any(frame.f_code.co_name == SLEEP for frame, _ in frames)
+
+def _sleeper_in(task: trio.lowlevel.Task) -> str | None:
+    """Return the module whose code lets this task sleep; None if it does not sleep."""
+    module = ""
+    for frame, _ in task.iter_await_frames():
+        if frame.f_code.co_name == SLEEP:
+            return module
+        if not (name := frame.f_globals.get("__name__", "")).startswith("trio."):
+            module = name
+    return None
+
+
+def _has_sleeping_task(parent: trio.lowlevel.Task) -> bool:
+    """Whether the scenario's own code sleeps in a task below this one."""
+    for nursery in parent.child_nurseries:
+        for task in nursery.child_tasks:
+            module = _sleeper_in(task)
+            is_ours = module is None or module.startswith(OUR_PACKAGES)
+            if module == WORLD_MODULE or not is_ours or _has_sleeping_task(task):
+                return True
+    return False
 
 
 async def unreachable(cluster: SimulatedCluster, names: list[str]) -> set[str]:
@@ -96,6 +124,25 @@ def void_members(cluster: SimulatedCluster) -> set[str]:
     if latest is None:
         return set()
     return {each.id for each in (*latest.members, *latest.target) if each.is_void}
+
+
+def differing_leaves(cluster: SimulatedCluster, names: list[str]) -> set[DifferingLeaf]:
+    """Return the leaves in which the digests of two of these nodes differ, if both own them."""
+    found: set[DifferingLeaf] = set()
+    for pair in combinations(names, 2):
+        one, other = (behaviour_of(cluster[name], "replicator", Replicator) for name in pair)
+        view = one._coordinator.view if one else None  # noqa: SLF001 - see the module
+        if one is None or other is None or view is None:
+            continue
+        own_leaves, own_roots, _ = one._table.digests.open  # noqa: SLF001 - as above
+        their_leaves, their_roots, _ = other._table.digests.open  # noqa: SLF001 - as above
+        for partition, owners in enumerate(view.rows):
+            if own_roots[partition] == their_roots[partition] or not set(pair) <= set(owners):
+                continue
+            for leaf in range(partition * LEAVES, (partition + 1) * LEAVES):
+                if difference := own_leaves[leaf] ^ their_leaves[leaf]:
+                    found.add(DifferingLeaf(pair, leaf, difference))
+    return found
 
 
 def sample_of(cluster: SimulatedCluster, name: str, *, quiet: bool = False) -> GaugeSample:

@@ -26,6 +26,7 @@ from chaos.simulated.watch import (
     PERIOD_S,
     StuckWatch,
     counters_in,
+    differing_leaves,
     memory_of,
     replicator_counters,
     sample_of,
@@ -33,10 +34,19 @@ from chaos.simulated.watch import (
     void_members,
 )
 from chaos.world import World
-from chaos.world.base import CRASHED, STOPPED, UNREACHABLE, UP, DiskFault, HeldPages, Stop
+from chaos.world.base import (
+    CRASHED,
+    STOPPED,
+    UNREACHABLE,
+    UP,
+    DifferingLeaf,
+    DiskFault,
+    HeldPages,
+    Stop,
+)
 from chaos.world.faults import MS, FaultHandle, NetworkFault
 from chaos.world.forgetting import Forgetting
-from chaos.world.gauges import FRAMES, REPAIR_COUNTERS, REPAIRED
+from chaos.world.gauges import FRAMES, work_of
 from chaos.world.names import EVERYONE, Selection
 from cluster.client import Cache
 from cluster.client.entry import Stamp
@@ -201,8 +211,7 @@ class SimulatedWorld(World):
                 self._dropped_s.append(self.now_s())
             for node in {*self.living()}.difference(await self.recovering()):
                 self._forgetting.recovered(node, self.now_s())
-            signs = len(self.history.operations), len(self.recorded), len(self.events)
-            self._stuck.look(self.now_s(), *signs, self.traces.outcomes.total())
+            self._stuck.look(self.now_s(), self.calls_so_far(), len(self.events))
 
     async def _look_at_members(self) -> None:
         """Record for people which nodes are unreachable.
@@ -278,15 +287,19 @@ class SimulatedWorld(World):
             pages.hasten_sweeps(life, ends_waits=ends_waits)
 
     async def traffic(self) -> dict[str, float]:
-        """Return the number of frames, and the counters of repairs."""
+        """Return the number of frames, and the counters of each node's work."""
         flat: dict[str, float] = {FRAMES: self.cluster.frames_but_heartbeats}
         for name in self.up():
             held = await replicator_counters(self.cluster.lives[name])
             if held is None:
                 raise InternalError(f"{name} does not tell its counters")
-            flat |= {f"{name} {counter}": held[counter] for counter in REPAIR_COUNTERS}
-            flat[f"{name} {REPAIRED}"] = counters_in(self.cluster.lives[name]).get(REPAIRED, 0.0)
+            work = work_of(held | counters_in(self.cluster.lives[name]))
+            flat |= {f"{name} {counter}": value for counter, value in work.items()}
         return flat
+
+    def differing_leaves(self) -> set[DifferingLeaf]:
+        """Return the leaves in which the digests of two owners differ."""
+        return differing_leaves(self.cluster, self.up())
 
     def connect(
         self,

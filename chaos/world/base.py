@@ -77,12 +77,27 @@ class HeldPages:
     Attributes:
         missing: those that it refers to, but that cannot be read.
         unused: the copies of those that it does not refer to.
-        has_tail: whether it has changes that are still to be written into pages.
+        has_checkpoint_ahead: whether its leader is still going to write changes into pages.
     """
 
     missing: list[str]
     unused: list[str]
-    has_tail: bool
+    has_checkpoint_ahead: bool
+
+
+@attrs.frozen(order=True)
+class DifferingLeaf:
+    """A leaf of the Merkle tree in which two owners differ.
+
+    Attributes:
+        owners: the two nodes.
+        leaf: its number among the leaves of all partitions.
+        difference: the XOR of both digests. It stays the same while the same records differ.
+    """
+
+    owners: tuple[str, str]
+    leaf: int
+    difference: int
 
 
 class WorldBase(abc.ABC):
@@ -208,6 +223,10 @@ class WorldBase(abc.ABC):
     def moment_s(self) -> float:
         """Return the time, later than any that the history has recorded so far."""
         return self.history.moment(self.now_s())
+
+    def calls_so_far(self) -> int:
+        """Return a number that rises with every call of any client."""
+        return len(self.history.operations) + len(self.recorded) + self.traces.outcomes.total()
 
     def event(self, kind: str, text: str, *subjects: str, lasting: bool = False) -> int:
         """Record an event that begins now, and return its number for `event_over`."""
@@ -435,7 +454,15 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     async def traffic(self) -> dict[str, float]:
-        """Return counters that do not change while there are no requests."""
+        """Return the counts of frames, and the counters of `gauges.work_of` for each node."""
+
+    def differing_leaves(self) -> set[DifferingLeaf]:
+        """Return the leaves in which the digests of two owners differ.
+
+        Raises:
+            NotPossible: the nodes are real processes.
+        """
+        raise NotPossible("only simulated nodes show their digests")
 
     @abc.abstractmethod
     def _network_fault(self, rule: FaultRule) -> Stop:

@@ -413,6 +413,10 @@ class Faults(WorldBase):
         self._handles[handle] = self.event("fault", text, *subjects, lasting=True)
         return handle
 
+    def _disturbances(self) -> list[str]:
+        """Describe the active faults that lose or hold up messages, on their way or in a node."""
+        return [each.text for each in self._handles if each.node or each in self._network_faults]
+
     def _ended(self, handle: FaultHandle) -> None:
         self.event_over(self._handles.pop(handle))
         self._network_faults.pop(handle, None)

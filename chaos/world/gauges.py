@@ -62,6 +62,12 @@ REPAIR_COUNTERS: Final = (
 )
 """Counters of the replicator that do not change while there are no requests."""
 
+COMPARING: Final = "frames of comparisons"
+"""The most frames that a node has sent for its own comparisons and for those of its peers."""
+
+PURGED: Final = "markers purged"
+"""The tombstones and expired records that a node has purged."""
+
 FRAMES_OF_COMPARISON: Final = 3
 """Request, reply and report: the frames of two owners that find no difference."""
 SOONER: Final = 6
@@ -85,6 +91,22 @@ def gauges_of(
         gauges["rounds"] = held["rounds_write"] + held["rounds_read"]
         gauges["sessions"] = held["sessions"]
     return gauges
+
+
+def work_of(counters: Mapping[str, float]) -> dict[str, float]:
+    """Return the repairs, comparisons and purges among the counters of a node and its replicator.
+
+    A node asks itself each question of a comparison that it asks the peer, so each answer stands
+    for one frame. The report at the end of a comparison is one more.
+    """
+    clean = counters.get("hypercache_dist_repair_clean_total", 0.0)
+    others = counters.get("hypercache_dist_repair_sessions_total", 0.0)
+    return {
+        **{name: counters[name] for name in REPAIR_COUNTERS},
+        REPAIRED: counters.get(REPAIRED, 0.0),
+        COMPARING: counters["digests_answered"] + clean + others,
+        PURGED: counters["tombstones_purged"] + counters["gone_purged"],
+    }
 
 
 def frames_of_comparisons(nodes: int, idle_s: float, interval_s: float) -> float:

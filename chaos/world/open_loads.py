@@ -135,7 +135,6 @@ class OpenLoads(Bursts, Transacting):
             return
         async with self._python_clients(clients, timeout_s) as connected:
             if kind == LOCKS:
-                self._has_many_locks = True
                 yield partial(call_lock, connected, plan, rng, self._holds, self.moment_s)
             else:
                 yield partial(call_python, connected, plan, rng)

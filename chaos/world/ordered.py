@@ -75,8 +75,6 @@ class Transacting(Faults):
         """Take over running nodes; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self.may_lose_commits = False
-        self._has_many_locks = False
-        """Whether a load takes locks of many names, each of which leaves a marker."""
         self._used: Final[dict[int, _Used]] = {}
         self._healthy = queues.NEVER
 
@@ -302,7 +300,7 @@ class Transacting(Faults):
         while True:
             self.hasten_sweeps(ends_waits=True)
             held = await self.held_pages(database)
-            is_busy = held.unused or (until_idle and held.has_tail)
+            is_busy = held.unused or (until_idle and held.has_checkpoint_ahead)
             if held.missing or not is_busy or self.now_s() > deadline_s:
                 break
             await trio.sleep(SWEEP_S)

@@ -12,13 +12,17 @@
    reads".
 6. Ordered databases work, and keep no pages that nothing refers to; see `ordered`.
 7. Each Redis port does transactions, scripts, pipelines and channels, and names itself as master.
-8. Without requests, no frames are sent and nothing is repaired: "idle silence".
+8. Without requests, nothing is repaired, and only comparisons send frames: "idle silence".
 
 A failed check becomes a violation, never an exception. If too many owners are lost for good,
 nothing is promised. Checks that are skipped for that reason are recorded as events; if none is
 left, that is a violation, since such a run shows nothing.
+
+Equal copies and silence are promised only once the faults have ended. While one still holds up
+messages, a cluster that does not come to rest is "not live", and its silence is not judged.
 """
 
+import math
 from collections.abc import Callable, Mapping
 from typing import Final
 
@@ -30,19 +34,23 @@ from chaos.checkers.nodes import convergence, silence
 from chaos.checkers.nodes import strays as strays_of
 from chaos.checkers.nodes.rings import SeenRing, differences
 from chaos.checkers.nodes.shares import AtRest
+from chaos.checkers.phrases import counted
 from chaos.clients.hypercache import Client
 from chaos.clients.redis import probe
-from chaos.errors import ScenarioError
+from chaos.errors import NotPossible, ScenarioError
 from chaos.history.operations import OperationOutcome
 from chaos.history.violation import (
     CONVERGENCE,
     CONVERGENCE_AFTER_READS,
     HINTS_DRAINED,
+    IDLE_SILENCE,
     LIVENESS,
+    OWNERS_ONLY,
+    PAGES_REMOVED,
     Violation,
 )
-from chaos.world.base import CRASHED, FAILED, PAUSED, RING, STOPPED
-from chaos.world.gauges import FRAMES, PROMISES_CLEARED, frames_of_comparisons
+from chaos.world.base import CRASHED, FAILED, PAUSED, RING, STOPPED, DifferingLeaf
+from chaos.world.gauges import COMPARING, FRAMES, PROMISES_CLEARED, PURGED, frames_of_comparisons
 from chaos.world.ordered import Transacting
 from cluster.core.replicator.upkeep import abandoned_promises
 from cluster.core.ring.ring_spec import FIRST_EPOCH
@@ -61,12 +69,19 @@ REPAIR_S: Final = 5.0
 """Seconds in which read repair completes."""
 PROBES_MAX: Final = 2_000
 """Keys to try in search of one for each set of owners; most sets have one among the first 100."""
-MARKERS_FACTOR: Final = 20
-"""How many more frames comparisons may take beside markers, which removed pages, released locks and
-evictions leave. An owner that was away is not sent these, so comparisons go down to keys until the
-purge."""
 PURGED_S: Final = 600.0
-"""Seconds after which markers are purged, so that comparisons have to be as short as ever."""
+"""Seconds within which an owner purges a marker that another owner lacks."""
+OWN_KEYS_MAX: Final = 100
+"""Most keys of the application that are looked at, if the history has none."""
+AT_REST: Final = (
+    LIVENESS,
+    HINTS_DRAINED,
+    CONVERGENCE,
+    CONVERGENCE_AFTER_READS,
+    OWNERS_ONLY,
+    PAGES_REMOVED,
+)
+"""The properties that are promised only after the faults."""
 NAMED_MAX: Final = 5
 SETTLE: Final = "settle"
 """The text of the event that spans `settle`."""
@@ -99,14 +114,18 @@ class Settling(Transacting):
             raise ScenarioError(f"settle: a timeout above 0 seconds, not {timeout!r:.80}")
         await self.confirmed()
         number = self.event("phase", SETTLE, lasting=True)
-        if await self._comes_back(self.now_s() + timeout):
+        known = len(self.violations)
+        own_keys = [] if self.history.keys() else self.traces.newest_keys(OWN_KEYS_MAX)
+        if await self._comes_back(own_keys, self.now_s() + timeout):
             await self.hints_drained(timeout)
-            await self._agrees(timeout)
+            await self._agrees(own_keys, timeout)
             await self._looks_at_shares()
             await self._ordered_settle(timeout, until_idle=bool(idle_s))
             await self._redis_works()
             if idle_s:
                 await self._falls_silent(idle_s)
+        if faults := self._disturbances():
+            self.violations[known:] = [_under(faults, each) for each in self.violations[known:]]
         await self.take_evictions()
         self.event_over(number)
 
@@ -116,13 +135,13 @@ class Settling(Transacting):
 
     # ------------------------------------------------------------------ coming back
 
-    async def _comes_back(self, deadline_s: float) -> bool:
+    async def _comes_back(self, own_keys: list[str], deadline_s: float) -> bool:
         missing = await self._missing()
         while missing and self.now_s() < deadline_s:
             await trio.sleep(POLL_S)
             missing = await self._missing()
         if not missing:
-            missing = await self._not_served(deadline_s)
+            missing = await self._not_served([*self.history.keys(), *own_keys], deadline_s)
         if missing:
             shown = "; ".join(missing[:NAMED_MAX])
             more = f"; and {len(missing) - NAMED_MAX} more" if len(missing) > NAMED_MAX else ""
@@ -162,10 +181,10 @@ class Settling(Transacting):
             if states.get(other) != "alive"
         ]
 
-    async def _not_served(self, deadline_s: float) -> list[str]:
-        """Return the sets of owners for which an operation at QUORUM fails."""
+    async def _not_served(self, keys: list[str], deadline_s: float) -> list[str]:
+        """Return the sets of owners of these keys for which an operation at QUORUM fails."""
         try:
-            probes = await self._probes()
+            probes = await self._probes(keys)
             patience_s = max(self._operation_s, deadline_s - self.now_s())
             async with self.client(timeout_s=self._operation_s, patience_s=patience_s) as client:
                 return [
@@ -188,12 +207,12 @@ class Settling(Transacting):
                 return ""
             await trio.sleep(POLL_S)
 
-    async def _probes(self) -> dict[str, str]:
+    async def _probes(self, used: list[str]) -> dict[str, str]:
         """Find an unused key for each set of owners of the used keys.
 
         Return it with these owners.
         """
-        keys = await self._with_owners_up(self.history.keys(), _is_quorum)
+        keys = await self._with_owners_up(used, _is_quorum)
         wanted = {await self._owners(key): None for key in keys}
         probes: dict[str, str] = {}
         for number in range(PROBES_MAX):
@@ -263,9 +282,12 @@ class Settling(Transacting):
 
     # ------------------------------------------------------------------ agreeing
 
-    async def _agrees(self, timeout_s: float) -> None:
-        """Check that copies are equal, that keys can be read, and that copies are still equal."""
-        keys = self.history.keys()
+    async def _agrees(self, own_keys: list[str], timeout_s: float) -> None:
+        """Check that copies are equal, that keys can be read, and that copies are still equal.
+
+        The keys of the application are not read: no checker knows their values.
+        """
+        keys = [*self.history.keys(), *own_keys]
         await self._converges(keys, CONVERGENCE, timeout_s)
         await self._drops_strays(keys, timeout_s)
         try:
@@ -275,24 +297,23 @@ class Settling(Transacting):
             self._not_live(f"the owners of keys cannot be had: {error}")
             return
         self._tell_gone(keys, readable, complete)
+        readable = [key for key in readable if key not in own_keys]
+        complete = [key for key in complete if key not in own_keys]
         if await self._can_be_read(readable, complete):
             repaired_s = min(timeout_s, REPAIR_S * self.slowness)
             await self._converges(complete, CONVERGENCE_AFTER_READS, repaired_s)
 
     def _tell_gone(self, keys: list[str], readable: list[str], complete: list[str]) -> None:
         """Record the keys that are skipped because too many of their owners are down."""
-        gone = len(keys) - len(readable)
+        gone, all_keys = len(keys) - len(readable), counted(len(keys), "key")
         if keys and not readable:
             up = ", ".join(self.living())
-            self._not_live(
-                f"none of the {gone} keys can be looked at: no quorum of their owners is up, only "
-                f"{up}"
-            )
+            self._not_live(f"no key can be looked at: no quorum of owners is up, only {up}")
         elif gone:
-            self._not_looked_at(f"{gone} of {len(keys)} keys: no quorum of their owners is up")
+            self._not_looked_at(f"{gone} of {all_keys}: no quorum of their owners is up")
         behind = len(readable) - len(complete)
         if behind:
-            self._not_looked_at(f"{behind} of {len(keys)} keys at ALL: one of their owners is down")
+            self._not_looked_at(f"{behind} of {all_keys} at ALL: one of their owners is down")
 
     def _not_looked_at(self, text: str) -> None:
         self.event("phase", NOT_LOOKED_AT + text)
@@ -441,6 +462,7 @@ class Settling(Transacting):
 
     async def _falls_silent(self, idle_s: float) -> None:
         await trio.sleep(CALM_S)
+        calls = self.calls_so_far()
         try:
             for _ in range(round(self.slowness)):
                 moved = await self._moved_at_rest(idle_s)
@@ -449,26 +471,50 @@ class Settling(Transacting):
         except ClusterError as error:
             self._not_live(f"the counters of an idle node cannot be had: {error}")
             return
-        self.found(moved)
-        await self.take_samples(quiet=True)
+        if self.calls_so_far() != calls:
+            self._not_looked_at("idle silence: clients went on with their calls")
+        elif moved and (faults := self._disturbances()):
+            self._not_looked_at(f"idle silence: faults have not ended: {'; '.join(faults)}")
+        else:
+            self.found(moved)
+            await self.take_samples(quiet=True)
 
     async def _moved_at_rest(self, idle_s: float) -> list[Violation]:
-        """Watch the counters. If only comparisons of markers move them, wait for their purge."""
-        has_markers = self._used or self._has_many_locks or self.may_evict
-        purged_at_s = self.now_s() + (PURGED_S if has_markers else 0.0)
-        cleared_at_s = self.now_s() + self._promises_cleared_s
+        """Watch the counters for an idle time, and report those that have moved without need."""
+        before, after = await self._traffic_between_clearings(idle_s)
         frames_max = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
-        while True:
-            before, after = await self._traffic_between_clearings(idle_s, cleared_at_s)
-            moved = self._moved(before, after, frames_max)
-            if not moved or self.now_s() >= purged_at_s:
-                return moved
-            if self._moved(before, after, MARKERS_FACTOR * frames_max):
-                return moved
-            ring = SeenRing.of(await self.ask(self.someone(), "ring"))
-            if not set(ring.members) <= set(self.living()):
-                self._not_looked_at("silence after the purge of markers: an owner is away")
-                return []
+        moved = self._moved(before, after, frames_max)
+        if not moved or self._moved(before, after, frames_max + _rise(COMPARING, before, after)):
+            return moved
+        # Only comparisons were too long. They have to go down to keys while owners differ, as they
+        # do between the purge of a marker at one owner and that at the others.
+        try:
+            leaves = self.differing_leaves()
+        except NotPossible as error:
+            self._not_looked_at(f"the need for long comparisons of copies: {error}")
+            return []
+        if not leaves and not _rise(PURGED, before, after):
+            return moved
+        return await self._not_purged(leaves)
+
+    async def _not_purged(self, leaves: set[DifferingLeaf]) -> list[Violation]:
+        """Wait for the purges that end these differences, and report those that stay."""
+        ring = SeenRing.of(await self.ask(self.someone(), RING))
+        if not set(ring.members) <= set(self.living()):
+            self._not_looked_at("silence after the purge of markers: an owner is away")
+            return []
+        deadline_s = self.now_s() + PURGED_S + self._clocks_s
+        while leaves and self.now_s() < deadline_s:
+            await trio.sleep(self.sync_interval_s)
+            leaves = leaves & self.differing_leaves()
+        if not leaves:
+            return []
+        owners = min(leaves).owners
+        text = (
+            f"after {PURGED_S:g} s without requests, {' and '.join(owners)} still differ in the "
+            "same records, so each of their comparisons goes down to keys."
+        )
+        return [Violation(IDLE_SILENCE, text, at_s=self.now_s(), nodes=owners)]
 
     @property
     def _promises_cleared_s(self) -> float:
@@ -478,13 +524,14 @@ class Settling(Transacting):
         return due_s + abandoned_promises.LOOK_S + self._clocks_s
 
     async def _traffic_between_clearings(
-        self, idle_s: float, cleared_at_s: float
+        self, idle_s: float
     ) -> tuple[dict[str, float], dict[str, float]]:
         """Return the counters before and after an idle time.
 
         Owners clear a promise more than a minute after a fault has ended its proposer. An idle time
         in which they do so is repeated, unless all promises should have been cleared before it.
         """
+        cleared_at_s = self.now_s() + self._promises_cleared_s
         while True:
             is_overdue = self.now_s() >= cleared_at_s
             before = await self.traffic()
@@ -499,10 +546,24 @@ class Settling(Transacting):
         self, before: Mapping[str, float], after: Mapping[str, float], frames_max: float
     ) -> list[Violation]:
         allowed = {name: frames_max for name in after if name.endswith(FRAMES)}
+        allowed |= {name: math.inf for name in after if name.endswith((COMPARING, PURGED))}
         return silence.check(before, after, allowed=allowed, at_s=self.now_s())
 
     def _not_live(self, text: str, key: str = "") -> None:
         self.found([Violation(property=LIVENESS, text=text, key=key, at_s=self.now_s())])
+
+
+def _under(faults: list[str], violation: Violation) -> Violation:
+    """Turn a violation of a promise for the time after the faults into a lack of liveness."""
+    if violation.property not in AT_REST:
+        return violation
+    text = f"{violation.text.removesuffix('.')}. These faults have not ended: {'; '.join(faults)}."
+    return attrs.evolve(violation, property=LIVENESS, text=text)
+
+
+def _rise(counter: str, before: Mapping[str, float], after: Mapping[str, float]) -> float:
+    """Return by how much a counter has risen at all nodes together."""
+    return sum(after[name] - before.get(name, 0.0) for name in after if name.endswith(counter))
 
 
 def _is_quorum(owners: tuple[str, ...], living: list[str]) -> bool:

@@ -55,7 +55,8 @@ def _missed(history: KeyHistory) -> Iterator[tuple[Operation, Operation]]:
         return
     for read in history.operations:
         is_final = _final(read) == EVERY_OWNER and read.outcome is OperationOutcome.OK
-        if is_final and read.value != last.value and history.outlives(last, read):
+        is_later = read.invoke_s > last.complete_s  # clients may go on during the final reads
+        if is_final and is_later and read.value != last.value and history.outlives(last, read):
             yield last, read
 
 

@@ -14,7 +14,16 @@ from chaos.processes.watch import counters, crashes, gauges, lasting, traffic
 from chaos.processes.world import ProcessWorld
 from chaos.runner.on_processes import _ProcessStage, flags_of, run_processes
 from chaos.runner.scenario import Scenario
-from chaos.world.gauges import BASELINE, FRAMES, INSIDE_ONLY, LIMITS, REPAIR_COUNTERS, REPAIRED
+from chaos.world.gauges import (
+    BASELINE,
+    COMPARING,
+    FRAMES,
+    INSIDE_ONLY,
+    LIMITS,
+    PURGED,
+    REPAIR_COUNTERS,
+    REPAIRED,
+)
 from cluster.config import load
 
 
@@ -36,7 +45,8 @@ TREE = {
 }
 STATS = {
     "replicator": dict.fromkeys(REPAIR_COUNTERS, 7)
-    | {"requests_pending": 4, "rounds_write": 2, "rounds_read": 1, "sessions": 6},
+    | {"requests_pending": 4, "rounds_write": 2, "rounds_read": 1, "sessions": 6}
+    | {"digests_answered": 8, "tombstones_purged": 1, "gone_purged": 2},
     "metrics": {
         "hypercache_dist_connections": {
             "kind": "gauge",
@@ -183,7 +193,13 @@ def test_crashes_by_actor():
 
 
 def test_only_what_nodes_send_each_other_counts_as_traffic():
-    still = {FRAMES: 15, REPAIRED: 0.0, **dict.fromkeys(REPAIR_COUNTERS, 7)}
+    still = {
+        FRAMES: 15,
+        REPAIRED: 0.0,
+        COMPARING: 8,
+        PURGED: 3,
+        **dict.fromkeys(REPAIR_COUNTERS, 7),
+    }
     assert traffic(STATS) == still
     moved = {"kind": "counter", "series": [{"labels": {"direction": "in"}, "value": 3}]}
     assert traffic({**STATS, "metrics": {**STATS["metrics"], REPAIRED: moved}})[REPAIRED] == 3

@@ -10,15 +10,13 @@ from chaos.history.violation import (
     CONVERGENCE,
     CONVERGENCE_AFTER_READS,
     HINTS_DRAINED,
-    IDLE_SILENCE,
     LIVENESS,
 )
 from chaos.runner.scenario import Scenario, run_simulated
 from chaos.simulated.world import SimulatedWorld
 from chaos.world import settling
-from chaos.world.gauges import PROMISES_CLEARED
 from chaos.world.settling import NOT_LOOKED_AT
-from cluster.errors import ClusterError, Timeout
+from cluster.errors import Timeout
 from tests.chaos.kit.playing import NO_IDLING, play, texts
 
 UNMENDED = {"no_hints": True, "no_anti_entropy": True}
@@ -172,7 +170,7 @@ def test_a_cluster_of_which_nothing_can_be_looked_at_does_not_hold():
     assert run.verdict is Verdict.NOT_LIVE
     [violation] = run.violations
     assert violation.property == LIVENESS
-    assert "none of the 20 keys can be looked at" in violation.text
+    assert "no key can be looked at" in violation.text
     assert violation.text.endswith("only n3")
 
 
@@ -241,48 +239,3 @@ def test_sets_of_owners_for_which_no_key_is_found_are_told(monkeypatch):
     assert text.startswith("operations on the owners n")
     assert "; n" in text
     assert text.endswith("no key of theirs was found")
-
-
-@pytest.mark.slow
-def test_comparisons_of_equal_copies_are_silence_however_often_nodes_compare():
-    async def scenario(world):
-        async with world.client() as client:
-            await client.set("key", "value")
-        await world.settle()
-
-    often = Scenario("test", scenario, options={"sync_interval_s": 1.0})
-    run = run_simulated(often, seed=1, nodes=3)
-    assert not run.violations
-
-
-async def abandon_promise(world):
-    """Leave promises open on a key that `settle` does not read. Return the fault, which lasts."""
-    await write(world, 1)
-    lost = world.drop(world.nodes, world.nodes, rate=1.0, message="RegisterPromise")
-    async with world.connect("deserter", timeout_s=0.5) as cache:
-        with pytest.raises(ClusterError):
-            await cache.incr("abandoned")
-    await world.sleep(1)
-    return lost
-
-
-def test_the_silence_is_judged_after_an_abandoned_promise_is_cleared():
-    async def scenario(world):
-        (await abandon_promise(world)).stop()
-        await world.sleep(55)
-        assert (await world.traffic())[f"n1 {PROMISES_CLEARED}"] == 0
-        await world.settle(idle_s=15)
-        assert (await world.traffic())[f"n1 {PROMISES_CLEARED}"] == 1
-
-    assert not play(scenario, nodes=3).violations
-
-
-@pytest.mark.slow
-def test_a_promise_that_is_cleared_again_and_again_breaks_the_silence():
-    async def scenario(world):
-        await abandon_promise(world)
-        await world.settle(idle_s=90)
-
-    [violation] = play(scenario, nodes=3).violations
-    assert violation.property == IDLE_SILENCE
-    assert PROMISES_CLEARED in violation.text
