@@ -14,6 +14,7 @@ from typing import Final, TypeAlias
 import attrs
 import trio
 
+from chaos.checkers.phrases import counted
 from chaos.errors import ScenarioError
 
 Call: TypeAlias = Callable[[int], Awaitable[object]]
@@ -86,7 +87,7 @@ class Period:
         return Period(begin_s, self.end_s, calls)
 
     def __str__(self) -> str:
-        text = f"{self.goodput:.0f} successes a second"
+        text = f"{counted(self.goodput, 'success', 'successes')} a second"
         if self.successes:
             median_ms = self.latency_s() * MS_PER_S
             slow_ms = self.latency_s(0.99) * MS_PER_S
@@ -144,7 +145,7 @@ class OpenLoad:
             due += self._rng.expovariate(rate)
         await trio.sleep_until(until)
         period = Period(begin_s, self._now_s(), tuple(self._ended[ended_before:]))
-        self._report(f"{rate:.0f} calls a second", period)
+        self._report(f"{counted(rate, 'call')} a second", period)
         return period
 
     async def measure_capacity(self, callers: int = 6, seconds: float = 1.5) -> float:
@@ -159,7 +160,7 @@ class OpenLoad:
             await trio.sleep_until(until)
             whole = Period(begin_s, self._now_s(), tuple(self._ended[ended_before:]))
         period = whole.last(seconds * (1 - WARM_UP_SHARE))
-        self._report(f"{callers} callers that wait", period)
+        self._report(counted(callers, "caller that waits", "callers that wait"), period)
         return period.goodput
 
     async def _call_in_turn(self, until: float) -> None:

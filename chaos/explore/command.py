@@ -16,11 +16,13 @@ from typing import Any, Final
 
 import attrs
 
+from chaos.checkers.phrases import counted
 from chaos.explore.replay import make_world, play_out, shrink
 from chaos.explore.schedule import Schedule, ScheduleError, Step
 from chaos.explore.search import SCHEDULES_PER_SEED, THEMES, search
 from chaos.explore.trace import Trace
 from chaos.explore.world import World
+from chaos.runner.program import program
 from cluster.core.rare_branches import REACHED, Rare
 from cluster.core.values import CoreError
 
@@ -114,9 +116,10 @@ def _explore(options: argparse.Namespace) -> int:
         if not any(each.reached[branch] for each in summaries):
             _say(f"never reached: {branch.name} ({branch.value})")
     for rule, count in failures.most_common():
-        _say(f"{count} times: {rule}")
+        _say(f"{counted(count, 'time')}: {rule}")
     cpu_s = sum(each.cpu_s for each in summaries)
-    _say(f"{options.schedules} schedules, {failures.total()} failed, {cpu_s:.1f} CPU seconds")
+    schedules = counted(options.schedules, "schedule")
+    _say(f"{schedules}, {failures.total()} failed, {cpu_s:.1f} CPU seconds")
     return int(bool(failures))
 
 
@@ -132,7 +135,7 @@ def _search_seed(themes: Sequence[str], seed: int, count: int) -> _Summary:
                 setups.add(str(schedule.setup))
                 text = shlex.quote(str(shrink(schedule, broken.rule)))
                 head = f"FAILED seed {seed}, schedule {number}: {broken.rule}"
-                _say(f"{head}\n  python -m chaos explore --replay {text}")
+                _say(f"{head}\n  {program()} explore --replay {text}")
     gc.set_threshold(*thresholds)
-    _say(f"seed {seed}: {count} schedules, {failures.total()} failed")
+    _say(f"seed {seed}: {counted(count, 'schedule')}, {failures.total()} failed")
     return _Summary(failures, REACHED - before, time.process_time() - began)

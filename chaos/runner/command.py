@@ -20,7 +20,9 @@ from typing import Any, Final
 import attrs
 
 from actors.tracing import explain_calls
+from chaos.checkers.phrases import counted
 from chaos.errors import ScenarioError
+from chaos.history.operations import OperationOutcome
 from chaos.history.result import Run, Verdict
 from chaos.history.violation import Violation
 from chaos.runner.files import why_no_file, why_no_folder
@@ -52,7 +54,7 @@ def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser
         epilog=EXIT_CODES,
     )  # fmt: skip
     parser.set_defaults(act=_run)
-    parser.add_argument("scenario", metavar="SCENARIO", help="a file, or a name in chaos/scenarios")
+    parser.add_argument("scenario", metavar="SCENARIO", help="a file, or a name that `list` shows")
     parser.add_argument("--seed", type=int, default=SEED_DEFAULT, help="of everything random (1)")
     parser.add_argument(
         "--seeds", type=int, metavar="N", help="try N seeds from --seed on, until one fails"
@@ -222,7 +224,7 @@ def show(run: Run, report: Path | None = None) -> None:
     """Print a run for people, and the path of its report."""
     _say(f"{run.scenario}: {run.verdict.value.upper()}")
     where = "virtual" if run.simulated else "real"
-    _say(f"  seed {run.seed}, {run.nodes} nodes, {run.duration_s:.1f} {where} seconds")
+    _say(f"  seed {run.seed}, {counted(run.nodes, 'node')}, {run.duration_s:.1f} {where} seconds")
     for line in folded(run.error, run.scenario):
         _say(f"  {line}")
     if run.verdict is not Verdict.USAGE:
@@ -240,9 +242,10 @@ def _show_what_happened(run: Run) -> None:
     counts = Counter(each.action.value for each in run.history.operations)
     counts += Counter(transaction=len(run.transactions))
     if counts or not run.calls:
-        _say(f"  {counts.total()} operations: {_listed(run.outcomes)} ({_listed(counts)})")
+        operations = counted(counts.total(), "operation")
+        _say(f"  {operations}: {_listed(run.outcomes)} ({_listed(counts)})")
     if (calls := sum(run.calls.values())) > counts.total():
-        _say(f"  {calls} calls: {_listed(run.calls)}")
+        _say(f"  {counted(calls, 'call')}: {_listed(run.calls)}")
     _show_faults(run)
     _show_violations(run)
     if run.error and run.failed_calls:
@@ -281,7 +284,7 @@ def folded(error: str, scenario: str) -> list[str]:
 
 
 def _show_faults(run: Run) -> None:
-    _say(f"  {len(run.faults)} faults")
+    _say(f"  {counted(len(run.faults), 'fault')}")
     for each in run.faults[:FAULTS_SHOWN]:
         end = "to the end" if each.end_s is None else f"to {each.end_s:.3f} s"
         hit = "" if each.frames is None else f" (frames hit: {each.frames})"
@@ -293,6 +296,8 @@ def _show_faults(run: Run) -> None:
     for each in run.events:
         if each.text.startswith(NOT_LOOKED_AT):
             _say(f"  {each.text}")
+    if run.outcomes and OperationOutcome.OK.value not in run.outcomes:
+        _say(f"  {NOT_LOOKED_AT}what clients read and wrote: none of their operations succeeded")
     if run.outcomes and not run.error and SETTLE not in [each.text for each in run.events]:
         _say(f"  {NOT_LOOKED_AT}final reads, convergence, idle silence (no `world.settle()`)")
 
@@ -307,7 +312,7 @@ def _show_violations(run: Run) -> None:
     for name, count in shown.items():
         if count > SHOWN_PER_PROPERTY:
             _say()
-            _say(f"  and {count - SHOWN_PER_PROPERTY} more violations of {name}")
+            _say(f"  and {counted(count - SHOWN_PER_PROPERTY, 'more violation')} of {name}")
 
 
 def _show_violation(run: Run, violation: Violation) -> None:

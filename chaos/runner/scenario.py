@@ -30,9 +30,11 @@ from actors.testing import Deadlock, HorizonPassed, Spinning, run_virtual
 from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict, verdict_of
 from chaos.history.violation import NO_CRASH, Violation
+from chaos.runner.catalogue import SCENARIOS, built_in
 from chaos.runner.files import keep, keep_lives
 from chaos.runner.flows import flows_of
 from chaos.runner.node_options import by_field
+from chaos.runner.program import program
 from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.watch import Stuck, counters_of, replicator_counters
 from chaos.simulated.world import DISK_LATENCY_S, SimulatedWorld, checked_options, crash_text
@@ -49,7 +51,6 @@ HORIZON_S: Final = 4 * 3600.0
 """Virtual seconds after which a run is ended as not live."""
 BOOTS_MAX: Final = 3
 """Most boots of a node, as the process of a real one allows."""
-SCENARIOS: Final = Path(__file__).parents[1] / "scenarios"
 LOG_LINES_KEPT: Final = 20_000
 TRACEBACKS_MAX: Final = 5
 NOT_THE_USERS: Final = sys.stdlib_module_names | {"actors", "chaos", "cluster", "outcome", "trio"}
@@ -120,14 +121,13 @@ def load(path: str | Path) -> Scenario:
 def _find(path: Path) -> Path:
     if path.is_file():
         return path
-    known = SCENARIOS / f"{path.stem}.py"
-    if path.parent == Path() and known.is_file():
-        return known
-    names = sorted(each.stem for each in SCENARIOS.glob("[!_]*.py"))
-    near = difflib.get_close_matches(path.stem, names, n=1)
+    known = built_in()
+    if path.parent == Path() and path.stem in known:
+        return known[path.stem]
+    near = difflib.get_close_matches(path.stem, known, n=1)
     meant = f"did you mean {near[0]}? " if near else ""
     raise BadScenario(
-        f"there is no file {path}; {meant}in chaos/scenarios there are {', '.join(names)}"
+        f"there is no file {path}; {meant}`{program()} list` shows the built-in scenarios"
     )
 
 
@@ -388,7 +388,7 @@ def command_of(scenario: Scenario, seed: int, nodes: int, options: Mapping[str, 
 
     Options of the scenario itself are left out.
     """
-    parts = ["python -m chaos run", shlex.quote(scenario.path or scenario.name)]
+    parts = [f"{program()} run", shlex.quote(scenario.path or scenario.name)]
     parts += [f"--seed {seed}", f"--nodes {nodes}"]
     for name, value in options.items():
         if scenario.options.get(name) != value:

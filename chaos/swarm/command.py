@@ -18,8 +18,10 @@ from typing import Any, Final
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
+from chaos.checkers.phrases import counted
 from chaos.history.result import Verdict
 from chaos.runner.files import why_no_file
+from chaos.runner.program import program
 from chaos.swarm import show
 from chaos.swarm.batch import Batch, BatchOrder, Race
 from chaos.swarm.draw import draw
@@ -83,7 +85,7 @@ def run(arguments: argparse.Namespace) -> int:
         if order.selection is not None:  # check that the plan has these parts
             draw(order.first, order.kinds, order.nodes).select(order.selection)
     except ValueError as error:
-        sys.stderr.write(f"python -m chaos swarm: {error}\n")
+        sys.stderr.write(f"{program()} swarm: {error}\n")
         return Verdict.USAGE.exit_code
     screen = _Screen(order, quiet=arguments.json)
     batch = Batch(order, screen)
@@ -225,7 +227,9 @@ class _Screen:
     def __enter__(self) -> None:
         order = self._order
         last = order.first + order.seeds - 1
-        self._tell([f"seeds {order.first} to {last}, {order.jobs} processes"])
+        self._tell(
+            [f"seeds {order.first} to {last}, {counted(order.jobs, 'process', 'processes')}"]
+        )
         self._bar.start()
 
     def __exit__(self, *_: object) -> None:
@@ -241,7 +245,7 @@ class _Screen:
         if result.failed:
             self._tell(show.failure_lines(result, order.kinds, order.selection, order.nodes))
         if self._is_plain and self._done % PLAIN_EVERY == 0:
-            self._tell([f"{self._done} of {order.seeds} seeds, {self._failed} failed"])
+            self._tell([f"{self._done} of {counted(order.seeds, 'seed')}, {self._failed} failed"])
 
     def shrunk(self, shrunk: Shrunk) -> None:
         """Show the shrunk plan."""

@@ -13,6 +13,7 @@ from typing import Final
 
 import attrs
 
+from chaos.checkers.phrases import counted
 from chaos.history.operations import Operation, OperationOutcome
 from chaos.history.result import Run, Verdict, verdict_of
 from chaos.history.transactions import RecordedTransaction
@@ -162,7 +163,8 @@ def _losses(played: Played) -> list[Violation]:
     lost = run.counters.get(LOSSES, 0)
     if not lost or run.majority_crashes:
         return []
-    text = f"nodes count {lost:g} partitions that may have lost data, though a majority remembered"
+    partitions = counted(lost, "partition")
+    text = f"nodes count {partitions} that may have lost data, though a majority remembered"
     return [Violation(DURABILITY, text, at_s=run.duration_s)]
 
 

@@ -10,6 +10,8 @@ from typing import Any, Final, TypeVar
 
 import attrs
 
+from chaos.checkers.phrases import counted
+
 SAFETY_S: Final = 12.0
 """Virtual seconds of the first phase, with faults."""
 
@@ -202,7 +204,7 @@ class Plan:
         burst = ", ".join(f"{name}={value}" for name, value in self.steady_burst.items())
         broken = f"{self.outcast.how} {self.outcast.node}" if self.outcast else "nothing"
         return [
-            f"{self.nodes} nodes: {options}",
+            f"{counted(self.nodes, 'node')}: {options}",
             f"steps: {'' if self.steps else 'none'}",
             *(f"  {step}" for step in self.steps),
             f"loads: {'' if self.loads else 'none'}",

@@ -3,6 +3,8 @@
 import shlex
 from typing import Any, Final
 
+from chaos.checkers.phrases import counted
+from chaos.runner.program import program
 from chaos.swarm.batch import Race, Tally
 from chaos.swarm.judge import QUIET_OPERATIONS, RunResult
 from chaos.swarm.kinds import DEFAULT_KINDS, text_of
@@ -19,7 +21,7 @@ def command(
     seed: int, kinds: tuple[str, ...], selection: PlanSelection | None = None, nodes: int = 0
 ) -> str:
     """Return the command that plays a plan, or the selected parts of it, again."""
-    words = [f"python -m chaos swarm --from {seed} --seeds 1"]
+    words = [f"{program()} swarm --from {seed} --seeds 1"]
     if kinds != DEFAULT_KINDS:
         words.append(f"--faults={text_of(kinds)}")
     if nodes:
@@ -45,7 +47,7 @@ def shrunk_lines(shrunk: Shrunk, kinds: tuple[str, ...], nodes: int = 0) -> list
     """Describe the shrunk plan of a seed that failed."""
     seed = shrunk.result.seed
     return [
-        f"seed {seed}, shrunk in {shrunk.runs} runs, is:",
+        f"seed {seed}, shrunk in {counted(shrunk.runs, 'run')}, is:",
         *(f"  {line}" for line in shrunk.lines),
         "  and fails with:",
         *_what_failed(shrunk.result),
@@ -87,7 +89,7 @@ def summary_lines(
     held, speed = runs - failed - len(quiet), tally.simulated_s / max(busy_s, LEAST_S)
     lines = []
     lines.append(
-        f"{runs} seeds from {first} to {last}: {held} held, {failed} failed, "
+        f"{counted(runs, 'seed')} from {first} to {last}: {held} held, {failed} failed, "
         f"{len(quiet)} too quiet to count, {len(tally.lost)} without a result"
     )
     lines.append(
@@ -95,7 +97,8 @@ def summary_lines(
         f"a run; {speed:.1f} simulated seconds per second and process"
     )
     if tally.checked_twice:
-        lines.append(f"{tally.checked_twice} seeds played twice, {len(tally.races)} differed")
+        twice = counted(tally.checked_twice, "seed")
+        lines.append(f"{twice} played twice, {len(tally.races)} differed")
     if quiet:
         text = f"fewer than {QUIET_OPERATIONS} operations succeeded under faults"
         lines.append(f"too quiet ({text}): {_seeds([each.seed for each in quiet])}")
@@ -114,7 +117,7 @@ def _to_repeat(
     bad += [*tally.lost, *((race.seed, "did not do the same twice") for race in tally.races)]
     shown = [f"{why}: {command(seed, kinds, selection, nodes)}" for seed, why in bad[:SEEDS_SHOWN]]
     more = len(bad) - SEEDS_SHOWN
-    return shown if more <= 0 else [*shown, f"and {more} seeds more"]
+    return shown if more <= 0 else [*shown, f"and {counted(more, 'seed')} more"]
 
 
 def as_json(

@@ -19,7 +19,7 @@ import attrs
 import trio
 
 from chaos.checkers.ordered import queues, serializable
-from chaos.checkers.phrases import contradiction
+from chaos.checkers.phrases import contradiction, counted
 from chaos.clients.ordered import at_rest, backups
 from chaos.clients.ordered.client import LOST, OrderedClient, Sending
 from chaos.clients.ordered.keys import TASKS, TEXT, OrderedKeys
@@ -306,10 +306,12 @@ class Transacting(Faults):
             await trio.sleep(SWEEP_S)
         text = f"the last commit of database {database}"
         if held.missing:
-            text = f"{text} refers to {len(held.missing)} lost pages, such as {held.missing[0]}."
+            lost = counted(len(held.missing), "lost page")
+            text = f"{text} refers to {lost}, such as {held.missing[0]}."
             self.found([Violation(DURABILITY, text, at_s=self.now_s())])
         elif held.unused:
-            text = f"{text} needs none of {len(held.unused)} pages, such as {held.unused[0]}."
+            unused = counted(len(held.unused), "page")
+            text = f"{text} does not need {unused}, such as {held.unused[0]}."
             self.found([Violation(PAGES_REMOVED, text, at_s=self.now_s())])
 
     def _check_transactions(self, *, is_undisturbed: bool = False) -> None:

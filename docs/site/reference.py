@@ -17,7 +17,7 @@ import attrs
 import trio
 import trustme
 
-from chaos.runner.scenario import SCENARIOS
+from chaos.runner.catalogue import built_in
 from cluster.cli.main import MODULES, declared_commands
 from cluster.cli.shell import ClientOptions
 from cluster.client import connect
@@ -184,8 +184,8 @@ def routes(part: str) -> Iterator[str]:
 
 def scenarios() -> Iterator[str]:
     """Describe the scenarios that come with the project."""
-    for path in sorted(SCENARIOS.glob("[!_]*.py")):
-        yield f"* `{path.stem}`: {markdown(ast.get_docstring(ast.parse(path.read_text())) or '')}"
+    for name, path in built_in().items():
+        yield f"* `{name}`: {markdown(ast.get_docstring(ast.parse(path.read_text())) or '')}"
 
 
 def example(name: str) -> Iterator[str]:

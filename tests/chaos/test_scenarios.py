@@ -7,13 +7,14 @@ import pytest
 
 from chaos.history import violation
 from chaos.history.result import Verdict
-from chaos.runner.scenario import SCENARIOS, Scenario, load, run_simulated
+from chaos.runner.catalogue import built_in
+from chaos.runner.scenario import Scenario, load, run_simulated
 from chaos.swarm.kinds import KINDS, OFF
 
 pytestmark = pytest.mark.swarm
 
 SEED = 1
-NAMES = sorted(each.stem for each in SCENARIOS.glob("[!_]*.py"))
+NAMES = list(built_in())
 LOOKED_AT_CLOSELY = {"near_clients", "one_in_a_session", "slow_replica"}
 """Scenarios that `planted/test_near_clients` and `test_promises` play with the same seed."""
 WANTED = {

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from actors.tracing import FIELDS
-from chaos.runner.scenario import SCENARIOS
+from chaos.runner.catalogue import built_in
 from cluster.cli.main import MODULES, PROGRAMS
 from cluster.config import Config
 from cluster.core.messages.operations import FailureCode
@@ -71,7 +71,7 @@ def test_the_markdown_has_the_whole_reference():
     assert {name.upper() for name in COMMANDS} <= words("reference/redis-commands")
     assert "requests_repeated" in words("metrics")
     assert set(FIELDS) <= words("trace/records")
-    assert {each.stem for each in SCENARIOS.glob("[!_]*.py")} <= words("chaos/scenarios")
+    assert built_in().keys() <= words("chaos/scenarios")
     assert {each.name for each in FailureCode} <= words("protocol/messages")
     tags = re.findall(r"^(\d+) (\w+)\(", text("protocol/messages"), re.MULTILINE)
     assert {int(tag): name for tag, name in tags} == {

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from chaos.checkers.phrases import counted
 from chaos.history.operations import Operation, OperationOutcome
 from chaos.history.violation import LIVENESS, Violation
 
@@ -14,7 +15,7 @@ def check(burst: Sequence[Operation], ended_s: float) -> list[Violation]:
     if not failed:
         return []
     text = (
-        f"{len(failed)} of {len(burst)} operations of a burst did not succeed, though a majority "
-        f"was healthy; the first one: {failed[0].error}."
+        f"{len(failed)} of {counted(len(burst), 'operation')} of a burst did not succeed, though "
+        f"a majority was healthy; the first one: {failed[0].error}."
     )
     return [Violation.by(LIVENESS, text, failed[0], (failed[0],))]

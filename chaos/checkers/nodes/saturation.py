@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Final
 
+from chaos.checkers.phrases import counted
 from chaos.history.violation import SATURATION, Violation
 
 GOODPUT_SHARE_MIN: Final = 0.8
@@ -40,8 +41,8 @@ def check_deaths(declared: Mapping[str, int], ended: int, at_s: float) -> list[V
     return [
         Violation(
             SATURATION,
-            f"{node} took a running node for dead: it has seen {count} deaths, but {ended} nodes "
-            f"have ended.",
+            f"{node} took a running node for dead: it has seen {counted(count, 'death')}, "
+            f"but {counted(ended, 'node has', 'nodes have')} ended.",
             at_s=at_s,
             nodes=(node,),
         )

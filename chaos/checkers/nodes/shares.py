@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import attrs
 
+from chaos.checkers.phrases import counted
 from chaos.history.violation import PLANNED_MOVES, PLANNED_SHARES, Violation
 
 UNFAIR: Final = 0.05
@@ -81,7 +82,8 @@ def check(changes: Sequence[Planned], end: AtRest) -> list[Violation]:
     although its request failed.
     """
     if end.rings < 2 * len(changes):
-        text = f"{len(changes)} changes were begun, and only {end.rings} rings followed the first."
+        begun = counted(len(changes), "change was", "changes were")
+        text = f"{begun} begun, and only {counted(end.rings, 'ring')} followed the first."
         return [Violation(PLANNED_SHARES, text, at_s=end.at_s)]
     if end.rings > 2 * len(changes):
         return []
@@ -110,7 +112,8 @@ def _unfair(weights: Mapping[str, float], end: AtRest) -> list[Violation]:
         least = math.floor(fair * (1 - UNFAIR) + ROUNDING)
         most = math.ceil(fair * (1 + UNFAIR) - ROUNDING)
         if not least <= end.copies[node] <= most:
-            text = f"{node} has {end.copies[node]} copies, not {least} to {most}."
+            copies = counted(end.copies[node], "copy", "copies")
+            text = f"{node} has {copies}, not {least} to {most}."
             found.append(Violation(PLANNED_SHARES, text, at_s=end.at_s, nodes=(node,)))
     return found
 
@@ -132,7 +135,8 @@ def _moved(least: Copies, most: Copies, end: AtRest) -> list[Violation]:
     for node, count in end.dropped.items():
         if not least[node] <= count <= most[node]:
             planned = " to ".join(map(str, sorted({least[node], most[node]})))
-            text = f"{node} has let go of {count} copies, and planned were {planned}."
+            copies = counted(count, "copy", "copies")
+            text = f"{node} has let go of {copies}, and planned were {planned}."
             found.append(Violation(PLANNED_MOVES, text, at_s=end.at_s, nodes=(node,)))
     return found
 

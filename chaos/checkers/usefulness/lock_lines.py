@@ -5,7 +5,7 @@ from typing import Final
 
 import attrs
 
-from chaos.checkers.phrases import moment
+from chaos.checkers.phrases import counted, moment
 from chaos.history.violation import LOCK_LINES, Violation
 
 BUSY_SHARE: Final = 0.7
@@ -47,7 +47,7 @@ def check(name: str, waits: Sequence[Wait], slow_s: float, released_s: float) ->
     waiting = sum(wait.from_s <= deadline_s < wait.until_s for wait in waits)
     text = (
         f"a holder kept a lock for {slow_s:g} s, until {moment(released_s)}. Its line has not "
-        f"ended by {moment(deadline_s)}, when {waiting} callers wait, though they need the lock "
-        f"only {BUSY_SHARE:.0%} of the time."
+        f"ended by {moment(deadline_s)}, with {counted(waiting, 'caller')} in it, though callers "
+        f"need the lock only {BUSY_SHARE:.0%} of the time."
     )
     return [Violation(LOCK_LINES, text, name, deadline_s)]

@@ -9,6 +9,7 @@ from typing import Final
 
 import attrs
 
+from chaos.checkers.phrases import counted
 from chaos.history.violation import POPULAR_KEYS, Violation
 
 UNREAD_FACTOR: Final = 2
@@ -37,8 +38,8 @@ def check(wanted: Sequence[WantedKeys], unread: int, at_s: float) -> list[Violat
     return [
         Violation(
             POPULAR_KEYS,
-            f"{len(each.lost)} of {each.count} {each.kind} are gone, while {unread} values stay "
-            f"that no client has read.",
+            f"{len(each.lost)} of {each.count} {each.kind} are gone, while "
+            f"{counted(unread, 'value stays', 'values stay')} that no client has read.",
             each.lost[0],
             at_s,
         )

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from chaos.checkers.phrases import moment
+from chaos.checkers.phrases import counted, moment
 from chaos.checkers.usefulness.memory_samples import MemorySample
 from chaos.history.violation import SPARE_MEMORY, Violation
 
@@ -28,7 +28,8 @@ def check(samples: Sequence[MemorySample], limit_bytes: int) -> list[Violation]:
     if used_share > USED_SHARE_MAX:
         return []
     text = (
-        f"by {moment(loss.at_s)}, {loss.node} had evicted {loss.evicted:g} records and refused "
-        f"{loss.refused:g} writes, though no node had used more than {used_share:.0%} of its limit."
+        f"by {moment(loss.at_s)}, {loss.node} had evicted {counted(loss.evicted, 'record')} and "
+        f"refused {counted(loss.refused, 'write')}, though no node had used more than "
+        f"{used_share:.0%} of its limit."
     )
     return [Violation(SPARE_MEMORY, text, at_s=loss.at_s, nodes=(loss.node,))]

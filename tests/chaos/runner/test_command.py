@@ -14,9 +14,23 @@ import pytest
 from chaos.__main__ import EXIT_INTERRUPTED, EXIT_PIPE, main
 from chaos.history.result import Verdict
 from chaos.runner import command
+from chaos.runner.catalogue import built_in
 from chaos.runner.command import folded
 from chaos.runner.scenario import Scenario, command_of
+from chaos.swarm.kinds import DEFAULT_KINDS
+from chaos.swarm.show import command as swarm_command
 from tests.chaos.kit.playing import DIFFERS, HOLDS
+
+ONE_OF_EACH = """
+import contextlib
+from cluster.errors import Timeout
+NODES = 1
+async def scenario(world):
+    async with world.client(timeout_s=0.2) as client:
+        world.cut("n1", "c1")
+        with contextlib.suppress(Timeout):
+            await client.set("cart", "tea")
+"""
 
 
 @pytest.mark.slow
@@ -72,7 +86,7 @@ def test_the_command_writes_a_report(written, capsys, tmp_path):
     ("arguments", "words"),
     [
         (["run", "no_such_scenario"], "there is no file no_such_scenario"),
-        (["run", "puase"], "did you mean pause?"),
+        (["run", "puase"], "did you mean pause? `python -m chaos list` shows the built-in"),
         (["run", "pause", "--trace", "/dev/null/traces"], "/dev/null is a file, no folder"),
         (["swarm", "--seeds", "1", "--report", "/dev/null/a.html"], "there is no folder /dev/null"),
     ],
@@ -82,6 +96,36 @@ def test_usage_errors_are_one_line(arguments, words, capsys):
     captured = capsys.readouterr()
     assert words in captured.err
     assert captured.err.count("\n") == 1
+
+
+def test_the_list_has_a_whole_sentence_for_each_built_in_scenario(capsys):
+    assert main(["list"]) == 0
+    lines = dict(line.split(maxsplit=1) for line in capsys.readouterr().out.splitlines())
+    assert list(lines) == list(built_in())
+    assert lines["bridge"].startswith("Two halves of the cluster reach each other only")
+    assert all(summary.endswith(".") for summary in lines.values())
+
+
+def test_usage_and_replay_name_the_program_as_it_was_called(written, capsys, monkeypatch):
+    monkeypatch.setattr(sys, "argv", ["hypercache chaos"])
+    with pytest.raises(SystemExit):
+        main(["run"])
+    assert capsys.readouterr().err.startswith("usage: hypercache chaos run ")
+    assert main(["run", written(ONE_OF_EACH)]) == 0
+    assert "\n  again: hypercache chaos run " in capsys.readouterr().out
+    assert swarm_command(7, DEFAULT_KINDS) == "hypercache chaos swarm --from 7 --seeds 1"
+
+
+def test_one_node_operation_or_fault_is_named_in_the_singular(written, capsys):
+    assert main(["run", written(ONE_OF_EACH)]) == 0
+    out = capsys.readouterr().out
+    assert ", 1 node, " in out
+    assert "\n  1 operation: 1 unknown (1 set)\n  1 fault\n" in out
+
+
+def test_a_run_without_any_success_says_that_nothing_was_compared(written, capsys):
+    main(["run", written(ONE_OF_EACH)])
+    assert "none of their operations succeeded" in capsys.readouterr().out
 
 
 def test_an_unwritable_output_path_is_reported_before_the_run(written, tmp_path, capsys):

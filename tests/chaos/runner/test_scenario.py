@@ -46,8 +46,8 @@ def test_a_scenario_that_cannot_be_loaded_raises_with_the_reason(written, text, 
     assert words in str(caught.value)
 
 
-def test_an_unknown_scenario_name_raises_and_lists_the_known_ones():
-    with pytest.raises(BadScenario, match="ten_percent_loss"):
+def test_an_unknown_scenario_name_raises_and_hints_at_the_list():
+    with pytest.raises(BadScenario, match="chaos list` shows"):
         load("no_such_scenario")
     assert load("ten_percent_loss").name == "ten_percent_loss"
 

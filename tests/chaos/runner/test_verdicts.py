@@ -89,13 +89,15 @@ def test_a_client_that_is_only_left_open_does_not_keep_the_silence_from_being_ju
 @pytest.mark.slow
 def test_a_fault_that_was_not_healed_is_named_and_violates_no_promise():
     async def scenario(world):
-        world.drop("*", "n3", 1, message="ReplicaWrite")
-        async with world.client(direct=False) as client:
-            await client.set("cart", "tea")
+        world.drop("n*", "n*", 1, message="DigestReply")
+        world.drop("n*", "n3", 1, message="ReplicaWrite")
+        async with world.cache(direct=False) as cache:
+            for number in range(10):
+                await cache.set(f"cart:{number}", "tea")
         await world.settle(timeout=2, idle_s=12)
 
     run = play(scenario)
-    fault = "drop 1 of ReplicaWrite * -> n3"
+    fault = "drop 1 of DigestReply n* -> n*; drop 1 of ReplicaWrite n* -> n3"
     assert run.verdict is Verdict.NOT_LIVE
     assert all(each.text.endswith(f"have not ended: {fault}.") for each in run.violations)
     assert skipped(run) == [f"idle silence: faults have not ended: {fault}"]

@@ -28,9 +28,9 @@ def test_without_a_terminal_it_prints_plain_lines_and_can_write_a_report(capsys,
     arguments = ("--from", "4", "--seeds", "1", "--only", "1/1/-", "--report", str(report))
     assert swarm(*arguments) == 0
     lines = capsys.readouterr().out.splitlines()
-    assert lines[0] == "seeds 4 to 4, 1 processes"
+    assert lines[0] == "seeds 4 to 4, 1 process"
     assert lines[1] == (
-        "1 seeds from 4 to 4: 1 held, 0 failed, 0 too quiet to count, 0 without a result"
+        "1 seed from 4 to 4: 1 held, 0 failed, 0 too quiet to count, 0 without a result"
     )
     assert "<html" in report.read_text()
 

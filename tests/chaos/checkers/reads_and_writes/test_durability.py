@@ -96,3 +96,11 @@ def test_a_last_write_at_one_is_lost_only_to_an_atomic_operation_shortly_before(
     make.get("c3", "atomic", (50, 51), "8001", level="ALL", final=True)
     found = found_by(durability, make.operations)
     assert [numbers(one) for one in found] == ([[2, 3]] if is_lost else [])
+
+
+def test_a_final_read_need_not_show_a_later_write_at_one():
+    make = Maker()
+    make.set("c1", "early", (0, 1), "0001", level="ONE")
+    make.get("c2", "early", (30, 31), "0001", level="ALL", final=True)
+    make.set("c1", "late", (32, 33), "0002", level="ONE")
+    assert found_by(durability, make.operations) == []

@@ -1,0 +1,13 @@
+"""The name of this program, for its usage and for the commands that it prints."""
+
+import sys
+from typing import Final
+
+AS_MODULE: Final = "python -m chaos"
+AS_COMMAND: Final = "hypercache chaos"
+"""`hypercache` puts this name into `sys.argv[0]` before it runs the module."""
+
+
+def program() -> str:
+    """Return the words with which this program was called."""
+    return AS_COMMAND if sys.argv[:1] == [AS_COMMAND] else AS_MODULE
