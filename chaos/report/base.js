@@ -45,19 +45,19 @@ function facts(pairs) {
     present.map(([name, value]) => el("div", {}, el("dt", {}, name), el("dd", {}, value))));
 }
 
-/** A table; `columns` are the heads. Numbers and their heads stand to the right, with as many
-   digits as the others of their column. */
+/** A table as in the console; `columns` are the heads. Numbers and their heads stand to the right.
+   In a narrow window each row becomes a block, whose cells carry their heads. */
 function table(columns, rows, caption) {
   const isNumber = (value) => typeof value === "number";
-  const digits = columns.map((_, place) =>
-    (rows.some((row) => isNumber(row[place]) && !Number.isInteger(row[place])) ? 2 : 0));
-  const words = (value, place) => value.toLocaleString("en",
-    { minimumFractionDigits: digits[place], maximumFractionDigits: digits[place] });
-  const cell = (value, place) => (isNumber(value)
-    ? el("td", { class: "number" }, words(value, place)) : el("td", {}, value));
+  const cell = (value, place) => {
+    if (place === 0) return el("th", { scope: "row" }, value);
+    const kind = isNumber(value) ? "number" : value === "" ? "unknown" : null;
+    const words = isNumber(value) ? value.toLocaleString("en", { maximumFractionDigits: 2 }) : value;
+    return el("td", { class: kind, "data-label": columns[place] }, words);
+  };
   const head = columns.map((name, place) => el("th",
     { scope: "col", class: rows.some((row) => isNumber(row[place])) ? "number" : null }, name));
-  return el("div", { class: "scroll" }, el("table", {},
+  return el("div", { class: "table" }, el("table", {},
     caption ? el("caption", {}, caption) : null,
     el("thead", {}, el("tr", {}, head)),
     el("tbody", {}, rows.map((row) => el("tr", {}, row.map(cell))))));
@@ -70,7 +70,7 @@ function seconds(value, span_s = 10) {
 }
 
 function milliseconds(span_s) {
-  return `${(span_s * 1000).toFixed(span_s < 0.01 ? 3 : 1)} ms`;
+  return `${(span_s * 1000).toFixed(span_s < 0.001 ? 3 : 1)} ms`;
 }
 
 /** n2 before n10; nodes before clients. */

@@ -8,15 +8,14 @@ since JavaScript's numbers are exact only up to 2**53. Times are seconds since t
 import math
 import shlex
 from collections.abc import Iterable, Sequence
-from pathlib import Path
 from typing import Any, Final
 
 import attrs
 
-from actors.calls import calls_in, files_as_source, listed_calls, tree
 from chaos.history.operations import Operation
 from chaos.history.result import Flow, OwnCall, Run, RunEvent
 from chaos.history.violation import Violation
+from chaos.report.causes import causes_of
 from chaos.report.selection import (
     choose_flows,
     choose_operations,
@@ -24,13 +23,13 @@ from chaos.report.selection import (
     thinned,
 )
 from chaos.report.summary import activity, finite, latency_rows, member_spans
+from chaos.world.settling import NOT_LOOKED_AT, skipped_checks
 from chaos.world.traces import KEPT
 
 VIOLATIONS_MAX: Final = 100
 VIOLATION_OPERATIONS_MAX: Final = 60
-CALLS_MAX: Final = 10
-TREE_LINES_MAX: Final = 200
 EVENTS_MAX: Final = 400
+SKIPPED_MAX: Final = 10
 COUNTERS_MAX: Final = 2_000
 TYPES_MAX: Final = 24
 """Most messages of one frame that are named."""
@@ -69,7 +68,8 @@ def page_data(run: Run) -> dict[str, Any]:
     violations = [_with_few_operations(each) for each in chosen]
     every = sorted([*run.history.operations, *run.own_calls], key=lambda each: each.invoke_s)
     operations = choose_operations(every, violations)
-    events = _chosen_events(run.events)
+    drawn = [each for each in run.events if not each.text.startswith(NOT_LOOKED_AT)]
+    events = _chosen_events(drawn)
     flows = choose_flows(run.flows, violations)
     counters = sorted(run.counters.items())[:COUNTERS_MAX]
     return {
@@ -78,7 +78,7 @@ def page_data(run: Run) -> dict[str, Any]:
         "activity": activity(every, run.duration_s),
         "violations": [_violation(each) for each in violations],
         "operations": _table(OPERATION_FIELDS, map(_operation, operations)),
-        "calls": _calls(run.trace_dir),
+        "causes": causes_of(run),
         "events": [_event(each) for each in events],
         "members": member_spans(run.members, run.duration_s),
         "flows": _table(FLOW_FIELDS, map(_flow, flows)),
@@ -86,7 +86,7 @@ def page_data(run: Run) -> dict[str, Any]:
         "whole": {
             "violations": len(run.violations),
             "operations": len(every),
-            "events": len(run.events),
+            "events": len(drawn),
             "messages": len(run.flows),
             "counters": len(run.counters),
         },
@@ -98,23 +98,6 @@ def page_data(run: Run) -> dict[str, Any]:
             "counters": len(counters),
         },
     }
-
-
-def _calls(trace_dir: str) -> dict[str, list[dict[str, Any]]]:
-    """Return the slowest and the last failed calls, with their trees."""
-    has_traces = trace_dir and Path(trace_dir).is_dir()
-    source = files_as_source(sorted(Path(trace_dir).glob("*.trace")) if has_traces else (), [])
-    lists = {
-        sort: listed_calls(source, CALLS_MAX, failed=sort == "failed")
-        for sort in ("slow", "failed")
-    }
-    rows = [*lists["slow"], *lists["failed"]]
-    calls = calls_in(source, [int(row["chain_id"], 16) for row in rows])
-    trees = {_chain(call.chain): list(tree(call)) for call in calls}
-    for row in rows:
-        lines = trees[row["chain_id"]]
-        row["tree"] = lines if len(lines) <= TREE_LINES_MAX else [*lines[:TREE_LINES_MAX], "…"]
-    return lists
 
 
 def _head(run: Run) -> dict[str, Any]:
@@ -132,6 +115,7 @@ def _head(run: Run) -> dict[str, Any]:
         "trace_files": f"{shlex.quote(run.trace_dir or 'TRACES')}/*.trace",
         "forgotten_calls": max(0, sum(run.calls.values()) - KEPT) if run.own_calls else 0,
         "faults": len(run.faults),
+        "skipped": [_cut(each) for each in skipped_checks(run)[:SKIPPED_MAX]],
     }
 
 

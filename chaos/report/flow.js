@@ -9,7 +9,7 @@ const lastFlow_s = flows.length ? flows[flows.length - 1].at_s : duration_s;
 
 const sight = { from: 0, until: 0, chains: [], words: "", links: "" }; // what is shown
 
-/** What can be chosen: the spans around violations, the last second, the span of the time line. */
+/** What can be chosen: the spans around violations, the last second, the span of the timeline. */
 function windows() {
   const around = data.violations.map((violation, place) => ({
     words: `V${place + 1}: ${violation.property} at ${seconds(violation.at_s)}`,
@@ -63,7 +63,7 @@ function flowControls() {
   const spans = windows();
   const pick = el("select", { id: "flow-window", onchange: () => pickWindow(pick.value, spans) },
     spans.map(({ words }, place) => el("option", { value: place }, words)),
-    el("option", { value: "timeline" }, "what the time line shows"),
+    el("option", { value: "timeline" }, "what the timeline shows"),
     el("option", { value: "own" }, "another span"));
   const typed = (name) => (event) => see({ [name]: Number(event.target.value), words: "" });
   const number = (id, name) => el("label", {}, `${name} `,
@@ -126,7 +126,7 @@ function drawSequence() {
 /** Where the line of each participant stands. */
 function columns(shown) {
   const names = [...new Set(shown.flatMap((flow) => [flow.source, flow.target]))].sort(byName);
-  const room = sight.width - TIMES - CHAIN_COLUMN - 40;
+  const room = sight.width - TIMES - CHAIN_COLUMN - 72; // card, box and scroll bar
   const step = Math.max(COLUMN_MIN, Math.min(220, room / names.length));
   const places = new Map(names.map((name, place) => [name, TIMES + step * (place + 0.5)]));
   return { names, places, width: TIMES + step * names.length + CHAIN_COLUMN };

@@ -1,38 +1,64 @@
-/* The top of the page: verdict, what was run, and the figures of its operations. */
+/* The top of the page: the verdict and its first reason. Further down: what was run. */
 
+/** By verdict: the class of its colour, and a headline for the error that the run may have. */
 const VERDICTS = {
-  "held": ["✓", "Every promise that was checked held."],
-  "violated": ["✗", "A promise was broken: see the violations."],
-  "not live": ["…", "Something that must succeed in the healed cluster did not."],
-  "crashed": ["!", "The run ended with an error of its own."],
-  "failed": ["✗", "An assertion of the scenario did not hold, or its code raised an error."],
-  "usage": ["?", "The scenario cannot be run as it was asked for."],
+  "held": ["well", ""],
+  "violated": ["bad", "The scenario then ended with an error"],
+  "not live": ["bad", "The run did not end"],
+  "crashed": ["bad", "The run ended with an error of HyperCache"],
+  "failed": ["bad", "An assertion of the scenario did not hold, or its code raised an error"],
+  "usage": ["warn", "The scenario cannot be run as it is"],
 };
 
 function drawHead() {
   const head = data.head;
-  const [sign, sentence] = VERDICTS[head.verdict] || ["?", ""];
-  document.getElementById("head").append(
-    el("div", { class: `verdict ${head.verdict.replace(" ", "-")}` },
-      el("span", { class: "sign", "aria-hidden": "true" }, sign),
-      el("div", {}, el("h1", {}, head.verdict, el("small", {}, ` ${head.scenario}`)),
-        el("p", {}, sentence))),
-    head.error ? el("pre", { class: "error" }, head.error) : "",
+  const [level, headline] = VERDICTS[head.verdict];
+  const figures = [head.scenario, `seed ${head.seed}`, plural(head.nodes, "node"),
+    `${head.duration_s.toFixed(1)} ${head.simulated ? "virtual" : "real"} seconds`,
+    plural(data.whole.operations, "operation"), plural(head.faults, "fault")];
+  fill(document.getElementById("summary"), { class: level }, [
+    el("strong", { class: "verdict" }, head.verdict.toUpperCase()),
+    figures.map((words) => el("span", {}, words))]);
+  fill(document.getElementById("findings"), {},
+    [violationFinding(), errorFinding(headline), skippedFinding()]);
+}
+
+/** The first violation, which the timeline shows at the start. */
+function violationFinding() {
+  const [first] = data.violations;
+  if (!first) return null;
+  const others = data.whole.violations - 1;
+  return el("li", { class: "wrong" },
+    el("h2", {}, `V1 ${first.property}${first.key ? ` of ${first.key}` : ""}`),
+    el("p", {}, `${first.text} `, el("a", { href: "#violations" },
+      others ? `Details, and ${plural(others, "more violation")}` : "Details")));
+}
+
+function errorFinding(headline) {
+  if (!data.head.error) return null;
+  const [first, ...rest] = data.head.error.split("\n");
+  return el("li", { class: "wrong" }, el("h2", {}, headline), el("p", {}, first), rest.length
+    ? el("details", {}, el("summary", {}, plural(rest.length, "more line")), el("pre", {}, rest.join("\n")))
+    : null);
+}
+
+function skippedFinding() {
+  if (!data.head.skipped.length) return null;
+  const parts = data.head.skipped.join(" · ").split("`");
+  return el("li", { class: "look" }, el("p", {}, el("strong", {}, "Not looked at: "),
+    parts.map((part, place) => (place % 2 ? el("code", {}, part) : part))));
+}
+
+function drawRun() {
+  const head = data.head;
+  document.getElementById("run").append(el("h2", { id: "run-title" }, "Run"),
+    operationTable(),
     facts([
-      ["scenario", head.scenario],
-      ["seed", head.seed],
-      ["nodes", String(head.nodes)],
-      [head.simulated ? "virtual duration" : "duration", seconds(head.duration_s)],
-      ["operations", data.whole.operations.toLocaleString("en")],
       ["earlier calls, not kept", head.forgotten_calls ? head.forgotten_calls.toLocaleString("en") : ""],
-      ["faults", head.faults.toLocaleString("en")],
-      ["violations", data.whole.violations.toLocaleString("en")],
       ["digest", head.digest],
     ]),
-    head.command ? el("p", { class: "label" }, "This repeats the run:") : "",
-    head.command ? command(head.command) : "",
-    operationTable(),
-    jumpLinks());
+    head.command ? el("p", { class: "note" }, "This command repeats the run:") : "",
+    head.command ? command(head.command) : "");
 }
 
 function operationTable() {
@@ -40,14 +66,14 @@ function operationTable() {
   const rows = data.summary.map((row) =>
     [row.name, row.count, row.ok, row.failed, row.unknown, ...row.latency_ms.map(latency)]);
   return table(
-    ["operations", "all", "ok", "failed", "unknown", "p50 ms", "p90 ms", "p99 ms", "max ms"], rows,
+    ["Operation", "Count", "Ok", "Failed", "Unknown", "p50 ms", "p90 ms", "p99 ms", "Max ms"], rows,
     "Latencies are those of operations that were answered, in "
       + `${data.head.simulated ? "virtual" : "real"} milliseconds.`);
 }
 
-function jumpLinks() {
-  const names = [["violations", "Violations"], ["calls", "Slow and failed"], ["timeline", "Time line"],
-    ["messages", "Messages"], ["members", "Members"], ["counters", "Counters"]];
-  return el("nav", { "aria-label": "parts of the page" },
-    names.map(([id, name]) => el("a", { href: `#${id}` }, name)));
+/** A link to each part of the page that is shown. */
+function drawLinks() {
+  const titles = [...document.querySelectorAll("section:not([hidden]) > h2")];
+  document.querySelector("nav").append(...titles.map((title) =>
+    el("a", { href: `#${title.parentElement.id}` }, title.textContent)));
 }

@@ -1,21 +1,24 @@
-/* The section of the time line: its controls, and how pointer and keys move it. */
+/* The section of the timeline: its controls, and how pointer and keys move it. */
 
 const DRAG_MIN = 4; // pixels; less is a click
 const LISTED_MAX = 100; // operations in the list below the picture
+const LISTED_OPEN = 20; // the list of a run with more operations begins folded
 let pen = null; // of the last drawing: knows where everything is
 
 function drawTimeline() {
   const whole = svg("svg", { class: "overview", "aria-hidden": "true" });
   const big = svg("svg", { class: "big", tabindex: "0", role: "application",
-    "aria-label": "Time line of faults, members and operations. Arrow keys move it, plus and minus "
+    "aria-label": "Timeline of faults, members and operations. Arrow keys move it, plus and minus "
       + "zoom, Home shows all, n and p go through the operations." });
   const frame = el("div", {}, whole, big);
   const section = document.getElementById("timeline");
-  section.append(el("h2", { id: "timeline-title" }, "Time line"), controls(), frame,
+  section.append(el("h2", { id: "timeline-title" }, "Timeline"), controls(), frame,
     el("p", { class: "note" }, "Drag to move; Ctrl and the wheel, or + and −, to zoom; drag over "
       + "the small picture to choose a span. Click an operation to keep its fields below."),
     legend(), leftOut("operations") || "", leftOut("events") || "",
-    el("div", { id: "details", "aria-live": "polite" }), el("div", { id: "in-order" }));
+    el("div", { id: "details", "aria-live": "polite" }),
+    el("details", { open: operations.length <= LISTED_OPEN },
+      el("summary", {}, "These operations as a list"), el("div", { id: "in-order" })));
   const draw = () => {
     drawOverview(whole, frame.clientWidth);
     pen = drawPicture(big, frame.clientWidth);
@@ -92,7 +95,7 @@ function drawInOrder() {
   const caption = shown.length > LISTED_MAX
     ? `The first ${LISTED_MAX} of ${plural(shown.length, "operation")} in the picture: choose a key, or zoom in.`
     : "The operations in the picture, in the order of their start.";
-  const columns = ["from", "until", "client", "operation", "key", "outcome", "chain"];
+  const columns = ["From", "Until", "Client", "Operation", "Key", "Outcome", "Chain"];
   document.getElementById("in-order").replaceChildren(
     shown.length ? table(columns, shown.slice(0, LISTED_MAX).map(row), caption) : "");
 }

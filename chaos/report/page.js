@@ -1,7 +1,7 @@
 /* Start: draw the parts in the order of the page. One that fails is told, and hides no other. */
 
-const PARTS = [drawHead, drawViolations, drawCalls, drawTimeline, drawMessages, drawMemberTable,
-  drawCounters];
+const PARTS = [drawHead, drawTimeline, drawViolations, drawCauses, drawRun, drawMessages,
+  drawMemberTable, drawCounters, drawLinks];
 
 for (const part of PARTS) {
   try {

@@ -30,12 +30,15 @@ SCRIPTS: Final = (
     "overview.js",
     "moves.js",
     "flow.js",
+    "causes.js",
     "tables.js",
     "page.js",
 )
 """In the order of their dependencies; the last one starts the page."""
 
 _ESCAPES: Final = str.maketrans({"<": "\\u003c", ">": "\\u003e", "&": "\\u0026"})
+_SVG_NAMESPACE: Final = ' xmlns="http://www.w3.org/2000/svg"'
+"""A file needs it, and a picture within HTML does not."""
 _SLOT: Final = re.compile(r"\{\{(\w+)\}\}")
 
 
@@ -56,12 +59,13 @@ def write(run: Run, path: str | PathLike[str]) -> None:
 
 def render(run: Run) -> str:
     """Return the page of a run as text; equal runs give equal text."""
-    style = _part("page.css")
+    style = "\n".join((_of_console("base.css"), _part("page.css")))
     script = "\n".join(_part(name) for name in SCRIPTS)
     slots = {
         "policy": _policy(style, script),
         "title": html.escape(f"{run.verdict.value}: {run.scenario}, seed {run.seed}"),
         "command": html.escape(run.command),
+        "icon": _of_console("icon.svg").replace(_SVG_NAMESPACE, ""),
         "style": style,
         "data": embedded(page_data(run)),
         "script": script,
@@ -82,6 +86,10 @@ def embedded(data: dict[str, Any]) -> str:
 
 def _part(name: str) -> str:
     return resources.files("chaos.report").joinpath(name).read_text(encoding="utf-8")
+
+
+def _of_console(name: str) -> str:
+    return resources.files("cluster.management.http").joinpath("static", name).read_text("utf-8")
 
 
 def _policy(style: str, script: str) -> str:

@@ -1,14 +1,4 @@
-/* Calls, members and counters as tables. */
-
-function drawCalls() {
-  const row = (call) => [call.seconds * 1000, call.caller, call.type, call.key, call.outcome,
-    el("details", {}, el("summary", {}, call.why), el("pre", {}, call.tree.join("\n")))];
-  const list = (calls, caption) => (calls.length
-    ? table(["ms", "caller", "call", "key", "outcome", "why"], calls.map(row), caption) : "");
-  document.getElementById("calls").append(el("h2", { id: "calls-title" }, "Slow and failed calls"),
-    data.head.has_traces ? "" : el("p", { class: "note" }, "Run with --trace DIR to see them."),
-    list(data.calls.slow, "The slowest"), list(data.calls.failed, "The last failed ones"));
-}
+/* Members and counters as tables. */
 
 function drawMemberTable() {
   const section = document.getElementById("members");
@@ -20,7 +10,7 @@ function drawMemberTable() {
   }
   const states = [...new Set(names.flatMap((name) => data.members[name].map(([, , state]) => state)))]
     .sort((one, other) => STATES.indexOf(one) - STATES.indexOf(other));
-  section.append(table(["node", "at the end", "changes", ...states.map((state) => `${state}, s`)],
+  section.append(table(["Node", "At the end", "Changes", ...states.map((state) => `Seconds ${state}`)],
     names.map((name) => memberRow(name, data.members[name], states))));
 }
 
@@ -40,10 +30,10 @@ function drawCounters() {
     const words = filter.value.toLowerCase();
     const rows = data.counters.filter(([name, value]) =>
       name.toLowerCase().includes(words) && (zeros.checked || value !== 0));
-    box.replaceChildren(table(["counter", "sum of the nodes"], rows));
+    box.replaceChildren(table(["Counter", "Sum of the nodes"], rows));
   };
   section.append(el("h2", { id: "counters-title" }, "Counters"),
-    el("div", { class: "controls" }, el("label", {}, "name holds ", filter),
+    el("div", { class: "controls" }, el("label", {}, "name contains ", filter),
       el("label", {}, zeros, " those at zero, too")),
     box, leftOut("counters") || "");
   draw();

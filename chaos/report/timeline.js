@@ -1,11 +1,11 @@
-/* The big time line: what is drawn, from top to bottom. How it is moved stands in moves.js. */
+/* The big timeline: what is drawn, from top to bottom. How it is moved stands in moves.js. */
 
 const PAD_RIGHT = 14;
 const BAND = 18; // pixels of a row of a fault or a member
 const FAULT_ROWS_STILL = 24; // up to so many, every fault keeps its row, in sight or not
 const FAULT_ROWS_MAX = 40;
 const FLAG_ROOM = 30; // pixels that the flag of a violation needs with its number
-const marginLeft = (width) => (width < 640 ? 62 : 112); // where names stand
+const marginLeft = (width) => (width < 640 ? 74 : 112); // where names stand
 const STATES = ["up", "starting", "paused", "crashed", "failed", "stopped",
   "unreachable"];
 

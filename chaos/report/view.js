@@ -15,7 +15,7 @@ const view = {
   outcome: "",
   selected: null, // an operation
 };
-const CONTEXT_S = 0.4; // what the time line shows before and after a violation, at least
+const CONTEXT_S = 0.4; // what the timeline shows before and after a violation, at least
 const watchers = []; // functions that draw
 let asked = false; // whether a drawing is on its way
 

@@ -3,18 +3,13 @@
 const CARD_LINE = 20; // pixels of one operation
 const CHAIN_COLUMN = 130; // pixels of a chain id
 const CHAINS_SHOWN = 8;
-const CARDS_OPEN = 3; // of one property
+const CARDS_OPEN = 2; // of one property
 const STORY_S = 20; // how much of the past of a key is shown with its violation
 
 function drawViolations() {
   const section = document.getElementById("violations");
   section.append(el("h2", { id: "violations-title" }, "Violations"));
-  if (!data.violations.length) {
-    section.append(el("p", {}, data.head.verdict === "held"
-      ? "None: no checker found a contradiction."
-      : "None was found, but the run did not end as it should: not everything may have been checked."));
-    return;
-  }
+  section.hidden = !data.violations.length;
   const properties = [...new Set(data.violations.map((each) => each.property))];
   for (const property of properties) section.append(...cardsOf(property));
   const note = leftOut("violations");
@@ -43,12 +38,12 @@ function violationCard(violation, place) {
       ` ${violation.property}${violation.undecided ? " (undecided)" : ""} `, el("small", {}, where)),
     el("p", {}, violation.text),
     few.length ? miniature(violation, few, show) : "",
-    el("p", {}, el("button", { type: "button", onclick: show }, "show on the time line"), " ",
+    el("p", {}, el("button", { type: "button", onclick: show }, "show on the timeline"), " ",
       el("button", { type: "button", onclick: () => showMessagesOf(place) }, "show the messages")),
     chainCommands(violation));
 }
 
-/** Move the time line and the messages to a violation. */
+/** Move the timeline and the messages to a violation. */
 function lookAt(violation) {
   const bare = !violation.operations.rows.length && violation.key;
   const sight = bare ? storyOf(violation) : { ...spanOf(violation, CONTEXT_S), key: "" };
@@ -68,10 +63,10 @@ function chainCommands(violation) {
       `and ${rest} more: ${violation.chains.slice(CHAINS_SHOWN).join(" ")}`) : "");
 }
 
-/** The few operations on a time line of their own; a click shows the moment on the big one. */
+/** The few operations on a timeline of their own; a click shows the moment on the big one. */
 function miniature(violation, few, show) {
   const span = spanOf(violation);
-  const width = Math.min(document.body.clientWidth - 70, 1100);
+  const width = Math.min(document.getElementById("violations").clientWidth - 34, 1100);
   const left = nameWidth(width);
   const scale = (width - left - CHAIN_COLUMN) / (span.until - span.from);
   const x = (at_s) => left + (at_s - span.from) * scale;

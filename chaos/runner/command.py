@@ -22,12 +22,11 @@ import attrs
 from actors.tracing import explain_calls
 from chaos.checkers.phrases import counted
 from chaos.errors import ScenarioError
-from chaos.history.operations import OperationOutcome
 from chaos.history.result import Run, Verdict
 from chaos.history.violation import Violation
 from chaos.runner.files import why_no_file, why_no_folder
 from chaos.runner.scenario import Scenario, load, run_simulated
-from chaos.world.settling import NOT_LOOKED_AT, SETTLE
+from chaos.world.settling import NOT_LOOKED_AT, skipped_checks
 from cluster.cli.terminal.quoting import harmless
 
 SEED_DEFAULT: Final = 1
@@ -293,13 +292,8 @@ def _show_faults(run: Run) -> None:
         _say(f"    ... and {len(run.faults) - FAULTS_SHOWN} more")
     for each in [each for each in run.faults if each.frames == 0][:FAULTS_SHOWN]:
         _say(f"  warning: no frame was hit by {each.text}, begun at {each.at_s:.3f} s")
-    for each in run.events:
-        if each.text.startswith(NOT_LOOKED_AT):
-            _say(f"  {each.text}")
-    if run.outcomes and OperationOutcome.OK.value not in run.outcomes:
-        _say(f"  {NOT_LOOKED_AT}what clients read and wrote: none of their operations succeeded")
-    if run.outcomes and not run.error and SETTLE not in [each.text for each in run.events]:
-        _say(f"  {NOT_LOOKED_AT}final reads, convergence, idle silence (no `world.settle()`)")
+    for text in skipped_checks(run):
+        _say(f"  {NOT_LOOKED_AT}{text}")
 
 
 def _show_violations(run: Run) -> None:

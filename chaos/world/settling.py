@@ -39,6 +39,7 @@ from chaos.clients.hypercache import Client
 from chaos.clients.redis import probe
 from chaos.errors import NotPossible, ScenarioError
 from chaos.history.operations import OperationOutcome
+from chaos.history.result import Run
 from chaos.history.violation import (
     CONVERGENCE,
     CONVERGENCE_AFTER_READS,
@@ -551,6 +552,17 @@ class Settling(Transacting):
 
     def _not_live(self, text: str, key: str = "") -> None:
         self.found([Violation(property=LIVENESS, text=text, key=key, at_s=self.now_s())])
+
+
+def skipped_checks(run: Run) -> list[str]:
+    """Describe the checks that a run has not made, each with the reason."""
+    texts = [each.text for each in run.events]
+    skipped = [text.removeprefix(NOT_LOOKED_AT) for text in texts if text.startswith(NOT_LOOKED_AT)]
+    if run.outcomes and OperationOutcome.OK.value not in run.outcomes:
+        skipped.append("what clients read and wrote: none of their operations succeeded")
+    if run.outcomes and not run.error and SETTLE not in texts:
+        skipped.append("final reads, convergence, idle silence (no `world.settle()`)")
+    return skipped
 
 
 def _under(faults: list[str], violation: Violation) -> Violation:

@@ -76,7 +76,8 @@ def test_the_cause_is_named(cause, direct, tmp_path, monkeypatch):
     assert any(cause in line for line in tree[:-1])
 
     data = re.search(r'id="data">(.*?)</script>', (tmp_path / "run.html").read_text())
-    reported = json.loads(data[1])["calls"]["slow"][0]
+    causes = [each for kind in json.loads(data[1])["causes"].values() for each in kind["causes"]]
+    [reported] = [call for each in causes for call in each["examples"] if call["chain"] == chain]
     assert (reported["why"], reported["tree"][:100]) == (why, tree[:100])
 
 

@@ -45,7 +45,7 @@ BARS = """() => {
         .sort((one, other) => one.getBBox().x - other.getBBox().x)
         .map((bar) => `${rowOf(bar).lastChild.textContent} ${bar.classList[1]}`);
 }"""
-"""The filled bars of the time line from left to right, each with the name that stands beside it."""
+"""The filled bars of the timeline from left to right, each with the name that stands beside it."""
 
 
 @pytest.fixture(scope="module")
@@ -70,14 +70,14 @@ def page(browser):
 
 
 def bars_with(page, label, value):
-    """Make a choice above the time line, and return the bars of its next drawing."""
+    """Make a choice above the timeline, and return the bars of its next drawing."""
     page.locator(f"#timeline label:text-is('{label}') select").select_option(value)
     page.evaluate("() => new Promise(requestAnimationFrame)")
     return page.evaluate(BARS)
 
 
 def test_a_violation_is_drawn_with_its_operations_faults_and_messages(page):
-    assert page.inner_text("h1").lower().startswith("violated")
+    assert page.inner_text("#summary .verdict") == "VIOLATED"
     assert bars_with(page, "key", "cart") == ["c3 set", "c4 get"]
     assert page.locator(".big .accused").count() == 2
     for part in (".big .fault", ".big .state.up", ".activity-ok", "#violations .operation"):
@@ -94,8 +94,22 @@ def test_a_lost_update_of_the_application_can_be_seen(page):
     assert bars_with(page, "key", "stock") == order
     rows = page.locator("#in-order tbody tr").all_inner_texts()
     assert [" ".join(row.split("\t")[2:4]) for row in rows] == order
-    assert page.inner_text("#head dt:text-is('operations') + dd") == "7"
+    assert "7 operations" in page.inner_text("#summary")
 
     assert bars_with(page, "key", EVIL) == ["c1 set"]
     assert f"set_many of 2 keys\t{EVIL}" in page.inner_text("#in-order")
     assert page.locator("img").count() == 0
+
+
+@pytest.mark.parametrize("width", [400, 1200])
+def test_the_timeline_comes_first_and_all_fits_into_the_window(page, width):
+    page.set_viewport_size({"width": width, "height": 800})
+    page.wait_for_function("() => document.querySelector('.big').clientWidth < innerWidth")
+    assert page.evaluate("document.querySelector('#timeline').offsetTop") < 450
+    assert page.evaluate("document.documentElement.scrollWidth") == width
+    assert page.locator(".cause > summary").first.bounding_box()["width"] > 0.75 * width
+
+
+def test_whole_numbers_have_no_decimals_and_one_node_is_named_in_the_singular(page):
+    assert not [text for text in page.locator("td.number").all_inner_texts() if ".00" in text]
+    assert page.locator("#summary").get_by_text("1 node", exact=True).is_visible()

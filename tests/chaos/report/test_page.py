@@ -12,6 +12,7 @@ from chaos.history.operations import Action, History, OperationOutcome
 from chaos.history.result import RunEvent
 from chaos.history.violation import Violation
 from chaos.report.page import SCRIPTS, embedded, render, write
+from cluster.management.http.console import FOLDER
 from tests.chaos.report.sample import sample_run
 
 HOSTILE = "</script><script>alert(1)</script><!-- {{data}} {{script}} ' \" & \u2028 \ud800 \\u003c"
@@ -134,6 +135,10 @@ def test_the_policy_lets_our_style_and_script_run_and_nothing_else(page):
     assert policy == f"default-src 'none'; style-src {style}; script-src {script}"
 
 
+def test_the_style_begins_with_that_of_the_console(page):
+    assert page.texts["style"][0].startswith((FOLDER / "base.css").read_text())
+
+
 def test_every_script_of_the_package_is_on_the_page(page):
     files = {file.name for file in resources.files("chaos.report").iterdir()}
     assert {name for name in files if name.endswith(".js")} == set(SCRIPTS)
@@ -168,7 +173,7 @@ def test_every_action_has_a_shape_and_a_colour(page, action):
     assert re.search(rf"\b{action}: \[\[", shapes[1])
     assert f".operation.{action} {{" in style
     assert f".operation.unknown.{action} {{ fill: url(#fade-{action}); }}" in style
-    assert style.count(f"--{action}: #") == 3, "light, dark, printed"
+    assert style.count(f"--{action}: #") == 2, "light and dark"
 
 
 def test_an_error_of_a_script_is_told_before_anything_else_can_fail(page):

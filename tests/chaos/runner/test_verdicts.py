@@ -9,7 +9,7 @@ from chaos.history.result import Verdict
 from chaos.runner.scenario import Scenario, run_simulated
 from chaos.simulated import watch
 from chaos.world.ordered import SWEPT_S
-from chaos.world.settling import NOT_LOOKED_AT
+from chaos.world.settling import skipped_checks
 from cluster.errors import ClusterError
 
 CALLS_GO_ON = "idle silence: clients went on with their calls"
@@ -19,11 +19,6 @@ REDIS = {"resp": "0.0.0.0:6379"}
 def play(scenario, nodes=3, **options):
     """Play a scenario as if it stood in a file, so that its errors count as the user's."""
     return run_simulated(Scenario("mine", scenario, __file__, nodes, options), seed=1, flows=False)
-
-
-def skipped(run):
-    texts = [event.text for event in run.events]
-    return [text.removeprefix(NOT_LOOKED_AT) for text in texts if text.startswith(NOT_LOOKED_AT)]
 
 
 async def write(world):
@@ -45,7 +40,7 @@ def test_a_cache_that_has_loaded_pages_for_minutes_holds():
         await world.settle()
 
     run = play(scenario)
-    assert (run.verdict, skipped(run)) == (Verdict.HELD, [])
+    assert (run.verdict, skipped_checks(run)) == (Verdict.HELD, [])
 
 
 async def hold_a_lock(world):
@@ -73,7 +68,7 @@ async def keep_a_workload(world):
 @pytest.mark.parametrize("scenario", [hold_a_lock, watch_a_key, keep_a_workload])
 def test_clients_that_go_on_during_settle_break_no_promise(scenario):
     run = play(scenario)
-    assert (run.verdict, skipped(run)) == (Verdict.HELD, [CALLS_GO_ON])
+    assert (run.verdict, skipped_checks(run)) == (Verdict.HELD, [CALLS_GO_ON])
 
 
 def test_a_client_that_is_only_left_open_does_not_keep_the_silence_from_being_judged():
@@ -83,7 +78,7 @@ def test_a_client_that_is_only_left_open_does_not_keep_the_silence_from_being_ju
             await world.settle(idle_s=3)
 
     run = play(scenario, nodes=1)
-    assert (run.verdict, skipped(run)) == (Verdict.HELD, [])
+    assert (run.verdict, skipped_checks(run)) == (Verdict.HELD, [])
 
 
 @pytest.mark.slow
@@ -100,7 +95,7 @@ def test_a_fault_that_was_not_healed_is_named_and_violates_no_promise():
     fault = "drop 1 of DigestReply n* -> n*; drop 1 of ReplicaWrite n* -> n3"
     assert run.verdict is Verdict.NOT_LIVE
     assert all(each.text.endswith(f"have not ended: {fault}.") for each in run.violations)
-    assert skipped(run) == [f"idle silence: faults have not ended: {fault}"]
+    assert skipped_checks(run) == [f"idle silence: faults have not ended: {fault}"]
 
 
 def test_a_cluster_without_a_quorum_for_the_keys_of_the_application_has_not_recovered():

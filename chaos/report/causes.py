@@ -1,0 +1,128 @@
+"""The failed and the slowest calls of a run, grouped by their causes.
+
+The cause of a failed call is the reason of its error. That of any other call is what it has waited
+for longest. Texts that differ only in their measurements, operation or advice name the same cause.
+Neither kind of text has a key or a value.
+"""
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Final, TypeAlias
+
+from actors.calls import calls_in, files_as_source, listed_calls, tree
+from chaos.history.result import Run
+
+FAILED_MAX: Final = 200
+"""Most failed calls that are looked at: the last ones."""
+SLOW_MAX: Final = 50
+CAUSES_MAX: Final = 8
+"""Most causes of one list that are shown."""
+EXAMPLES_MAX: Final = 3
+"""Most calls of one cause that are shown with their steps."""
+TREE_LINES_MAX: Final = 200
+UNKNOWN: Final = "(cause unknown)"
+"""How an explanation ends if no record shows why the time has passed."""
+
+_MEASUREMENT: Final = re.compile(r"(?<![\w.])(\d[\d,]*(?:\.\d+)?)(?= (?:ms|s|MB|frames?)\b)")
+_OPERATION: Final = re.compile(r"^\w+(?= at [A-Z]+\b)")
+"""The first word of a reason such as `set at ALL needs 3 of 3 owners`."""
+_ADVICE: Final = re.compile(r"[:;] (?:nothing was done|try again|whether it took effect).*")
+
+ListedCall: TypeAlias = dict[str, Any]
+"""A row of `listed_calls`."""
+
+
+def causes_of(run: Run) -> dict[str, dict[str, Any]]:
+    """Return the causes of the `failed` and of the `slow` calls, by the traces of a run."""
+    files = sorted(Path(run.trace_dir).glob("*.trace")) if run.trace_dir else []
+    source = files_as_source(files, [])
+    faults = list(dict.fromkeys(each.text for each in run.faults))
+    failed = listed_calls(source, FAILED_MAX + 1, failed=True)
+    slowest = listed_calls(source, SLOW_MAX + len(failed))
+    slow = [call for call in slowest if call["outcome"] == "ok"][:SLOW_MAX]
+    lists = {
+        "failed": _list(failed[:FAILED_MAX], faults) | {"has_more": len(failed) > FAILED_MAX},
+        "slow": _list(slow, faults),
+    }
+    causes = [cause for each in lists.values() for cause in each["causes"]]
+    examples = [example for cause in causes for example in cause["examples"]]
+    calls = calls_in(source, [int(example["chain"], 16) for example in examples])
+    trees = {call.chain: list(tree(call)) for call in calls}
+    for example in examples:
+        lines = trees[int(example["chain"], 16)]
+        example["tree"] = lines if len(lines) <= TREE_LINES_MAX else [*lines[:TREE_LINES_MAX], "…"]
+    return lists
+
+
+def _list(calls: Sequence[ListedCall], faults: Sequence[str]) -> dict[str, Any]:
+    return {"calls": len(calls), "causes": grouped(calls, faults)[:CAUSES_MAX]}
+
+
+def grouped(calls: Sequence[ListedCall], faults: Sequence[str]) -> list[dict[str, Any]]:
+    """Return an entry for each cause. Failures come by their number, others by their time.
+
+    Args:
+        calls: the calls; the first ones of a cause become its examples.
+        faults: the descriptions of the run's faults.
+    """
+    groups: dict[tuple[str, str], list[ListedCall]] = {}
+    for call in calls:
+        pattern = _MEASUREMENT.sub("0", _cause_of(call, faults)).replace(" frames", " frame")
+        groups.setdefault((call["outcome"], pattern), []).append(call)
+    entries = [_entry(group, faults) for group in groups.values()]
+    return sorted(entries, key=_weight, reverse=True)
+
+
+def _weight(entry: dict[str, Any]) -> float:
+    weight: float = entry["longest_s"] if entry["outcome"] == "ok" else entry["count"]
+    return weight
+
+
+def _cause_of(call: ListedCall, faults: Sequence[str]) -> str:
+    """Return the reason of the call's error, or else the fault or step that took longest."""
+    reason: str = call.get("reason", "")
+    if reason:
+        return _ADVICE.sub("", _OPERATION.sub("a call", reason))
+    longest: str = call["why"].partition("; ")[0]
+    if named := _faults_in(longest, faults):
+        return f"held up by a fault: {named[0]}"
+    return "the traces show no cause of delay" if longest.endswith(UNKNOWN) else longest
+
+
+def _faults_in(explanation: str, faults: Sequence[str]) -> list[str]:
+    return [fault for fault in faults if f"(fault: {fault})" in explanation]
+
+
+def _entry(calls: Sequence[ListedCall], faults: Sequence[str]) -> dict[str, Any]:
+    times_s = [call["seconds"] for call in calls]
+    text = _merged([_cause_of(call, faults) for call in calls])
+    named = _faults_in("\n".join(call["why"] for call in calls), faults)
+    return {
+        "text": text,
+        "faults": [fault for fault in named if fault not in text],
+        "count": len(calls),
+        "outcome": calls[0]["outcome"],
+        "methods": sorted({call["type"] for call in calls}),
+        "shortest_s": min(times_s),
+        "longest_s": max(times_s),
+        "examples": [_example(call) for call in calls[:EXAMPLES_MAX]],
+    }
+
+
+def _merged(texts: Sequence[str]) -> str:
+    """Return one text for those of a cause, with a range where their measurements differ."""
+    columns = zip(*map(_MEASUREMENT.findall, texts), strict=True)
+    ranges = (_range(column) for column in columns)
+    with_most_plurals = max(texts, key=lambda text: text.count(" frames"))
+    return _MEASUREMENT.sub(lambda _: next(ranges), with_most_plurals)
+
+
+def _range(numbers: Sequence[str]) -> str:
+    least, *others = sorted(set(numbers), key=lambda number: float(number.replace(",", "")))
+    return f"{least} to {others[-1]}" if others else least
+
+
+def _example(call: ListedCall) -> dict[str, Any]:
+    same = {name: call[name] for name in ("caller", "key", "seconds", "why")}
+    return same | {"method": call["type"], "chain": call["chain_id"]}
