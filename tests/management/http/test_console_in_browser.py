@@ -87,13 +87,38 @@ def look_around(browser, data):
 
 def look_at_the_load(browser):
     page = browser.page()
-    loads = page.get_by_role("table", name="Load")
-    loads.get_by_role("row", name=re.compile(r"^n2 \d+ % \d\.\d\d .* MiB of ")).wait_for()
+    members = page.get_by_role("table", name="Members")
+    members.get_by_role("row", name=re.compile(r"^n2 ready 100 % .* \d+ % \d+ \d+ \w+$")).wait_for()
+    assert page.get_by_role("row", name=re.compile(r"^n2 ")).count() == 1, "one table has the nodes"
+    legend = page.get_by_role("list", name="Legend")
+    legend.get_by_text("the memory limit").wait_for()
+    events = page.get_by_role("table", name="Events")
+    assert events.bounding_box()["y"] < legend.bounding_box()["y"]
+    members.get_by_role("link", name="n2").click()
+    page.locator("dt:text-is('Resident memory') + dd").get_by_text("MiB of").wait_for()
     clients = {"node": "n1", "clients": [{"client": EVIL, "requests_per_s": 7}]}
     page.route("**/dist/busiest_clients*", lambda route: route.fulfill(json=clients))
     page.get_by_role("link", name="Requests").click()
     busiest = page.get_by_role("table", name="Busiest clients")
     busiest.get_by_role("row", name=f"{EVIL} 21 n1").wait_for()
+
+
+def unfold_the_events(browser):
+    def with_eight_events(route):
+        body = route.fetch().json()
+        events = [{"number": at, "wall_ms": at, "text": f"event {at}"} for at in range(8)]
+        route.fulfill(json=body | {"events": events})
+
+    page = browser.page(viewport={"width": 900, "height": 800})
+    page.route("**/cluster/overview*", with_eight_events)
+    button = page.get_by_role("button", name="Show 3 earlier events")
+    button.wait_for()
+    cells = page.get_by_role("table", name="Events").get_by_role("cell")
+    assert cells.all_inner_texts() == [f"event {at}" for at in (7, 6, 5, 4, 3)]
+    button.click()
+    assert cells.count() == 8
+    assert page.evaluate(CUT_OFF) == []
+    page.unroute_all(behavior="wait")
 
 
 def focused(page):
@@ -135,8 +160,9 @@ def stop_a_node(browser):
     assert page.title().startswith("⚠ 2 of 3 nodes up · Node n3 does not answer")
 
     page.get_by_role("table", name="Events").get_by_text("n3 has left").wait_for()
+    page.get_by_role("list", name="Legend").get_by_text("an event").wait_for()
     page.locator(".plot").first.scroll_into_view_if_needed()
-    mark = page.locator(".marks").first.bounding_box()
+    mark = page.locator(".plot .marks").first.bounding_box()
     page.mouse.move(mark["x"] + mark["width"] - 2, mark["y"] + 10)
     page.locator(".tip").get_by_text("n3 has left").wait_for()
 
@@ -173,6 +199,7 @@ async def test_a_cluster_at_work(tmp_path):
         address = nodes.nodes[0].http
         assert await in_browser(address, look_around, data) == []
         assert await in_browser(address, look_at_the_load) == []
+        assert await in_browser(address, unfold_the_events) == []
         assert await in_browser(address, use_the_keyboard) == []
         assert await in_browser(address, lose_the_connection) == []
         assert await in_browser(address, stop_a_node) == []

@@ -22,11 +22,10 @@ const TERMS = [
   ["Busy", "Share of the time in which the busiest node worked or waited for a core. At 100 % it can do no more."],
   ["Waiting time", "99 of 100 requests waited less for their turn. It grows before nodes refuse requests."],
   ["Resident memory", "Memory of the whole processes, without nodes of earlier releases."],
-  ["Memory", "Memory of the records, with all their replicas. The dashed line is the current limit."],
+  ["Memory", "Memory of the records, with all their replicas."],
   ["Evictions/s", "Keys that were dropped because the memory was full."],
   ["Missed writes", "A node that was down or slow has missed writes. The others keep them for it as hints, and repair what is still missing later."],
   ["Shading", "The figures lack a node that reported before. It is down, or it went down before any console had asked for its figures of that time."],
-  ["Marks", "An amber line marks an event, such as a node that went down. Point at it to read the event."],
 ];
 
 /** All charts of a page. They have the same time axis, and one cursor. */
@@ -45,8 +44,9 @@ export class Charts {
     ];
     this.samples = [];
     this.pointedMs = null;
+    this.legend = element("ul", { class: "legend", "aria-label": "Legend" });
     const grid = element("div", { class: "charts" }, ...this.charts.map((each) => each.root));
-    this.root = element("section", { "aria-label": "Charts" }, grid, explained("What the charts show", TERMS));
+    this.root = element("section", { "aria-label": "Charts" }, this.legend, grid, explained("What the charts show", TERMS));
   }
 
   /** The axis begins with the first sample, so that a young cluster fills the width. `memoryMax` 0: no limit. */
@@ -65,7 +65,18 @@ export class Charts {
       this.ticks.push({ part: this.part(at), text: stepS < 60 ? clock(at) : clock(at).slice(0, -3) });
     }
     for (const chart of this.charts) chart.draw();
+    this.showLegend();
     this.showFigures();
+  }
+
+  /** Explains the lines and shadings that the charts have at present. */
+  showLegend() {
+    const entries = [
+      this.events.length && legendEntry("marks", "M6 0V14", "an event: point at it to read it"),
+      this.memoryMax && legendEntry("limit", "M0 7H14", "the memory limit"),
+      this.partial.length && legendEntry("shade", "M0 0H14V14H0Z", "figures of a node are missing"),
+    ];
+    fill(this.legend, entries.filter(Boolean));
   }
 
   /** Where a time is on the axis, from 0 to 1. */
@@ -205,6 +216,12 @@ class Chart {
     this.tip.hidden = !events.length;
     fill(this.tip, events.map((each) => element("li", {}, element("span", { class: "quiet" }, clock(each.wall_ms)), ` ${each.text}`)));
   }
+}
+
+/** A sample of a line or shading, with its meaning. */
+function legendEntry(className, path, meaning) {
+  const sample = shape("svg", { width: 14, height: 14, "aria-hidden": "true" }, shape("path", { class: className, d: path }));
+  return element("li", {}, sample, meaning);
 }
 
 /** A clock time below the axis. Those near an end are moved inwards. */

@@ -4,7 +4,7 @@ import { get, post } from "./api.js";
 import { Charts } from "./chart.js";
 import { element, fill, meter, Table } from "./dom.js";
 import { bytes, number, percent, seconds, span, UNKNOWN, visible } from "./format.js";
-import { LOAD, memoryOf, stateMark } from "./overview.js";
+import { keyShare, LOAD, memoryOf, stateMark } from "./overview.js";
 import { confirmed, Loader } from "./parts.js";
 import { diskTrouble } from "./summary.js";
 
@@ -97,7 +97,6 @@ export class NodePage {
 
 /** Cards with what the overview knows about a member. */
 function factsOf(row, nodes) {
-  const copies = nodes.reduce((sum, each) => sum + each.copies, 0);
   const node = [
     ["Address", row.address],
     ["Problem", row.error || row.reason ? bad(row.error || row.reason) : null],
@@ -109,7 +108,7 @@ function factsOf(row, nodes) {
   const data = [
     ["Keys", row.error ? null : number(row.keys)],
     ["Memory", row.error ? null : memoryOf(row)],
-    ["Replicas", copies ? `${percent(row.copies / copies)} of all` : UNKNOWN],
+    ["Share of keys", percent(keyShare(row, nodes))],
     ["Weight", number(row.weight)],
     ["Hints", row.error ? null : number(row.hints)],
   ];

@@ -1,4 +1,4 @@
-// The first page: what is wrong and what to do, the members and their load, the last ten minutes.
+// The first page: what is wrong and what to do, the members, the newest events, the last ten minutes.
 
 import { Charts } from "./chart.js";
 import { compare, element, fill, meter, Table } from "./dom.js";
@@ -8,6 +8,7 @@ import { diskTrouble } from "./summary.js";
 
 const FULL = 0.9;
 const CONTAINER_FULL = 0.8;
+const EVENTS_SHOWN = 5;
 
 export class OverviewPage {
   constructor() {
@@ -16,35 +17,31 @@ export class OverviewPage {
     this.well = element("ul", { class: "checks" });
     this.change = element("section", { class: "change card", hidden: true, "aria-label": "Ring change" });
     this.members = new Table("Members", COLUMNS);
-    this.loads = new Table("Load", LOAD_COLUMNS, { empty: "No node answers." });
     this.queues = new Part("Queues", "/dist/queues", QUEUE_COLUMNS, longest, "No ordered database has a queue.");
     this.queues.root.hidden = true;
     this.charts = new Charts();
-    this.events = new Table("Events", EVENT_COLUMNS, { key: (row) => row.number, empty: "No events since this node started." });
+    this.events = new Events();
     this.root = element(
       "div",
       { class: "overview" },
       element("section", { "aria-label": "Findings" }, this.trouble, element("details", {}, this.count, this.well)),
       this.change,
       element("section", { class: "card members" }, this.members.root),
-      element("section", { class: "card loads" }, this.loads.root),
       this.queues.root,
+      this.events.root,
       this.charts.root,
-      element("section", { class: "card events" }, this.events.root),
     );
   }
 
   update(body) {
     this.showFindings(body.findings);
     this.showChange(body.ring.change);
-    const copies = body.nodes.reduce((sum, each) => sum + each.copies, 0);
-    const rows = body.nodes.map((each) => ({ ...each, of_copies: copies }));
+    const rows = body.nodes.map((each) => ({ ...each, key_share: keyShare(each, body.nodes) }));
     const isInTrouble = (row) => Boolean(stateOf(row)[1] || (row.disk && diskTrouble(row.disk)));
     this.members.update(rows.sort((a, b) => isInTrouble(b) - isInTrouble(a) || compare(a.id, b.id)));
-    this.loads.update(rows.filter((each) => !each.error));
     const limits = body.nodes.filter((each) => !each.error).map((each) => each.memory_max ?? 0);
     this.charts.update(body, limits.every(Boolean) ? limits.reduce((a, b) => a + b, 0) : 0);
-    this.events.update([...body.events].reverse());
+    this.events.update(body.events);
     this.showQueues(body);
   }
 
@@ -80,6 +77,40 @@ export class OverviewPage {
   }
 }
 
+/** The newest events, and a button for the earlier ones. */
+class Events {
+  constructor() {
+    this.newestFirst = [];
+    this.showsAll = false;
+    this.table = new Table("Events", EVENT_COLUMNS, { key: (row) => row.number, empty: "No events since this node started." });
+    this.button = element("button", { type: "button", hidden: true, on: { click: () => this.toggle() } });
+    this.root = element("section", { class: "card events" }, this.table.root, this.button);
+  }
+
+  update(events) {
+    this.newestFirst = [...events].reverse();
+    this.draw();
+  }
+
+  toggle() {
+    this.showsAll = !this.showsAll;
+    this.draw();
+  }
+
+  draw() {
+    const earlier = this.newestFirst.length - EVENTS_SHOWN;
+    this.table.update(this.showsAll ? this.newestFirst : this.newestFirst.slice(0, EVENTS_SHOWN));
+    this.button.hidden = earlier <= 0;
+    fill(this.button, this.showsAll ? "Show only the newest" : `Show ${counted(earlier, "earlier event")}`);
+  }
+}
+
+/** The share of all keys of which a node has a replica; null without a ring. Each partition has one primary. */
+export function keyShare(row, nodes) {
+  const partitions = nodes.reduce((sum, each) => sum + each.primaries, 0);
+  return partitions ? row.copies / partitions : null;
+}
+
 /** A text whose options, such as --node-id, stay on one line. */
 function unbroken(text) {
   return text.split(/(--[\w-]+)/).map((part, at) => (at % 2 ? element("code", { class: "option" }, part) : part));
@@ -100,6 +131,9 @@ export function changeProgress(change) {
 
 const STATES = { unreachable: ["unreachable", "bad"], suspect: ["suspect", "warn"], dead: ["dead", "bad"], left: ["shut down", "bad"] };
 
+const BUSY = { label: "Busy", means: "Share of the last minute in which the node worked or waited for a core. At 100 % it can do no more.", number: true, sort: (row) => row.busy, of: busyOf };
+const REFUSED = { label: "Refused/s", means: "Requests that had waited too long and were refused as overloaded, on average over the last minute.", number: true, sort: (row) => row.shed_per_s, of: (row) => element("span", { class: row.shed_per_s ? "state bad" : "" }, number(row.shed_per_s)) };
+
 const COLUMNS = [
   {
     label: "Node",
@@ -107,26 +141,26 @@ const COLUMNS = [
     of: (row) => element("a", { href: `#/node/${encodeURIComponent(row.id)}`, title: row.address }, row.id),
   },
   { label: "State", sort: (row) => stateOf(row)[0], of: stateMark },
-  { label: "Replicas", means: "Each key has replicas on several nodes. This share of all replicas is on the node.", number: true, sort: (row) => row.copies, of: (row) => meter(row.copies, row.of_copies, row.of_copies ? percent(row.copies / row.of_copies) : UNKNOWN, `replicas of ${row.copies} partitions`) },
+  { label: "Share of keys", means: "The node has a replica of this share of all keys. Each key has several replicas, so the shares add up to more than 100 %.", number: true, sort: (row) => row.copies, of: (row) => meter(row.key_share, 1, percent(row.key_share), `replicas of ${counted(row.copies, "partition")}`) },
   { label: "Keys", means: "Keys of which the node has a replica.", number: true, sort: (row) => row.keys, of: (row) => number(row.keys) },
   { label: "Memory", means: "Memory of the records, and its limit: --memory-max.", number: true, sort: (row) => row.memory_bytes, of: memoryOf },
   { label: "Disk", means: "Size of the journal in --data-dir. Without one, the node keeps its records in memory only.", number: true, sort: (row) => row.disk?.bytes, of: diskOf },
   { label: "Requests/s", means: "Requests of clients that the node has answered, on average over the last minute.", number: true, sort: (row) => row.requests_per_s, of: (row) => number(row.requests_per_s) },
+  REFUSED,
   { label: "p99", means: "Latency: 99 of 100 of these requests were answered faster.", number: true, sort: (row) => row.p99_s, of: (row) => seconds(row.p99_s) },
+  BUSY,
   { label: "Hints", means: "Writes that other nodes have missed. The node keeps them until the others have them.", number: true, sort: (row) => row.hints, of: (row) => number(row.hints) },
   { label: "Uptime", number: true, sort: (row) => row.uptime_s, of: (row) => span(row.uptime_s) },
 ];
 
-/** The figures of a member's load. A node of an earlier release has none. */
+/** The figures of a member's load, for its own page. A node of an earlier release has none. */
 export const LOAD = [
-  { label: "Busy", means: "Share of the last minute in which the node worked or waited for a core. At 100 % it can do no more.", number: true, sort: (row) => row.busy, of: busyOf },
-  { label: "CPU cores", means: "CPU time of the process in each second of the last minute. A node can use about one core.", number: true, sort: (row) => row.cpu_cores, of: (row) => row.cpu_cores?.toFixed(2) ?? UNKNOWN },
-  { label: "Wait p99", means: "99 of 100 requests of the last minute waited less for their turn.", number: true, sort: (row) => row.wait_p99_s, of: (row) => seconds(row.wait_p99_s) },
-  { label: "Refused/s", means: "Requests that had waited too long and were refused as overloaded, on average over the last minute.", number: true, sort: (row) => row.shed_per_s, of: (row) => element("span", { class: row.shed_per_s ? "state bad" : "" }, number(row.shed_per_s)) },
-  { label: "Resident memory", means: "Memory of the whole process, and the limit of its container, or else the memory of its machine.", number: true, sort: (row) => row.resident_bytes, of: residentOf },
+  BUSY,
+  { label: "CPU cores", of: (row) => row.cpu_cores?.toFixed(2) ?? UNKNOWN },
+  { label: "Wait p99", of: (row) => seconds(row.wait_p99_s) },
+  REFUSED,
+  { label: "Resident memory", of: residentOf },
 ];
-
-const LOAD_COLUMNS = [{ label: "Node", sort: (row) => row.id, of: (row) => row.id }, ...LOAD];
 
 function busyOf({ busy = null }) {
   return busy === null ? UNKNOWN : meter(busy, 1, percent(Math.round(100 * busy) / 100), "share of the time", busy > FULL ? "warn" : "");
