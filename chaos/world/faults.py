@@ -8,7 +8,7 @@ and a slow or full disk.
 
 import errno
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import attrs
@@ -82,6 +82,10 @@ class NetworkFault:
                 self._add(frozenset((name,)), targets.among(names))
             if targets.matches(name):
                 self._add(sources.among(others), frozenset((name,)))
+
+    def is_among(self, names: Sequence[str]) -> bool:
+        """Whether the fault concerns frames from one of these hosts to another."""
+        return any(sources.among(names) and targets.among(names) for sources, targets in self.ways)
 
     def stop(self) -> None:
         """End the fault. Calling it again does no harm."""
@@ -413,9 +417,10 @@ class Faults(WorldBase):
         self._handles[handle] = self.event("fault", text, *subjects, lasting=True)
         return handle
 
-    def _disturbances(self) -> list[str]:
-        """Describe the active faults that lose or hold up messages, on their way or in a node."""
-        return [each.text for each in self._handles if each.node or each in self._network_faults]
+    def _disturbances(self, hosts: Sequence[str]) -> list[str]:
+        """Describe the active faults that disturb messages between these hosts, or in a node."""
+        on_wire = [each for each, fault in self._network_faults.items() if fault.is_among(hosts)]
+        return [each.text for each in self._handles if each.node or each in on_wire]
 
     def _ended(self, handle: FaultHandle) -> None:
         self.event_over(self._handles.pop(handle))

@@ -74,14 +74,7 @@ PURGED_S: Final = 600.0
 """Seconds within which an owner purges a marker that another owner lacks."""
 OWN_KEYS_MAX: Final = 100
 """Most keys of the application that are looked at, if the history has none."""
-AT_REST: Final = (
-    LIVENESS,
-    HINTS_DRAINED,
-    CONVERGENCE,
-    CONVERGENCE_AFTER_READS,
-    OWNERS_ONLY,
-    PAGES_REMOVED,
-)
+AT_REST: Final = (HINTS_DRAINED, CONVERGENCE, CONVERGENCE_AFTER_READS, OWNERS_ONLY, PAGES_REMOVED)
 """The properties that are promised only after the faults."""
 NAMED_MAX: Final = 5
 SETTLE: Final = "settle"
@@ -125,10 +118,22 @@ class Settling(Transacting):
             await self._redis_works()
             if idle_s:
                 await self._falls_silent(idle_s)
-        if faults := self._disturbances():
-            self.violations[known:] = [_under(faults, each) for each in self.violations[known:]]
+        self.violations[known:] = map(self._with_lasting_faults, self.violations[known:])
         await self.take_evictions()
         self.event_over(number)
+
+    def _with_lasting_faults(self, violation: Violation) -> Violation:
+        """Turn what faults that have not ended may explain into a lack of liveness, and name them.
+
+        Faults of clients explain that calls fail, but not that nodes differ.
+        """
+        is_liveness = violation.property == LIVENESS
+        faults = self._disturbances(self.everyone() if is_liveness else self.nodes)
+        if not faults or not (is_liveness or violation.property in AT_REST):
+            return violation
+        found = violation.text.removesuffix(".")
+        text = f"{found}. These faults have not ended: {'; '.join(faults)}."
+        return attrs.evolve(violation, property=LIVENESS, text=text)
 
     @property
     def _operation_s(self) -> float:
@@ -474,7 +479,7 @@ class Settling(Transacting):
             return
         if self.calls_so_far() != calls:
             self._not_looked_at("idle silence: clients went on with their calls")
-        elif moved and (faults := self._disturbances()):
+        elif moved and (faults := self._disturbances(self.everyone())):
             self._not_looked_at(f"idle silence: faults have not ended: {'; '.join(faults)}")
         else:
             self.found(moved)
@@ -563,14 +568,6 @@ def skipped_checks(run: Run) -> list[str]:
     if run.outcomes and not run.error and SETTLE not in texts:
         skipped.append("final reads, convergence, idle silence (no `world.settle()`)")
     return skipped
-
-
-def _under(faults: list[str], violation: Violation) -> Violation:
-    """Turn a violation of a promise for the time after the faults into a lack of liveness."""
-    if violation.property not in AT_REST:
-        return violation
-    text = f"{violation.text.removesuffix('.')}. These faults have not ended: {'; '.join(faults)}."
-    return attrs.evolve(violation, property=LIVENESS, text=text)
 
 
 def _rise(counter: str, before: Mapping[str, float], after: Mapping[str, float]) -> float:

@@ -94,7 +94,7 @@ def test_comparisons_that_come_too_often_are_found(monkeypatch):
     assert FRAMES in broken_silence(play(write_and_settle))
 
 
-@pytest.mark.slow
+@pytest.mark.nightly
 def test_markers_excuse_no_frames_beside_those_of_comparisons():
     async def chatter(world):
         """Let n1 report comparisons that it has not made."""
