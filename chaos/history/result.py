@@ -176,6 +176,11 @@ class Run:
         """The events without the phases."""
         return [each for each in self.events if each.kind != "phase"]
 
+    @property
+    def trace_program(self) -> str:
+        """The program that reads traces, called in the same way as that of `command`."""
+        return "hypercache trace" if self.command.startswith("hypercache ") else "python -m actors"
+
     def as_json(self) -> dict[str, Any]:
         """Return everything as plain data, chain ids in hexadecimal as in `python -m actors`."""
         plain: dict[str, Any] = {

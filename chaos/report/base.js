@@ -120,7 +120,7 @@ function copyByHand(text) {
 
 /** The command that shows one chain in the traces of the nodes. */
 function chainCommand(chain) {
-  return `python -m actors ${data.head.trace_files} --chain ${chain} --tree`;
+  return `${data.head.trace_program} ${data.head.trace_files} --chain ${chain} --tree`;
 }
 
 /** What to do about a run without traces; nothing if it has them. */

@@ -81,9 +81,8 @@ def _weight(entry: dict[str, Any]) -> float:
 
 def _cause_of(call: ListedCall, faults: Sequence[str]) -> str:
     """Return the reason of the call's error, or else the fault or step that took longest."""
-    reason: str = call.get("reason", "")
-    if reason:
-        return _ADVICE.sub("", _OPERATION.sub("a call", reason))
+    if call["reason"]:
+        return _ADVICE.sub("", _OPERATION.sub("a call", call["reason"]))
     longest: str = call["why"].partition("; ")[0]
     if named := _faults_in(longest, faults):
         return f"held up by a fault: {named[0]}"

@@ -112,6 +112,7 @@ def _head(run: Run) -> dict[str, Any]:
         "digest": run.digest,
         "command": _cut(run.command, LONG_TEXT_MAX),
         "has_traces": bool(run.trace_dir),
+        "trace_program": run.trace_program,
         "trace_files": f"{shlex.quote(run.trace_dir or 'TRACES')}/*.trace",
         "forgotten_calls": max(0, sum(run.calls.values()) - KEPT) if run.own_calls else 0,
         "faults": len(run.faults),

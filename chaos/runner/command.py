@@ -321,7 +321,7 @@ def _show_violation(run: Run, violation: Violation) -> None:
 
 def _show_look(run: Run, chain: int) -> None:
     files = f"{shlex.quote(run.trace_dir)}/*.trace" if run.trace_dir else "TRACES"
-    _say(f"    look: python -m actors {files} --chain {chain:x} --tree")
+    _say(f"    look: {run.trace_program} {files} --chain {chain:x} --tree")
 
 
 def _say(line: str = "") -> None:

@@ -76,6 +76,7 @@ def test_the_failures_of_a_run_are_grouped_without_their_keys(tmp_path):
     causes = causes_of(play(scenario, nodes=1, trace_dir=tmp_path, trace=True))
     assert (causes["failed"]["calls"], causes["slow"]["calls"]) == (3, 1)
     [cause] = causes["failed"]["causes"]
+    assert cause["text"].startswith("a call at QUORUM: the deadline passed")
     assert "secret" not in cause["text"]
     last = cause["examples"][0]
     assert (last["key"], last["tree"][-1]) == ("secret-2", last["why"])

@@ -106,13 +106,16 @@ def test_the_list_has_a_whole_sentence_for_each_built_in_scenario(capsys):
     assert all(summary.endswith(".") for summary in lines.values())
 
 
-def test_usage_and_replay_name_the_program_as_it_was_called(written, capsys, monkeypatch):
+def test_usage_and_replay_name_the_program_as_it_was_called(written, capsys, monkeypatch, tmp_path):
     monkeypatch.setattr(sys, "argv", ["hypercache chaos"])
     with pytest.raises(SystemExit):
         main(["run"])
     assert capsys.readouterr().err.startswith("usage: hypercache chaos run ")
-    assert main(["run", written(ONE_OF_EACH)]) == 0
-    assert "\n  again: hypercache chaos run " in capsys.readouterr().out
+    failing = f"{ONE_OF_EACH}    raise KeyError"
+    assert main(["run", written(failing), "--trace", str(tmp_path / "kept")]) == 5
+    out = capsys.readouterr().out
+    assert "\n    look: hypercache trace " in out
+    assert "\n  again: hypercache chaos run " in out
     assert swarm_command(7, DEFAULT_KINDS) == "hypercache chaos swarm --from 7 --seeds 1"
 
 
