@@ -240,7 +240,7 @@ def show(run: Run, report: Path | None = None) -> None:
 def _show_what_happened(run: Run) -> None:
     counts = Counter(each.action.value for each in run.history.operations)
     counts += Counter(transaction=len(run.transactions))
-    if counts or not run.calls:
+    if counts:
         operations = counted(counts.total(), "operation")
         _say(f"  {operations}: {_listed(run.outcomes)} ({_listed(counts)})")
     if (calls := sum(run.calls.values())) > counts.total():
@@ -259,7 +259,7 @@ def _show_what_happened(run: Run) -> None:
 
 
 def _listed(counts: dict[str, int]) -> str:
-    return ", ".join(f"{count} {name}" for name, count in sorted(counts.items())) or "none"
+    return ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
 
 
 def folded(error: str, scenario: str) -> list[str]:
