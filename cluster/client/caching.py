@@ -134,13 +134,20 @@ def cached(
             @functools.wraps(function)
             async def call(*args: P.args, **kwargs: P.kwargs) -> Any:
                 return await made.get(args, kwargs)
+
+            # Frameworks await only coroutine functions, as FastAPI does for background tasks.
+            async def invalidate(*args: P.args, **kwargs: P.kwargs) -> None:
+                await made.invalidate(args, kwargs)
         else:
 
             @functools.wraps(function)
             def call(*args: P.args, **kwargs: P.kwargs) -> Any:
                 return made.get(args, kwargs)
 
-        vars(call).update(key_of=made.key_of, invalidate=made.invalidate)
+            def invalidate(*args: P.args, **kwargs: P.kwargs) -> None:  # type: ignore[misc]  # not async
+                made.invalidate(args, kwargs)
+
+        vars(call).update(key_of=made.key_of, invalidate=invalidate)
         is_method = receiver_of(function) == "self"
         return cast("CachedFunction[P, R_co]", CachedMethod(call) if is_method else call)
 
@@ -183,7 +190,7 @@ class _Results(Generic[P]):
         """Return the result of a call, or an awaitable of it if the function is async."""
         return run_with(self._client(), functools.partial(self._get, args, kwargs))
 
-    def invalidate(self, /, *args: Any, **kwargs: Any) -> Any:
+    def invalidate(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Delete the result of a call, or return an awaitable for that if the function is async."""
         if lacks_receiver(self._function, args, kwargs):
             raise TypeError(

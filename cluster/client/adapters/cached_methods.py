@@ -28,8 +28,10 @@ def lacks_receiver(function: Any, args: tuple[Any, ...], kwargs: dict[str, Any])
         return False
     if not args:
         return True
-    kind = args[0] if isinstance(args[0], type) else args[0].__class__
-    return all(base.__qualname__ != _owner_name(function) for base in kind.__mro__)
+    bases = args[0].__class__.__mro__
+    if isinstance(args[0], type):
+        bases += args[0].__mro__
+    return all(base.__qualname__ != _owner_name(function) for base in bases)
 
 
 def _owner_name(function: Any) -> str:
@@ -73,6 +75,12 @@ class CachedMethod(_StandIn):
     """Stands for a cached function in its class."""
 
     __slots__ = ()
+
+    def __getattribute__(self, name: str) -> Any:
+        function = _target_of(self)
+        if name == "__reduce_ex__":  # `pickle` and `copy` know functions only by their real type
+            return lambda _protocol: (CachedMethod, (function,))
+        return getattr(function, name)
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         """Return the function itself for the class, and a bound method for an object."""

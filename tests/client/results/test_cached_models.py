@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import dataclasses
 import functools
 import inspect
@@ -202,6 +203,33 @@ def test_a_cached_method_passes_for_a_method():
     assert list(inspect.signature(shop.price).parameters) == ["item"]
     assert len({shop.price, shop.price, Shop().price}) == 2
     assert weakref.WeakMethod(shop.price)() == shop.price
+    assert copy.deepcopy(vars(Shop)["price"]) == Shop.price
+
+
+def test_frameworks_can_see_whether_invalidate_has_to_be_awaited():
+    source = Source()
+
+    class Shop:
+        baskets = cached(None, 60)(Source.baskets)
+
+    assert inspect.iscoroutinefunction(cached(None, 60, key=str)(source.baskets).invalidate)
+    assert inspect.iscoroutinefunction(Shop().baskets.invalidate)
+    assert not inspect.iscoroutinefunction(cached(None, 60)(first).invalidate)
+
+
+@in_time
+async def test_a_method_of_a_metaclass_is_invalidated_through_its_class(town):
+    async with town.client("a") as cache:
+
+        class Registry(type):
+            @cached(cache, 60, key=lambda self: self.__name__)
+            async def count(self):  # noqa: N804 - programs write it
+                return 1
+
+        shop = Registry("Shop", (), {})
+        await shop.count()
+        await shop.count.invalidate()
+        assert not await cache.exists("Shop")
 
 
 def test_the_key_of_an_object_does_not_depend_on_whether_its_methods_are_cached():
