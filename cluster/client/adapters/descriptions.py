@@ -99,7 +99,7 @@ def text_of(value: Any) -> str:
     if issubclass(kind, enum.Enum):
         return _text_of_member(value)
     if issubclass(kind, type) and "<" not in value.__qualname__:
-        return f"type[{name_of(value) if _is_importable(value) else _text_of_class(value)}]"
+        return f"type[{name_of(value) if _is_importable(value) else text_of_class(value)}]"
     if issubclass(kind, PurePath):
         text = f"Path[{str(value)!r}]"
         is_plain = kind in (PosixPath, WindowsPath)
@@ -179,7 +179,7 @@ def _text_of_member(member: enum.Enum) -> str:
     kind = type(member)
     is_declared = kind.__members__.get(member.name) is member and _is_importable(kind)
     inner = repr(member.name) if is_declared else text_of((member.name, member.value))
-    return f"{_text_of_class(kind)}{{{inner}}}"
+    return f"{text_of_class(kind)}{{{inner}}}"
 
 
 def _text_of_named(value: Any, base: Any) -> str:
@@ -231,7 +231,7 @@ def _text_of_object(value: Any, *parts: str, base: type = object) -> str:
     attributes = {name: held for name, held in attributes.items() if not _is_memo(value, name)}
     texts = [*parts, text_of_state(attributes)] if attributes else parts
     kind: type = type(value)
-    return f"{_text_of_class(kind)}{{{', '.join(texts)}}}"
+    return f"{text_of_class(kind)}{{{', '.join(texts)}}}"
 
 
 def _is_memo(value: Any, name: str) -> bool:
@@ -254,7 +254,7 @@ def text_of_state(state: Any) -> str:
 
 
 @functools.lru_cache(_CLASSES_REMEMBERED)
-def _text_of_class(kind: type) -> str:
+def text_of_class(kind: type) -> str:
     """Return the full name of a class, and what distinguishes it from others of that name.
 
     Classes that functions make may share a name, like the named tuples for the rows of queries.
@@ -262,7 +262,7 @@ def _text_of_class(kind: type) -> str:
     name = f"{imported_name(kind.__module__)}.{kind.__qualname__}"
     if _is_importable(kind):
         return name
-    texts = [_text_of_class(base) for base in kind.__bases__]
+    texts = [text_of_class(base) for base in kind.__bases__]
     for attribute, held in sorted(vars(kind).items()):
         if not _is_generated(kind, attribute, held):
             texts.append(f"{attribute}={_text_of_definition(kind, held)}")

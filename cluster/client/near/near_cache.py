@@ -36,7 +36,7 @@ from cluster.client.machine.operation import (
 )
 from cluster.client.machine.statistics import NearStatistics
 from cluster.client.near.options import Near
-from cluster.client.near.outcomes import ABSENT, MISSED
+from cluster.client.near.outcomes import ABSENT, KEPT_DECODED, MISSED
 from cluster.client.near.store import NOTHING, Asked, Ended, NearEntry, NearStore
 from cluster.client.values import has_value
 from cluster.core.messages.operations import AtomicKind
@@ -49,13 +49,6 @@ if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
     from cluster.client.machine.core import ClientCore
 
-_IMMUTABLE: Final = frozenset((bytes, str, int, float, bool, type(None)))
-"""Values of these types are decoded once. All others are decoded for each caller, which may change
-its copy.
-
-Texts that take more memory than is counted for them are also decoded for each caller: a single
-emoji makes each letter take four bytes.
-"""
 
 CATCH_UP_S: Final = 0.01
 """Seconds between two checks for invalidations, in clients that do not get them by themselves."""
@@ -172,7 +165,7 @@ class NearCache:
             value = (decode or self._decode)(record)
         except InvalidValue:  # the read from the nodes raises the error
             return MISSED
-        if type(value) in _IMMUTABLE and getsizeof(value) <= entry.size:
+        if type(value) in KEPT_DECODED and getsizeof(value) <= entry.size:
             entry.value = value
             entry.record = None  # in this order, since other threads read them
         return value

@@ -1,4 +1,4 @@
-"""The answers of the near cache for keys without a value."""
+"""The answers of the near cache: for keys without a value, and those that it keeps decoded."""
 
 from typing import Final
 
@@ -7,3 +7,11 @@ MISSED: Final = object()
 
 ABSENT: Final = object()
 """The key is absent."""
+
+KEPT_DECODED: Final = frozenset((bytes, str, int, float, bool, type(None)))
+"""Values of these types are decoded once. All others are decoded for each caller, which may change
+its copy.
+
+Texts that take more memory than is counted for them are also decoded for each caller: a single
+emoji makes each letter take four bytes.
+"""

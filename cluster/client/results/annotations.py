@@ -9,15 +9,17 @@ import inspect
 import sys
 import typing
 from collections import ChainMap, defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from functools import cached_property
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, ForwardRef, Literal, Union
 
 import attrs
 
 from cluster.client._interruption import is_of_signal_handler
-from cluster.client.adapters.descriptions import parts_of
+from cluster.client.adapters.descriptions import digest, parts_of
+from cluster.client.results.forms import is_kept_in_tree
 from cluster.client.results.shapes import annotations_of, fields_of, is_typed_dict
 
 _COLLECTION_MODULES: Final = ("builtins", "collections", "collections.abc")
@@ -38,15 +40,51 @@ class Expected:
     kind: type
     arguments: tuple["Expected", ...] = ()
 
+    @cached_property
+    def has_objects(self) -> bool:
+        """Whether the annotation leads to a class whose objects are no plain values."""
+        return any(map(is_kept_in_tree, self.reachable_classes()))
+
     def fits(self, value: Any) -> bool:
-        """Whether a value has this type. Of a collection only the first item is looked at."""
+        """Whether a plain value has this type. Only parts that should have objects are checked."""
         if self.kind is UnionType:
             return any(each.fits(value) for each in self.arguments)
         if not _is_instance(value, self.kind):
             return False
-        if not self.arguments or self.kind.__module__ not in _COLLECTION_MODULES:
-            return True
-        return all(map(Expected.fits, self.arguments, _first_parts(value)))
+        checked = [each for each in self._parts_of(value) if each[0].has_objects]
+        return all(expected.fits(part) for expected, parts in checked for part in parts)
+
+    def _parts_of(self, value: Any) -> Iterable[tuple["Expected", Iterable[Any]]]:
+        """Pair each type inside this one with the parts of a collection that should have it."""
+        if is_typed_dict(self.kind):
+            return [(each, [value[name]]) for name, each in self._fields.items() if name in value]
+        if self.kind.__module__ not in _COLLECTION_MODULES:
+            return []
+        if isinstance(value, dict):
+            return zip(self.arguments, (value.keys(), value.values()), strict=False)
+        if isinstance(value, list | set | frozenset):
+            return zip(self.arguments, [value], strict=False)
+        return []
+
+    @cached_property
+    def _fields(self) -> dict[str, "Expected"]:
+        return _expected_fields(self.kind)
+
+    def fingerprint(self) -> str:
+        """Return a digest of the annotation, and of the fields of the classes that it leads to."""
+        fields = [
+            f"{kind.__name__}.{name}: {expected}"
+            for kind in self.reachable_classes()
+            for name, expected in _expected_fields(kind).items()
+        ]
+        return digest(str([str(self), *sorted(fields)]))
+
+    def __str__(self) -> str:
+        """Return a text that is the same in every process, however a union is written."""
+        texts = [str(argument) for argument in self.arguments]
+        if self.kind is UnionType:
+            return " | ".join(sorted(texts))
+        return f"{self.kind.__name__}[{', '.join(texts)}]"
 
     def named_classes(self) -> Iterator[type]:
         """Yield the classes that stand in the annotation."""
@@ -91,12 +129,19 @@ def _outer_variables(function: Any) -> dict[str, Any]:
     return variables
 
 
-def _expected_inside(kind: type) -> Iterator[Expected]:
-    """Yield the types of the fields of a class, and the arguments of its generic base classes."""
+def _expected_fields(kind: type) -> dict[str, Expected]:
+    """Return the types of the fields of a class, by name."""
+    fields = {}
     for field in fields_of(kind):
         module = getattr(sys.modules.get(field.owner.__module__), "__dict__", {})
         names = ChainMap({kind.__name__: kind}, module, dict(vars(field.owner)))
-        yield _resolve(field.annotation, names)
+        fields[field.name] = _resolve(field.annotation, names)
+    return fields
+
+
+def _expected_inside(kind: type) -> Iterator[Expected]:
+    """Yield the types of the fields of a class, and the arguments of its generic base classes."""
+    yield from _expected_fields(kind).values()
     for base in kind.__mro__:
         of_pydantic = vars(base).get("__pydantic_generic_metadata__", {}).get("args", ())
         for annotation in (*of_pydantic, *vars(base).get("__orig_bases__", ())):
@@ -161,12 +206,3 @@ def _is_instance(value: Any, kind: type) -> bool:
         return isinstance(value, kind)
     except TypeError:  # a protocol, which only type checkers can judge
         return True
-
-
-def _first_parts(value: Any) -> Iterable[Any]:
-    """Return the first key and value of a dict, or the first item of another collection."""
-    if isinstance(value, Mapping):
-        return next(iter(value.items()), ())
-    if isinstance(value, list | tuple | set | frozenset) and value:
-        return [next(iter(value))]
-    return ()

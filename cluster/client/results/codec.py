@@ -1,9 +1,13 @@
 """Decides how the results of one cached function are stored, and which stored ones it may use.
 
-A plain result is stored as `set` would store it. Any other one is stored as a tree, which names its
-classes by their fingerprints. A process builds only objects of classes that it knows for this
-function: those that the return annotation leads to, and those that the function has returned in
-this process. A result with any other class, or with another shape of one, is computed again.
+A plain result is stored as `set` would store it, so it does not say which release of the function
+has made it. It is not used where the return annotation asks for objects: an earlier release may
+have returned a dict in place of a model.
+
+Any other result is stored as a tree, with the fingerprints of the annotation and of its classes. A
+process builds only objects of classes that it knows for this function: those that the annotation
+leads to, and those that the function has returned in this process. A result with any other class,
+with another shape of one, or with another annotation is computed again.
 
 Any thread may call this module. A race can only cost a further call of the function.
 """
@@ -14,16 +18,13 @@ from functools import cached_property
 from typing import Any, Final
 
 from cluster.client._interruption import is_of_signal_handler
-from cluster.client.methods.loading.load_codec import (
-    NOT_ACCEPTED,
-    CopyDiffers,
-    LoadCodec,
-    check_copy,
-)
+from cluster.client.adapters.descriptions import name_of
+from cluster.client.methods.error_log import warn
+from cluster.client.methods.loading.load_codec import CopyDiffers, LoadCodec, check_copy
 from cluster.client.results.annotations import Expected, expected_of
 from cluster.client.results.forms import STANDARD_FORMS, Form, form_of_class
-from cluster.client.results.trees import decode_tree, encode_tree, is_tree
-from cluster.client.values import ValueCodec, record_of
+from cluster.client.results.trees import decode_tree, encode_tree, is_tree, take_apart
+from cluster.client.values import ValueCodec
 from cluster.errors import InvalidValue
 
 RETURNED_CLASSES_MAX: Final = 1_000
@@ -40,7 +41,7 @@ class ResultCodec(LoadCodec):
         self._function: Final = function
         self._returned: Final = dict[str, Form]()
         self._undeclared: Final = set[type]()
-        """The types of the results that the function has returned against its annotation."""
+        """The types of the plain results that the function has returned against its annotation."""
 
     @cached_property
     def _expected(self) -> Expected:
@@ -53,53 +54,53 @@ class ResultCodec(LoadCodec):
         return {form.name: form for form in forms if form is not None}
 
     @cached_property
-    def _expects_objects(self) -> bool:
-        """Whether the annotation names a class whose objects are no plain values."""
-        return any(kind is tuple or form_of_class(kind) for kind in self._expected.named_classes())
+    def _annotation(self) -> str:
+        return self._expected.fingerprint()
 
-    def encode(self, values: ValueCodec, value: Any) -> bytes:
+    def encode(self, values: ValueCodec, value: Any, bytes_max: float, /) -> bytes:
         """Encode a result as a plain value if that is faithful, and else as a tree."""
-        if not self._fits(value):
-            self._note_undeclared(type(value))
         try:
-            return super().encode(values, value)
+            body = super().encode(values, value, bytes_max)
         except (InvalidValue, CopyDiffers):
             if values.has_serializer:  # it may encrypt, so no result goes around it
                 raise
-        return self._encode_tree(value)
+        else:
+            if not self.accepts(value):
+                self._note_undeclared(type(value))
+            return body
+        return self._encode_tree(value, bytes_max)
 
     def decode(self, values: ValueCodec, record: bytes) -> Any:
         """Decode a plain value or a tree."""
-        if not is_tree(record):
-            return values.decode(record)
-        with _as_invalid_value("a result cannot be built from its stored form"):
-            result = decode_tree(record, self._form_named)
-        if not self._fits(result):
-            raise InvalidValue(NOT_ACCEPTED)
-        return result
+        if is_tree(record):
+            with _as_invalid_value("a result cannot be built from its stored form"):
+                return decode_tree(record, self._annotation, self._form_named).build()
+        value = values.decode(record)
+        if not self.accepts(value):
+            raise InvalidValue("a stored result does not fit the return annotation of its function")
+        return value
 
     def accepts(self, value: Any, /) -> bool:
-        """Whether a value fits the annotation, if that names classes.
-
-        An earlier release of the function may have stored a dict in place of a model.
-        """
-        return not self._expects_objects or self._fits(value)
-
-    def _fits(self, result: Any) -> bool:
-        return self._expected.fits(result) or type(result) in self._undeclared
+        """Whether a plain value fits the annotation, or the function is known to return such."""
+        if not self._expected.has_objects or type(value) in self._undeclared:
+            return True
+        return self._expected.fits(value)
 
     def _note_undeclared(self, kind: type) -> None:
         if len(self._undeclared) >= RETURNED_CLASSES_MAX:
             self._undeclared.clear()
         self._undeclared.add(kind)
+        warn(
+            f"{name_of(self._function)} has returned a {kind.__name__} that does not fit its "
+            "return annotation, so each process has to call it once: correct one of the two"
+        )
 
-    def _encode_tree(self, result: Any) -> bytes:
+    def _encode_tree(self, result: Any, bytes_max: float) -> bytes:
         with _as_invalid_value("it cannot be taken apart and built again"):
-            body, forms = encode_tree(result)
-            self._remember(forms)
-            copy = decode_tree(record_of(body), self._form_named)
-        check_copy(result, copy)
-        return body
+            tree = take_apart(result, bytes_max)
+            check_copy(result, tree.build())
+            self._remember(tree.forms)
+            return encode_tree(tree, self._annotation)
 
     def _remember(self, forms: list[Form]) -> None:
         if len(self._returned) >= RETURNED_CLASSES_MAX:
@@ -122,7 +123,7 @@ def _as_invalid_value(what: str) -> Iterator[None]:
     """Turn the errors of stored data and of the program's classes into `InvalidValue`."""
     try:
         yield
-    except InvalidValue:
+    except (InvalidValue, CopyDiffers):
         raise
     except Exception as error:
         if is_of_signal_handler(error):

@@ -10,15 +10,17 @@ import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
+from datetime import UTC
 from fractions import Fraction
 from functools import lru_cache, partial
-from pathlib import PosixPath, PurePosixPath
+from pathlib import PosixPath, PurePath, PurePosixPath
 from types import MemberDescriptorType
 from typing import Any, Final
 
 import attrs
 
 from cluster.client import typed_values
+from cluster.client.methods.loading.load_codec import check_copy
 from cluster.client.results.shapes import fingerprint_of, is_model, is_named_tuple, slots_of
 from cluster.errors import InvalidValue
 
@@ -64,11 +66,14 @@ def _text_form(kind: type, name: str = "") -> Form:
 
 
 def _typed_value_form(name: str) -> Form:
-    return Form(
-        name,
-        lambda value: [typed_values.text_of(value)],
-        lambda parts: typed_values.typed(name, parts[0]),
-    )
+    def parts_of(value: Any) -> list[str]:
+        text = typed_values.text_of(value)
+        if getattr(value, "tzinfo", None) not in (None, UTC):
+            # The check of the whole result passes over attributes that a model does not compare.
+            check_copy(value, typed_values.typed(name, text))
+        return [text]
+
+    return Form(name, parts_of, lambda parts: typed_values.typed(name, parts[0]))
 
 
 def _parts_of_defaultdict(mapping: defaultdict[Any, Any]) -> list[Any]:
@@ -109,6 +114,15 @@ STANDARD_FORMS: Final[Mapping[str, Form]] = {
 """The forms of Python's own classes by name. Every process knows them."""
 
 
+def is_kept_in_tree(kind: type) -> bool:
+    """Whether the objects of a class are kept by a form, and never as plain values."""
+    if kind in _STANDARD_BY_CLASS:
+        return kind not in (list, set, frozenset, int)
+    if is_named_tuple(kind) or _is_sqlite_row(kind):
+        return True
+    return issubclass(kind, enum.Enum | PurePath) or is_model(kind) or _is_url(kind)
+
+
 def form_of_value(value: Any) -> Form | None:
     """Return the form of an object; None if objects of its class cannot be stored."""
     kind: type = type(value)
@@ -120,18 +134,22 @@ def form_of_value(value: Any) -> Form | None:
 
 @lru_cache(_CLASSES_REMEMBERED)
 def form_of_class(kind: type) -> Form | None:
-    """Return the form of a class of the program or its libraries; None if it has none."""
+    """Return the form of a class of the program or its libraries; None if it has none.
+
+    Raises:
+        InvalidValue: the class has no fingerprint.
+    """
     if issubclass(kind, enum.Enum):
         return _member_form(kind)
     if is_named_tuple(kind):
         return Form(fingerprint_of(kind), _parts_of_named_tuple, partial(_build_named_tuple, kind))
     if _is_url(kind):
         return _text_form(kind, fingerprint_of(kind))
-    if is_model(kind):
+    if is_model(kind) and _consists_of_attributes(kind):
         slots = slots_of(kind)
         parts_of = partial(_parts_of_model, slots)
         return Form(fingerprint_of(kind), parts_of, partial(_build_model, kind, slots))
-    if kind is getattr(sys.modules.get("sqlite3"), "Row", None):
+    if _is_sqlite_row(kind):
         return Form("sqlite3.Row", lambda row: [tuple(row.keys()), *row], _build_sqlite_row)
     return None
 
@@ -140,12 +158,27 @@ def _member_form(kind: type[enum.Enum]) -> Form:
     name = fingerprint_of(kind)
     if issubclass(kind, enum.Flag):  # a combination of flags has no name of its own
         return Form(name, lambda flags: [flags.value], lambda parts: kind(parts[0]))
-    return Form(name, lambda member: [member.name], lambda parts: kind[parts[0]])
+    return Form(name, lambda member: [member._name_], lambda parts: kind[parts[0]])
 
 
 def _is_url(kind: type) -> bool:
     bases = (base for base in kind.__mro__ if base.__module__.startswith("pydantic"))
     return any(base.__name__ in _URL_CLASSES for base in bases)
+
+
+def _is_sqlite_row(kind: type) -> bool:
+    return kind is getattr(sys.modules.get("sqlite3"), "Row", None)
+
+
+def _consists_of_attributes(kind: type) -> bool:
+    """Whether an empty object of a class becomes a harmless copy when it gets the attributes."""
+    if hasattr(kind, "__del__"):  # a copy would release what the original still uses
+        return False
+    try:
+        object.__new__(kind)
+    except TypeError:  # it is abstract, or a base class such as `list` has further data
+        return False
+    return True
 
 
 def _parts_of_named_tuple(row: tuple[Any, ...]) -> Iterable[Any]:

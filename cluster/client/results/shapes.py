@@ -1,7 +1,8 @@
 """The shape of a class: what has to stay the same for its stored objects to be used.
 
 A shape is made from the class as it is written, so it is the same in every process. Defaults and
-the code of methods are no part of it: a default may differ from process to process.
+the code of methods are no part of it: a default may differ from process to process. They count only
+for a class that is defined in a function, since all classes that it makes have the same name.
 """
 
 import dataclasses
@@ -16,10 +17,10 @@ from typing import Annotated, Any, Final, ForwardRef, Literal, Union
 
 import attrs
 
-from cluster.client.adapters.descriptions import digest, imported_name, text_of
-from cluster.errors import InvalidKey
+from cluster.client.adapters.descriptions import digest, imported_name, text_of, text_of_class
+from cluster.errors import InvalidKey, InvalidValue
 
-_INITIALISERS: Final = ("__post_init__", "__attrs_post_init__", "model_post_init")
+_INITIALISERS: Final = ("__init__", "__post_init__", "__attrs_post_init__", "model_post_init")
 """Methods that may give an object attributes that are no fields."""
 
 
@@ -33,15 +34,32 @@ class DeclaredField:
 
 
 def fingerprint_of(kind: type) -> str:
-    """Return the full name of a class, followed by a digest of its shape."""
+    """Return the full name of a class, followed by a digest of its shape.
+
+    Raises:
+        InvalidValue: nothing distinguishes the class from others that the same function makes.
+    """
     shape = [f"{each.name}: {_text_of_annotation(each.annotation)}" for each in fields_of(kind)]
     shape += [base.__name__ for base in kind.__mro__]
     shape += [slot.__name__ for slot in slots_of(kind)]
-    shape += sorted(_names_in_initialisers(kind))
+    shape += sorted(set(_names_in_initialisers(kind)))
     if issubclass(kind, enum.Enum):
         members = kind.__members__.items()
         shape += [f"{name} = {_text_of_constant(member.value)}" for name, member in members]
+    if "<locals>" in kind.__qualname__:
+        shape.append(_text_of_local_class(kind))
     return f"{imported_name(kind.__module__)}.{kind.__qualname__}#{digest(str(shape))}"
+
+
+def _text_of_local_class(kind: type) -> str:
+    """Return a text of the methods and constants, in which the classes of one function differ."""
+    try:
+        return text_of_class(kind)
+    except InvalidKey:
+        raise InvalidValue(
+            f"{kind.__qualname__} cannot be told from other classes that its function makes: "
+            "define it outside of the function"
+        ) from None
 
 
 def is_named_tuple(kind: type) -> bool:
@@ -84,14 +102,19 @@ def annotations_of(owner: Any) -> Mapping[str, Any]:
 
 
 def _is_of_pydantic(kind: type) -> bool:
-    return hasattr(kind, "__pydantic_fields_set__")
+    return hasattr(kind, "__pydantic_fields_set__") or _is_of_pydantic_1(kind)
+
+
+def _is_of_pydantic_1(kind: type) -> bool:
+    return isinstance(getattr(kind, "__fields_set__", None), MemberDescriptorType)
 
 
 def _field_names(kind: Any) -> list[str]:
     if is_named_tuple(kind):
         return list(kind._fields)
     if _is_of_pydantic(kind):
-        return [*kind.model_fields, *sorted(getattr(kind, "__private_attributes__", ()))]
+        fields = kind.__fields__ if _is_of_pydantic_1(kind) else kind.model_fields
+        return [*fields, *sorted(getattr(kind, "__private_attributes__", ()))]
     if attrs.has(kind):
         return [field.name for field in attrs.fields(kind)]
     if dataclasses.is_dataclass(kind):

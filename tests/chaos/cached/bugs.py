@@ -7,7 +7,7 @@ from cluster.client import caching
 from cluster.client.methods.loading.caller_context import CallerContext
 from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.loading.turns import LoadTurns
-from cluster.client.results import forms, shapes
+from cluster.client.results import annotations, forms, shapes
 from cluster.client.values import Packed
 from cluster.core.storage import scanning
 from cluster.redis.core.commands import cell
@@ -35,7 +35,10 @@ def late_callers_that_share_a_result():
 def classes_that_are_known_by_name_alone():
     forms.form_of_class.cache_clear()
     try:
-        with patch.object(shapes, "digest", lambda _shape: ""):
+        with (
+            patch.object(shapes, "digest", lambda _shape: ""),
+            patch.object(annotations, "digest", lambda _shape: ""),
+        ):
             yield
     finally:
         forms.form_of_class.cache_clear()

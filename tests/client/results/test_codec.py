@@ -35,15 +35,26 @@ import pydantic
 import pytest
 
 from cluster.client.methods.loading.load_codec import CopyDiffers
+from cluster.client.results.annotations import Expected
 from cluster.client.results.codec import ResultCodec
 from cluster.client.values import ValueCodec, record_of
 from cluster.errors import InvalidValue
+from tests.client.test_caching import logged
 
 T = TypeVar("T")
 VALUES = ValueCodec()
+BYTES_MAX = 10_000
 State = enum.StrEnum("State", "OPEN PAID")
 Rank = enum.IntEnum("Rank", "FIRST")
 Right = enum.Flag("Right", "READ WRITE")
+
+
+class Country(enum.Enum):
+    UK = "United Kingdom"
+
+    @property
+    def name(self):
+        return self.value
 
 
 class Line(NamedTuple):
@@ -132,15 +143,16 @@ def codec_for(annotation=Any):
     return ResultCodec(function)
 
 
+def write(codec, result):
+    return codec.encode(VALUES, result, BYTES_MAX)
+
+
 def read(codec, body):
-    value = codec.decode(VALUES, record_of(body))
-    if not codec.accepts(value):
-        raise InvalidValue("it does not fit")
-    return value
+    return codec.decode(VALUES, record_of(body))
 
 
 def in_another_process(annotation, result):
-    return read(codec_for(annotation), codec_for(annotation).encode(VALUES, result))
+    return read(codec_for(annotation), write(codec_for(annotation), result))
 
 
 @pytest.mark.parametrize(
@@ -170,6 +182,8 @@ def in_another_process(annotation, result):
         (Annotated[NewType("Cost", Price), "sys.exit()"], TEA),
         ("Sequence[Price | OnlyForTypeCheckers]", (TEA,)),
         (list["Price"], [TEA]),
+        (list[Price], (TEA,)),
+        (Country, Country.UK),
     ],
 )
 def test_a_hit_in_another_process_is_the_same_as_the_miss(annotation, result):
@@ -197,7 +211,7 @@ def test_any_nesting_comes_back():
     writer, reader = (codec_for(Box[Line | Price | Rank] | Any) for _ in "ab")
     for _ in range(300):
         result = drawn_result(rng, rng.randrange(4))
-        copy = read(reader, writer.encode(VALUES, result))
+        copy = read(reader, write(writer, result))
         assert (copy, repr(copy)) == (result, repr(result))
 
 
@@ -213,9 +227,9 @@ def test_a_model_keeps_what_its_dump_would_lose():
 
 def test_a_remembered_hash_is_not_stored():
     account = Account("Ada")
-    before = codec_for().encode(VALUES, account)
+    before = write(codec_for(), account)
     hash(account)
-    assert codec_for().encode(VALUES, account) == before
+    assert write(codec_for(), account) == before
 
 
 def test_rows_of_sqlite_keep_their_columns():
@@ -229,14 +243,15 @@ def test_rows_of_sqlite_keep_their_columns():
 
 @pytest.mark.parametrize("result", [None, "a", b"a", [], {"a": [1.5, dt.date(2030, 1, 1), {2}]}])
 def test_plain_results_are_stored_as_by_set(result):
-    assert codec_for(list[Price] | None).encode(VALUES, result) == VALUES.encode(result)
+    assert write(codec_for(list[Price] | None), result) == VALUES.encode(result)
 
 
 def test_the_stored_form_stays_readable():
     body = (
-        b"\x03\x81\x91\xadcached result\x92\x92\xa4list\xa5tuple\xc4\x07\x92\x00\x93\x01\x07\xa1a"
+        b"\x03\x81\x91\xadcached result\x93\xd9\x20f462ce08405303562e9b258d6cb09ca0"
+        b"\x92\xa4list\xa5tuple\xc4\x07\x92\x00\x93\x01\x07\xa1a"
     )
-    assert codec_for().encode(VALUES, [(7, "a")]) == body
+    assert write(codec_for(), [(7, "a")]) == body
     with pytest.raises(InvalidValue, match="that a cached function has returned"):
         VALUES.decode(record_of(body))
 
@@ -250,15 +265,14 @@ def test_the_stored_form_stays_readable():
         (Box, Box(TEA)),
         ("models.Price", TEA),
         (Price, {"amount": 3}),
-        (list[Price], (TEA,)),
     ],
 )
 def test_what_the_annotation_does_not_tell_is_learned_from_one_result(annotation, result):
-    body = codec_for(annotation).encode(VALUES, result)
+    body = write(codec_for(annotation), result)
     reader = codec_for(annotation)
     with pytest.raises(InvalidValue):
         read(reader, body)
-    reader.encode(VALUES, result)
+    write(reader, result)
     assert repr(read(reader, body)) == repr(result)
 
 
@@ -270,13 +284,45 @@ def test_what_the_annotation_does_not_tell_is_learned_from_one_result(annotation
         ({"tea": {"amount": 3}}, dict[str, Price]),
         ("paid", State),
         ([[1, "tea"]], list[tuple[int, str]]),
-        ([(1, "tea")], list[dict]),
-        (TEA, Category),
+        ([None, {"amount": 3}], list[Price | None]),
+        ({"total": 3, "tea": {"amount": 3}}, dict[str, int | Price]),
+        ([{"best": {"amount": 3}}], list[Summary]),
+        ({"a": 2}, collections.Counter[str]),
+        ("/a", Path),
     ],
 )
-def test_a_result_of_an_earlier_annotation_is_not_used(earlier, annotation):
+def test_a_plain_result_is_not_used_where_objects_are_declared(earlier, annotation):
     with pytest.raises(InvalidValue, match="not fit"):
-        read(codec_for(annotation), codec_for().encode(VALUES, earlier))
+        read(codec_for(annotation), write(codec_for(), earlier))
+
+
+@pytest.mark.parametrize(
+    ("before", "result", "after"),
+    [
+        (list[tuple[int, str]], [(1, "tea")], list[tuple[int, str, float]]),
+        (list[tuple[int, str]], [(1, "tea")], list[tuple[str, int]]),
+        (tuple[int, dict], (1, {"amount": 3}), tuple[int, Price]),
+        (Summary, {"best": TEA}, TypedDict("Summary", {"best": Price, "worst": Price})),
+        (Any, [(1, "tea")], list[dict]),
+    ],
+)
+def test_a_result_of_an_earlier_annotation_is_not_used(before, result, after):
+    with pytest.raises(InvalidValue, match="another return annotation"):
+        read(codec_for(after), write(codec_for(before), result))
+
+
+def test_the_spelling_of_an_annotation_does_not_count():
+    assert read(codec_for("Optional[Price]"), write(codec_for(None | Price), TEA)) == TEA
+
+
+def test_a_plain_result_against_the_annotation_gets_a_warning():
+    codec = codec_for(Price)
+    with logged() as lines:
+        write(codec, TEA)
+        write(codec, None)
+        write(codec, None)
+    (line,) = lines
+    assert "returned a NoneType that does not fit its return annotation" in line
 
 
 def test_the_annotation_is_found_behind_wrappers():
@@ -286,7 +332,7 @@ def test_the_annotation_is_found_behind_wrappers():
         @functools.wraps(__call__)
         def wrapped(self): ...
 
-    body = codec_for().encode(VALUES, TEA)
+    body = write(codec_for(Price), TEA)
     for function in (Shop(), Shop().wrapped, functools.partial(Shop.__call__, None), Price):
         assert read(ResultCodec(function), body) == TEA
 
@@ -313,6 +359,7 @@ ROW = "class Item(typing.NamedTuple):\n a: int = 1\n"
         *((each, each.replace("int", "float")) for each in (DATACLASS, ATTRS, MODEL, ROW)),
         (DATACLASS, DATACLASS.replace(" a:", " b:")),
         (DATACLASS, DATACLASS + " def __post_init__(self): self.b = 2"),
+        (DATACLASS, DATACLASS + " def __init__(self): self.a = self.b = 2"),
         (DATACLASS, ROW),
         (MODEL, MODEL + " _b: int = 2"),
         ("class Item(enum.Enum):\n A = 1", "class Item(enum.Enum):\n A = 2"),
@@ -320,10 +367,63 @@ ROW = "class Item(typing.NamedTuple):\n a: int = 1\n"
 )
 def test_a_result_whose_class_has_changed_is_not_used(before, after):
     old, same, new = (module_of(source).Item for source in (before, before, after))
-    body = codec_for().encode(VALUES, [old(1) if issubclass(old, enum.Enum) else old()])
+    body = write(codec_for(list[old]), [old(1) if issubclass(old, enum.Enum) else old()])
     assert type(read(codec_for(list[same]), body)[0]) is same
     with pytest.raises(InvalidValue, match=r"'shop\.Item', which has changed"):
         read(codec_for(list[new]), body)
+
+
+def test_classes_that_one_function_makes_are_not_taken_for_each_other():
+    def price_in(currency):
+        class Local(pydantic.BaseModel, frozen=True):
+            amount: int = 3
+            _note: str = ""
+
+            @pydantic.field_validator("amount")
+            @classmethod
+            def checked(cls, amount):
+                return amount
+
+            def text(self):
+                return f"{self.amount} {currency}"
+
+        return Local()
+
+    codec = codec_for()
+    euros, dollars = (write(codec, price_in(currency)) for currency in ("EUR", "USD"))
+    assert [read(codec, body).text() for body in (euros, dollars)] == ["3 EUR", "3 USD"]
+    assert write(codec, price_in("EUR")) == euros
+    with pytest.raises(InvalidValue, match="define it outside of the function"):
+        write(codec, price_in(object()))
+
+
+def test_rows_are_kept_if_each_has_a_class_of_its_own_as_in_the_manual_of_sqlite3():
+    rows = [collections.namedtuple("Row", "id")(number) for number in range(3)]  # noqa: PYI024
+    codec = codec_for()
+    assert repr(read(codec, write(codec, rows))) == repr(rows)
+
+
+@pytest.mark.skipif(sys.version_info >= (3, 14), reason="pydantic 1 does not support it")
+def test_models_of_pydantic_1_are_kept():
+    source = "import pydantic.v1\nclass Item(pydantic.v1.BaseModel):\n a: int = 1\n b: int = 2\n"
+    old, new = (module_of(each).Item for each in (source, source + " c: int = 3"))
+    copy = in_another_process(old, old(b="7"))
+    assert (type(copy), copy.a, copy.dict(exclude_unset=True)) == (old, 1, {"b": 7})
+    with pytest.raises(InvalidValue, match="has changed"):
+        read(codec_for(new), write(codec_for(old), old()))
+
+
+@dataclasses.dataclass
+class Basket(list):
+    user: int
+
+
+@dataclasses.dataclass
+class Download:
+    path: str
+
+    def __del__(self):
+        """Would remove the file."""
 
 
 class Login(pydantic.BaseModel):
@@ -349,14 +449,18 @@ def in_a_circle():
         (MappingProxyType({}), r"return dict\(value\)"),
         (collections.defaultdict(lambda: "sesame"), r"return dict\(value\)"),
         (in_a_circle(), "Category contains itself"),
-        (functools.reduce(lambda inner, _: (inner,), range(5000), ()), "RecursionError"),
+        (functools.reduce(lambda inner, _: (inner,), range(5000), ()), "nested too deeply"),
+        (functools.reduce(lambda inner, _: (inner, inner), range(60), ()), "too large"),
+        ([Box("sesame" * 1000)] * 2, "too large: the nodes store at most 10000 bytes"),
+        (Basket(7), "Basket cannot be stored: .* without a base class like list"),
+        (Download("sesame"), "Download cannot be stored: return a model without `__del__`"),
         (("sesame\ud800",), "UnicodeEncodeError"),
     ],
-    ids=range(8),
+    ids=range(12),
 )
 def test_a_refusal_names_the_cause_and_no_value(result, text):
     with pytest.raises(InvalidValue, match=text) as refused:
-        codec_for().encode(VALUES, result)
+        write(codec_for(), result)
     assert "sesame" not in str(refused.value)
 
 
@@ -367,13 +471,15 @@ def test_a_result_that_would_come_back_changed_is_refused():
 
         def dst(self, _moment): ...
 
-    with pytest.raises(CopyDiffers, match="datetime would come back changed"):
-        codec_for().encode(VALUES, Box(dt.datetime(2030, 1, 1, tzinfo=Seasons())))
+    moment = dt.datetime(2030, 1, 1, tzinfo=Seasons())
+    for result in (Box(moment), collections.deque([moment]), User(userName="Ada", seen=moment)):
+        with pytest.raises(CopyDiffers, match="datetime would come back changed"):
+            write(codec_for(), result)
 
 
 def test_no_result_goes_around_a_serializer():
     with pytest.raises(CopyDiffers, match="tuple would come back as list"):
-        codec_for().encode(ValueCodec(json), (1, 2))
+        codec_for().encode(ValueCodec(json), (1, 2), BYTES_MAX)
 
 
 @pytest.mark.parametrize(
@@ -390,7 +496,8 @@ def test_no_result_goes_around_a_serializer():
     ids=range(7),
 )
 def test_malformed_data_is_refused_and_imports_nothing(content):
-    body = b"\x03\x81" + msgpack.packb(["cached result"]) + msgpack.packb(content)
+    parts = content and [Expected(object).fingerprint(), *content]
+    body = b"\x03\x81" + msgpack.packb(["cached result"]) + msgpack.packb(parts)
     with pytest.raises(InvalidValue):
-        read(codec_for(Price | tuple), body)
+        read(codec_for(), body)
     assert "this" not in sys.modules

@@ -1,11 +1,9 @@
 """Encodes the values of loaders, but only those that later callers would read unchanged."""
 
-from typing import Any, Final
+from typing import Any
 
 from cluster.client.methods.loading.differences import difference
 from cluster.client.values import ValueCodec, record_of
-
-NOT_ACCEPTED: Final = "a stored result does not fit the return annotation of its function"
 
 
 class CopyDiffers(Exception):
@@ -21,8 +19,8 @@ def check_copy(value: Any, copy: Any) -> None:
 class LoadCodec:
     """Stores loaded values as `set` does. Cached functions have a subclass that stores more."""
 
-    def encode(self, values: ValueCodec, value: Any) -> bytes:
-        """Encode a value as a body.
+    def encode(self, values: ValueCodec, value: Any, _bytes_max: float, /) -> bytes:
+        """Encode a value as a body. A subclass may give up at the nodes' limit for values.
 
         Raises:
             InvalidValue: the value cannot be encoded.
@@ -37,5 +35,5 @@ class LoadCodec:
         return values.decode(record)
 
     def accepts(self, _value: Any, /) -> bool:
-        """Whether a decoded value may stand for a result of the loader."""
+        """Whether a plain value may stand for a result of the loader."""
         return True

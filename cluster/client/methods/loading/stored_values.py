@@ -8,12 +8,13 @@ import attrs
 from cluster.client.machine.statistics import LoadStatistics
 from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import kind_of, warn
-from cluster.client.methods.loading.load_codec import NOT_ACCEPTED, CopyDiffers, LoadCodec
+from cluster.client.methods.loading.load_codec import CopyDiffers, LoadCodec
 from cluster.client.methods.loading.load_request import Loading
 from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.retry_pauses import PASSING
-from cluster.client.near.outcomes import ABSENT, MISSED
+from cluster.client.near.outcomes import ABSENT, KEPT_DECODED, MISSED
 from cluster.client.values import expires_at, has_value
+from cluster.core.values import VALUE_BYTES_MAX
 from cluster.errors import ClusterError, InvalidValue, Timeout, ValueTooLarge
 
 if TYPE_CHECKING:
@@ -62,7 +63,9 @@ class StoredValues:
         decode = partial(codec.decode, calls._values)
         key = calls._prefix + wanted.encoded
         held = await calls._nearby(key, fresh_s=wanted.stale_s, decode=decode)
-        return held if held is not ABSENT and codec.accepts(held) else MISSED
+        if type(held) in KEPT_DECODED and not codec.accepts(held):  # `get` may have decoded it
+            return MISSED
+        return MISSED if held is ABSENT else held
 
     async def read(self, wanted: Loading) -> StoredValue | ClusterError | None:
         """Return the stored value, None if there is none, or why the cluster does not answer.
@@ -94,7 +97,7 @@ class StoredValues:
         if not has_value(record):
             return None
         try:
-            value = self._decode(wanted, record)
+            value = (wanted.codec or _PLAIN).decode(self._calls._values, record)
         except InvalidValue as error:  # perhaps stored by another release of the program
             self.bear(wanted, error)
             self._statistics.unreadable += 1
@@ -106,17 +109,11 @@ class StoredValues:
         record = await self._calls._read_value(wanted.encoded, None)
         return record is not None and self.hit_in(wanted, record) is None
 
-    def _decode(self, wanted: Loading, record: bytes) -> Any:
-        codec = wanted.codec or _PLAIN
-        value = codec.decode(self._calls._values, record)
-        if not codec.accepts(value):
-            raise InvalidValue(NOT_ACCEPTED)
-        return value
-
     def body_of(self, wanted: Loading, value: Any) -> bytes | None:
         """Encode a loaded value; None if other callers would not read the same."""
+        bytes_max = min(self._driver.core.value_bytes_max, VALUE_BYTES_MAX)
         try:
-            return (wanted.codec or _PLAIN).encode(self._calls._values, value)
+            return (wanted.codec or _PLAIN).encode(self._calls._values, value, bytes_max)
         except CopyDiffers as error:
             why = str(error)
         except InvalidValue as error:
