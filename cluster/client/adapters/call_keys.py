@@ -12,6 +12,7 @@ function, with the first arguments given.
 """
 
 import inspect
+import sys
 from collections.abc import Callable
 from types import BuiltinMethodType, ModuleType
 from typing import Any, Final
@@ -47,7 +48,7 @@ class CallKeys:
         self._is_marked = True
         """Whether the part of the key that distinguishes the function from others is known."""
         try:
-            self._signature = inspect.signature(self._function)
+            self._signature = _signature_of(self._function)
             self._front += _marks(self._function)
         except ValueError:
             self._signature = inspect.signature(_any)
@@ -57,7 +58,7 @@ class CallKeys:
         except InvalidKey as error:
             self.flaw = str(error)
 
-    def key_of(self, *args: Any, **kwargs: Any) -> str:
+    def key_of(self, /, *args: Any, **kwargs: Any) -> str:
         """Return the key of a call.
 
         Raises:
@@ -87,6 +88,15 @@ class CallKeys:
         except InvalidKey as error:
             self.flaw = str(error)
         self._is_marked = True
+
+
+def _signature_of(function: Callable[..., Any]) -> inspect.Signature:
+    """Return a signature without evaluating annotations, which may name classes defined later."""
+    if sys.version_info >= (3, 14):
+        import annotationlib  # noqa: PLC0415 - earlier releases of Python lack it
+
+        return inspect.signature(function, annotation_format=annotationlib.Format.STRING)
+    return inspect.signature(function)
 
 
 def _marks(function: Any) -> str:

@@ -172,6 +172,8 @@ def _resolve(annotation: Any, names: ChainMap[str, Any], above: tuple[Any, ...] 
     arguments = tuple(_resolve(each, names, above) for each in typing.get_args(annotation))
     if origin in (Union, UnionType):
         return Expected(UnionType, arguments)
+    if _is_alias(origin):  # a generic one, with its arguments
+        return Expected(object, (_resolve(origin, names, above), *arguments))
     is_class = isinstance(origin, type) and origin is not Any
     return Expected(origin if is_class else object, arguments)
 
@@ -185,11 +187,16 @@ def _meaning_of(annotation: Any, names: ChainMap[str, Any]) -> Any:
     try:
         if isinstance(annotation, str):
             return eval(annotation, {}, _with_fallbacks(names))  # noqa: S307 - the program's own source
-        return annotation.__value__ if type(annotation).__name__ == "TypeAliasType" else annotation
+        return annotation.__value__ if _is_alias(annotation) else annotation
     except Exception as error:  # an annotation may be any expression
         if is_of_signal_handler(error):
             raise
         return Any
+
+
+def _is_alias(annotation: Any) -> bool:
+    """Whether an annotation was made by the statement `type`, or by `typing_extensions`."""
+    return type(annotation).__name__ == "TypeAliasType"
 
 
 def _with_fallbacks(names: ChainMap[str, Any]) -> ChainMap[str, Any]:

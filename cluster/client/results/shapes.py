@@ -17,6 +17,7 @@ from typing import Annotated, Any, Final, ForwardRef, Literal, Union
 
 import attrs
 
+from cluster.client._interruption import is_of_signal_handler
 from cluster.client.adapters.descriptions import digest, imported_name, text_of, text_of_class
 from cluster.errors import InvalidKey, InvalidValue
 
@@ -93,11 +94,16 @@ def slots_of(kind: type) -> list[MemberDescriptorType]:
 
 
 def annotations_of(owner: Any) -> Mapping[str, Any]:
-    """Return the annotations of a class or function, also those with names that are undefined."""
+    """Return the annotations of a class or function; as texts if Python cannot evaluate them."""
     if sys.version_info >= (3, 14):
         import annotationlib  # noqa: PLC0415 - earlier releases of Python lack it
 
-        return annotationlib.get_annotations(owner, format=annotationlib.Format.FORWARDREF)
+        try:
+            return annotationlib.get_annotations(owner)
+        except Exception as error:  # they may be written for type checkers alone
+            if is_of_signal_handler(error):
+                raise
+            return annotationlib.get_annotations(owner, format=annotationlib.Format.STRING)
     return inspect.get_annotations(owner)
 
 

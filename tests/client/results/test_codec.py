@@ -33,7 +33,9 @@ import attrs
 import msgpack
 import pydantic
 import pytest
+from typing_extensions import TypeAliasType
 
+from cluster.client.caching import cached
 from cluster.client.methods.loading.load_codec import CopyDiffers
 from cluster.client.results.annotations import Expected
 from cluster.client.results.codec import ResultCodec
@@ -344,6 +346,21 @@ def module_of(source):
         patched.setitem(sys.modules, "shop", module)
         exec(imports + source, vars(module))
     return module
+
+
+def test_a_generic_alias_leads_to_the_classes_in_its_value():
+    rows = TypeAliasType("Rows", tuple[list[T], Line], type_params=(T,))
+    result = ([TEA], Line("tea"))
+    assert in_another_process(rows[Price], result) == result
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated at once")
+def test_annotations_that_python_cannot_evaluate_do_no_harm():
+    source = "def items(user: Unknown, limit: int[0] = 1) -> list[Item | Unknown]: ...\n"
+    shop = module_of(source + DATACLASS)
+    assert cached(None, 60)(shop.items).key_of(7) == "shop.items(7, 1)"
+    for result in ([], [shop.Item()]):
+        assert read(ResultCodec(shop.items), write(ResultCodec(shop.items), result)) == result
 
 
 DATACLASS = "@dataclasses.dataclass\nclass Item:\n a: int = 1\n"
