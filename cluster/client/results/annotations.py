@@ -58,7 +58,7 @@ class Expected:
         """Pair each type inside this one with the parts of a collection that should have it."""
         if is_typed_dict(self.kind):
             return [(each, [value[name]]) for name, each in self._fields.items() if name in value]
-        if self.kind.__module__ not in _COLLECTION_MODULES:
+        if self.kind is object or self.kind.__module__ not in _COLLECTION_MODULES:
             return []
         if isinstance(value, dict):
             return zip(self.arguments, (value.keys(), value.values()), strict=False)

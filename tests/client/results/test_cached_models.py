@@ -245,6 +245,11 @@ def test_the_key_of_an_object_does_not_depend_on_whether_its_methods_are_cached(
     assert key_with(cached(None, 60)) == key_with(lambda method: method)
 
 
+def test_an_argument_named_self_may_be_given_by_name():
+    key_of = cached(None, 60)(Source.baskets).key_of
+    assert key_of(self=1, user=7) == key_of(1, 7)
+
+
 def test_models_and_invalidation_on_asyncio():
     runs = []
 

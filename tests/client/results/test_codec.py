@@ -352,6 +352,8 @@ def test_a_generic_alias_leads_to_the_classes_in_its_value():
     rows = TypeAliasType("Rows", tuple[list[T], Line], type_params=(T,))
     result = ([TEA], Line("tea"))
     assert in_another_process(rows[Price], result) == result
+    either = TypeAliasType("Either", Line | list[T], type_params=(T,))
+    assert in_another_process(either[int], [1]) == [1]
 
 
 @pytest.mark.skipif(sys.version_info < (3, 14), reason="annotations are evaluated at once")
