@@ -15,6 +15,7 @@ from cluster.cli.asking import EACH_BY_ITSELF, Question, ask_all, find_members, 
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
+from cluster.cli.terminal.output import harmless
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.history import sample_of
 from cluster.management.diagnosis.answers import (
@@ -75,10 +76,18 @@ def _show(shell: Shell, findings: Sequence[Finding], arguments: argparse.Namespa
             ["", "finding", "seen", "what to do"],
             [(it.word, it.headline, it.seen, it.advice or None) for it in shown],
         )
-    if "targets" in vars(arguments) and any("hypercache " in each.advice for each in shown):
-        shell.output.line("Give these commands the same --target.")
     if passed := len(findings) - len(shown):
         shell.output.line(f"ok: {passed} of {len(findings)} checks have passed; --all lists them")
+    first = findings[0]
+    if not first.ok and "hypercache " in first.advice:  # the table breaks commands into lines
+        shell.output.line(harmless(f"first: {advice_with_target(first, arguments)}"))
+
+
+def advice_with_target(finding: Finding, arguments: argparse.Namespace) -> str:
+    """Return an advice, with a reminder if its commands would otherwise go to another cluster."""
+    if "targets" in vars(arguments) and "--target" not in finding.advice:
+        return f"with the same --target, {finding.advice}"
+    return finding.advice
 
 
 async def _acknowledge_loss(shell: Shell, _: argparse.Namespace) -> int:

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from cluster.cli.asking import EACH_BY_ITSELF, ask_all, bytes_argument, find_members, find_ring
-from cluster.cli.commands.doctor import take_survey
+from cluster.cli.commands.doctor import advice_with_target, take_survey
 from cluster.cli.commands.keys import list_keys
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
@@ -74,7 +74,7 @@ def add_commands(commands: Commands) -> None:
     )
 
 
-async def _status(shell: Shell, _: argparse.Namespace) -> int:
+async def _status(shell: Shell, arguments: argparse.Namespace) -> int:
     answers = await ask_all(shell, await find_members(shell), "status")
     holder = holder_of_ordered(answers)
     ordered = (await ask_all(shell, [holder], "databases", check=True))[0] if holder else None
@@ -112,15 +112,16 @@ async def _status(shell: Shell, _: argparse.Namespace) -> int:
     if ordered and ordered.error:
         shell.output.remark(f"the ordered databases cannot be read: {ordered.error}")
     if any(answer.body and answer.body.get("role") == "coordinator" for answer in answers):
-        await _remark_on_idle_nodes(shell)
+        await _remark_on_idle_nodes(shell, arguments)
     return DONE if any(answer.body for answer in answers) else UNAVAILABLE
 
 
-async def _remark_on_idle_nodes(shell: Shell) -> None:
+async def _remark_on_idle_nodes(shell: Shell, arguments: argparse.Namespace) -> None:
     """Print the doctor's finding if keys lack copies while nodes own none."""
     situation = Situation.of(await take_survey(shell))
     if situation.nodes and not (finding := check_ownership(situation)).ok:
-        shell.output.remark(f"WRONG: {finding.headline}: {finding.seen}; {finding.advice}")
+        advice = advice_with_target(finding, arguments)
+        shell.output.remark(f"WRONG: {finding.headline}: {finding.seen}; {advice}")
 
 
 def _row_for_people(answer: Answer) -> list[Any]:

@@ -6,10 +6,16 @@ silent nodes come first, and nodes are started afterwards.
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Final
 
 from cluster.management.diagnosis.findings import named
-from cluster.management.diagnosis.situation import Cut, Presence, Situation
+from cluster.management.diagnosis.situation import Cut, Presence, Situation, presence_by
+
+CORRECTING_OPTIONS: Final = (
+    "nodes refuse each other: correct the option or certificate that the refusal names, and "
+    "restart only the node that has it wrong"
+)
 
 
 def joined(*parts: str) -> str:
@@ -22,6 +28,8 @@ def as_consequence(situation: Situation) -> str:
     assert situation.is_broken, "there is a cause"
     if situation.strays:
         first = f"give up the cluster of {named((each.id for each in situation.strays), ', ')}"
+    elif any(each.is_refusal for each in situation.cuts):
+        first = "correct the options of the nodes"
     elif situation.cuts:
         first = _mending(situation.cuts)
     elif silent := situation.that_are(Presence.SILENT):
@@ -43,8 +51,13 @@ def with_restarts(situation: Situation, advice: str) -> str:
     if not situation.is_settled:
         return when_settled(situation, advice)
     if situation.copies == 1 and not all(x.has_disk for x in situation.nodes if x.is_owner):
-        return f"{advice}; keys have one copy, which a restart loses: first run hypercache export"
-    return f"{advice}; restart one node at a time, by hypercache drain"
+        return f"{advice}; a restart loses the only copy of keys: first hypercache export FILE"
+    if situation.copies in (1, 2):  # a quorum needs all of them
+        return (
+            f"{advice}; keys are unavailable while one of their owners restarts: stop one at a "
+            "time, by hypercache drain NODE --force"
+        )
+    return f"{advice}; stop one node at a time, by hypercache drain NODE"
 
 
 def keep_running(situation: Situation) -> str:
@@ -52,11 +65,13 @@ def keep_running(situation: Situation) -> str:
     last = situation.last_copies
     if not last:
         return ""
-    return f"do not restart {named(last, ', ')}, which may hold the last copies of writes"
+    return f"do not stop {named(last, ', ')}, which may hold the last copies of writes"
 
 
 def for_cuts(situation: Situation) -> str:
     """Return the advice about nodes that cannot reach each other."""
+    if any(each.is_refusal for each in situation.cuts):
+        return joined(CORRECTING_OPTIONS, keep_running(situation))
     return joined(
         f"{_mending(situation.cuts)}: check firewalls, --advertise, and the logs of both sides",
         keep_running(situation),
@@ -64,8 +79,8 @@ def for_cuts(situation: Situation) -> str:
 
 
 def _mending(cuts: Sequence[Cut]) -> str:
-    sides = (f"between {one} and {named(others, ', ')}" for one, others in sides_of(cuts).items())
-    return f"mend the network {named(sides, ', ')}"
+    sides = (f"between {one} and {', '.join(others)}" for one, others in sides_of(cuts).items())
+    return f"mend the network {', '.join(sides)}"
 
 
 def sides_of(cuts: Sequence[Cut]) -> dict[str, list[str]]:
@@ -92,45 +107,69 @@ def for_absent(situation: Situation, silent: Sequence[str], down: Sequence[str])
     steps = []
     if silent:
         steps.append(
-            f"look for {named(silent, ', ')}: if the process runs, it is frozen or cut off, so let "
+            f"look for {', '.join(silent)}: if the process runs, it is frozen or cut off, so let "
             f"it go on and mend its network; if it has exited, start it {_as_before(situation)}, "
             "on another machine only if its own is lost"
         )
     if down:
         then = "then " if silent else ""
-        steps.append(f"{then}start {named(down, ', ')} again, {_as_before(situation)}")
+        steps.append(f"{then}start {', '.join(down)} again, {_as_before(situation)}")
+        steps.append("if a process still runs there, leave it, and check --advertise and firewalls")
     return joined(*steps, keep_running(situation))
+
+
+def for_addresses(situation: Situation, reasons: Mapping[str, str]) -> str:
+    """Return the advice about nodes that are known only by their addresses and failed dials."""
+    names = {each: list[str]() for each in Presence}
+    for address, reason in reasons.items():
+        names[presence_by([reason])].append(f"the node at {address}")
+    if names[Presence.REFUSING]:
+        return CORRECTING_OPTIONS
+    return for_absent(situation, names[Presence.SILENT], names[Presence.DOWN])
 
 
 def _as_before(situation: Situation) -> str:
     """Return the options with which a member comes back. Without a seed it may found a cluster."""
-    options = "with the same --node-id"
-    if not situation.nodes:
-        options += " and other options"
-    elif situation.has_disks:
-        options += " and --data-dir"
+    options = "with the same options as before (--node-id, --data-dir)"
     if situation.with_ring:
-        options += f", and --seed {situation.with_ring[0].address}"
+        options += f" and also --seed {situation.with_ring[0].address}"
     return options
 
 
 def for_strays(situation: Situation) -> str:
     """Return the advice about nodes that have formed a second cluster."""
-    ids = named((each.id for each in situation.strays), ", ")
-    home = situation.with_ring[0].address
+    ids = ", ".join(each.id for each in situation.strays)
+    home = situation.with_ring[0]
     holders = {x.status["ring"]["digest"]: x for x in situation.strays if x.status["records"]}
-    exports = [f"hypercache export --target {x.address} {x.id}.hc" for x in holders.values()]
-    imports = [
-        f"hypercache import --target {home} {x.id}.hc --skip-existing" for x in holders.values()
-    ]
+    exports = [f"hypercache export --target {x.target} {x.id}.hc" for x in holders.values()]
+    imports = [f"hypercache import --target {home.target} {x.id}.hc" for x in holders.values()]
+    them = "it" if len(situation.strays) == 1 else "them"
     disks = " an empty --data-dir," if any(each.has_disk for each in situation.strays) else ""
-    return joined(
-        f"clusters never merge, so give up that of {ids}",
-        named(f"save its keys by {each}" for each in exports),
-        f"stop {ids}, and then start {'it' if len(situation.strays) == 1 else 'them'} with --seed "
-        f"{home},{disks} and no --bootstrap-expect",
-        named(f"when all nodes are ready, run {each}" for each in imports),
-    )
+    options = f"--seed {home.address},{disks} and no --bootstrap-expect"
+    steps = [
+        f"clusters never merge, so give up the cluster of {ids}",
+        *(f"save its keys by {each}" for each in exports),
+        f"only then stop {ids}, and start {them} with {options}",
+        *(f"note for when all nodes are ready: {each} --skip-existing" for each in imports),
+    ]
+    if imports:
+        steps.append(
+            "a key that both clusters have keeps the value of the larger one, or without "
+            "--skip-existing gets the saved one"
+        )
+    return joined(*steps)
+
+
+def for_seeds(situation: Situation) -> str:
+    """Return the advice about seeds that lead to no node."""
+    failures = situation.failed_seeds
+    correcting = f"correct --seed of {named(dict.fromkeys(x.source for x in failures), ', ')}"
+    if situation.is_broken:
+        return as_consequence(situation)
+    if situation.with_ring:
+        return with_restarts(situation, f"start the node that is meant, or {correcting}")
+    reasons = {each.target: each.reason for each in failures}
+    return f"{for_addresses(situation, reasons)}; if there is no such node, {correcting}"
 
 
 def for_founding(situation: Situation) -> str:

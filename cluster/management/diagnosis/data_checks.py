@@ -109,7 +109,7 @@ def _losses(situation: Situation) -> Finding:
     ages_s = [(each.status["wall_ms"] - loss["until_ms"]) / 1000 for each, loss in spans]
     ages_s += [each.uptime_s for each, _ in counts]
     seen = []
-    advice = "find out why they exited together, and write again what can be written again; "
+    advice = "find out why these owners exited, and write again what can be written again; "
     if spans:
         seen.append(
             f"if they were made {span_text([loss for _, loss in spans])}: too many of their owners "

@@ -59,6 +59,8 @@ class NodeAnswers:
     samples: Sequence[Sample] = ()
     address: str = ""
     """The address that it advertises to others."""
+    target: str = ""
+    """The address at which the asker has reached it."""
 
     @classmethod
     def of(cls, survey: Survey, status: Answer) -> "NodeAnswers":
@@ -75,7 +77,8 @@ class NodeAnswers:
             ring=body(survey.rings),
             stats=body(survey.stats),
             samples=survey.samples.get(status.member.id, ()),
-            address=status.member.address,
+            address=status.body.get("address") or status.member.address,
+            target=status.member.target or status.member.address,
         )
 
     @property

@@ -4,7 +4,7 @@ Nodes of earlier releases do not report how many partitions lack a quorum. Then 
 from what they do report.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import Final
 
 from cluster.client.control.answers import copies_per_key
@@ -84,6 +84,8 @@ def _links(situation: Situation) -> Finding:
     if len(sides) == 1:
         [(one, others)] = sides.items()
         headline = f"Node {one} is cut off from {named(others, ', ')}"
+    if any(each.is_refusal for each in situation.cuts):
+        headline = "Nodes refuse each other"
     return judged(
         "every member reaches every other",
         named(f"{x.source} cannot reach {x.target} ({x.reason})" for x in situation.cuts),
@@ -141,12 +143,18 @@ def _hidden(situation: Situation, check: str, seen: str) -> Finding:
     That is to be expected behind a forwarded port.
     """
     hidden = situation.that_are(Presence.HIDDEN)
+    told = (
+        f"do not restart {named(hidden, ', ')}: mend the network from here, ask from another "
+        "machine, or give a busy node a longer --timeout"
+    )
+    if refusing := situation.that_are(Presence.REFUSING):
+        hidden += refusing
+        told = advice.as_consequence(situation)
     predicate = "cannot be reached from here"
     return judged(
         check,
         seen,
-        f"do not restart {named(hidden, ', ')}: mend the network from here, ask from another "
-        "machine, or give a busy node a longer --timeout",
+        told,
         headline=nodes_that(hidden, predicate, predicate),
         is_warning=any(each.member.target for each in situation.survey.statuses),
     )
@@ -159,7 +167,7 @@ def _after(address: str, reason: str) -> str:
 
 def _targets(situation: Situation) -> Finding:
     unreachable = situation.survey.unreachable
-    starting = _for_addresses(situation, unreachable)
+    starting = advice.for_addresses(situation, unreachable)
     told = _unless_caused(situation, f"{starting}; if there is no such node, correct --target")
     if not situation.survey.statuses:
         told = f"check --target, and name all nodes with it; if none answers, {starting}"
@@ -171,36 +179,13 @@ def _targets(situation: Situation) -> Finding:
     )
 
 
-def _for_addresses(situation: Situation, reasons: Mapping[str, str]) -> str:
-    """Return the advice about nodes of which only the addresses are known."""
-    names = {Presence.SILENT: list[str](), Presence.DOWN: list[str]()}
-    for address, reason in reasons.items():
-        names[presence_by([reason])].append(f"the node at {address}")
-    return advice.for_absent(situation, names[Presence.SILENT], names[Presence.DOWN])
-
-
 def _seeds(situation: Situation) -> Finding:
     """Check for seeds that lead nowhere; members that do not answer have their own check."""
-    members = {each.member.address for each in situation.survey.statuses}
-    failures = [
-        (node.id, row)
-        for node in situation.nodes
-        for row in node.status.get("silent", ())
-        if row["seed"] and row["address"] not in members
-    ]
-    correcting = f"correct --seed of {named(dict.fromkeys(x for x, _ in failures), ', ')}"
-    if situation.with_ring:
-        told = advice.with_restarts(situation, f"start the node that is meant, or {correcting}")
-    else:
-        reasons = {row["address"]: row["reason"] for _, row in failures}
-        told = f"{_for_addresses(situation, reasons)}; if there is no such node, {correcting}"
+    failures = situation.failed_seeds
     return judged(
         "seeds lead to nodes",
-        named(
-            f"{node_id} cannot connect to {row['address']}: {_after(row['address'], row['reason'])}"
-            for node_id, row in failures
-        ),
-        told,
+        named(f"{x.source} cannot connect to {x.target}: {x.reason}" for x in failures),
+        advice.for_seeds(situation),
         headline="A seed cannot be reached",
     )
 
@@ -210,11 +195,15 @@ def _change(situation: Situation) -> Finding:
     changes = [each.ring["change"] for each in situation.with_ring if each.ring.get("change")]
     away = sorted({node for change in changes for node in change.get("waits_for", ())})
     disks = sorted({node for change in changes for node in change.get("waits_for_disks", ())})
+    joining = {node for change in changes for node in change.get("join", ())}
+    told = waiting_advice(away)
+    if away and joining.issuperset(away):
+        told = "wait: a change is cancelled when a node that joins has been away for 10 s"
     texts = ", ".join(dict.fromkeys(change["text"] for change in changes))
     return judged(
         "a change of the ring goes on",
         f"{texts}: {waiting_text(away, disks)}" if away or disks else "",
-        _unless_caused(situation, waiting_advice(away)),
+        _unless_caused(situation, told),
         f"under way: {texts}" if texts else "none is under way",
         headline="A ring change is stuck",
         passed="No ring change is stuck",
@@ -237,7 +226,11 @@ def _for_waiting(situation: Situation) -> str:
     if situation.is_broken:
         return advice.as_consequence(situation)
     if not situation.with_ring:
-        return advice.for_founding(situation)
+        return (
+            advice.for_seeds(situation)
+            if situation.failed_seeds
+            else advice.for_founding(situation)
+        )
     if recovering := situation.recovering:
         waiting = f"wait until the copies of {named(recovering, ', ')} are complete again"
         return advice.joined(waiting, advice.keep_running(situation))

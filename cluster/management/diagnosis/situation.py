@@ -20,6 +20,7 @@ from cluster.management.diagnosis.node_answers import NodeAnswers
 DEAD: Final = "dead"
 NOTHING_LISTENS: Final = "connection refused"
 NO_ANSWER: Final = "no answer within"
+HANDSHAKE_REFUSED: Final = "refused the connection"
 """Words in the reason of a failed dial, in every release."""
 
 
@@ -28,6 +29,8 @@ class Presence(enum.Enum):
 
     HIDDEN = enum.auto()
     """It runs, since another node reaches it."""
+    REFUSING = enum.auto()
+    """It runs, but it and the other nodes refuse each other, as with another cluster name."""
     DOWN = enum.auto()
     """Its process has exited: its machine refuses connections, or another node has its address."""
     SILENT = enum.auto()
@@ -36,14 +39,21 @@ class Presence(enum.Enum):
     """It owns no keys, and no node reaches it. The others forget it soon."""
 
 
+_RUNNING: Final = (Presence.HIDDEN, Presence.REFUSING)
+
+
 @attrs.frozen
 class Cut:
-    """A node that cannot reach another one, although the machines of both are up."""
+    """A node that cannot reach another one, or one of its seeds."""
 
     source: str
     target: str
     reason: str
-    """Why its dial has failed; or else the state in which it sees the target."""
+
+    @property
+    def is_refusal(self) -> bool:
+        """Whether the network is well, and the options of the nodes do not fit together."""
+        return HANDSHAKE_REFUSED in self.reason
 
 
 @attrs.frozen
@@ -60,6 +70,7 @@ class Situation:
     absent: Mapping[str, Presence]
     """The members that have not answered, by id."""
     cuts: Sequence[Cut]
+    """The nodes that cannot reach members whose machines are up."""
 
     @classmethod
     def of(cls, survey: Survey) -> "Situation":
@@ -103,6 +114,17 @@ class Situation:
         return [each["id"] for each in self.ring.get("nodes", ()) if each.get("void")]
 
     @property
+    def failed_seeds(self) -> list[Cut]:
+        """The seeds that nodes cannot connect to, without the addresses of known members."""
+        members = {each.member.address for each in self.survey.statuses}
+        return [
+            Cut(node.id, row["address"], node.dial_failure(row["address"]))
+            for node in self.nodes
+            for row in node.status.get("silent", ())
+            if row["seed"] and row["address"] not in members
+        ]
+
+    @property
     def copies(self) -> int:
         """How many nodes own each key; 0 if no node has a ring."""
         return copies_per_key(self.ring) if self.ring else 0
@@ -131,31 +153,45 @@ class Situation:
         A write is on a majority of its owners. So an owner may have its last copy if the rest of
         such a majority may have lost theirs. Any members are taken to share some keys.
         """
-        owners = [each["id"] for each in self.ring.get("nodes", ()) if each["copies"]]
-        latest = [x.id for x in self.with_ring if x.ring.get("digest") == self.ring.get("digest")]
-        doubtful = set(owners).difference(latest).union(self.recovering)
-        empty = {*self.that_are(Presence.DOWN), *self.void}
-        empty.update(each.id for each in self.nodes if each not in self.with_ring)
+        owners = {each["id"] for each in self.ring.get("nodes", ()) if each["copies"]}
+        unproven = owners - self._with_all_writes()
         rest_of_majority = quorum(max(1, self.copies)) - 1
-        last = {x for x in owners if x not in empty and len(doubtful - {x}) >= rest_of_majority}
-        # A first node that has restarted behind a cut has its first ring again, and writes alone.
-        last.update(
-            x.id for x in self.nodes if x.is_owner and x.ring and copies_per_key(x.ring) == 1
-        )
-        return sorted(last)
+        candidates = owners - self._without_writes()
+        last = {each for each in candidates if len(unproven - {each}) >= rest_of_majority}
+        return sorted(last | self._sole_owners())
+
+    def _with_all_writes(self) -> set[str]:
+        """Return the nodes that are known to have every write that they have acknowledged."""
+        latest = self.ring.get("digest")
+        current = {each.id for each in self.with_ring if each.ring.get("digest") == latest}
+        return current.difference(self.recovering)
+
+    def _without_writes(self) -> set[str]:
+        """Return the members that are known to have no writes of this cluster in their memory."""
+        outside = [each.id for each in self.nodes if each not in self.with_ring]
+        return {*self.that_are(Presence.DOWN), *self.void, *outside}
+
+    def _sole_owners(self) -> set[str]:
+        """Return the nodes that acknowledge writes alone, by their own ring.
+
+        A first node does so, too, if it has restarted behind a cut: it has its first ring again.
+        """
+        owners = [each for each in self.nodes if each.is_owner and each.ring]
+        return {each.id for each in owners if copies_per_key(each.ring) == 1}
 
 
 def _strays(nodes: Sequence[NodeAnswers]) -> list[NodeAnswers]:
-    """Return the nodes whose rings conflict with the largest one, to which nodes yield, too."""
+    """Return the nodes whose rings conflict with that of the largest cluster."""
     with_ring = [each for each in nodes if each.has_ring]
     if not with_ring:
         return []
-    largest = max(with_ring, key=_rank)
+    largest = max(with_ring, key=_size_of)
     return [each for each in with_ring if _are_in_conflict(each, largest)]
 
 
-def _rank(node: NodeAnswers) -> tuple[int, str]:
-    return len(node.ring.get("nodes", ())), node.status["ring"]["digest"]
+def _size_of(node: NodeAnswers) -> tuple[int, int]:
+    """Return the members of a node's ring, and its records, which decide between equal rings."""
+    return len(node.ring.get("nodes", ())), node.status["records"]
 
 
 def _are_in_conflict(one: NodeAnswers, other: NodeAnswers) -> bool:
@@ -181,25 +217,30 @@ def _presence(silent: Answer, nodes: Sequence[NodeAnswers], ring: Mapping[str, A
         return Presence.DISMISSED
     if any(each.address == member.address for each in nodes):
         return Presence.DOWN
-    reasons = [silent.error, *(each.dial_failure(member.address) for each in nodes)]
+    reasons = [each.dial_failure(member.address) for each in nodes]
+    if HANDSHAKE_REFUSED not in silent.error:  # that would be about the asker's own options
+        reasons.append(silent.error)
     return presence_by(reasons)
 
 
 def presence_by(reasons: Sequence[str]) -> Presence:
-    """Tell by the reasons of failed dials whether the node at an address is down or silent."""
-    is_refused = any(NOTHING_LISTENS in each.lower() for each in reasons)
-    return Presence.DOWN if is_refused else Presence.SILENT
+    """Tell by the reasons of failed dials what has become of the node at an address."""
+    if any(HANDSHAKE_REFUSED in each for each in reasons):
+        return Presence.REFUSING
+    if any(NOTHING_LISTENS in each.lower() for each in reasons):
+        return Presence.DOWN
+    return Presence.SILENT
 
 
 def _cuts(nodes: Sequence[NodeAnswers], absent: Mapping[str, Presence]) -> Iterator[Cut]:
     """Find the nodes that cannot reach one that runs, or the machine of one that is down."""
     running = {each.id for each in nodes}
-    running.update(node_id for node_id, each in absent.items() if each is Presence.HIDDEN)
+    running.update(node_id for node_id, each in absent.items() if each in _RUNNING)
     for node in nodes:
         for row in node.members.get("members", ()):
             failure = node.dial_failure(row.get("address", ""))
             if row["id"] in running and row["state"] != ALIVE:
-                yield Cut(node.id, row["id"], failure or row["state"])
+                yield Cut(node.id, row["id"], failure or "no answer")
             elif absent.get(row["id"]) is Presence.DOWN and _gets_no_refusal(node, row, nodes):
                 yield Cut(node.id, row["id"], failure or "no answer from its machine")
 

@@ -98,7 +98,7 @@ ILL = {
         survey(
             members=[Answer(NODES[0], {"members": [{"id": "n3", "state": "unreachable"}]})],
         ),
-        "n1 cannot reach n3 (unreachable)",
+        "n1 cannot reach n3 (no answer)",
         "firewall",
     ),
     "clocks agree": (

@@ -88,9 +88,15 @@ async def a_second_cluster(night):
     await night.write()
 
 
+async def a_wrong_option(night):
+    await night.begin(3, has_disks=False, is_by_hand=False)
+    await night.write()
+    await night.restart_with_a_wrong_option("n3")
+
+
 def restarting_behind_a_cut(patch):
     mending = advice.for_cuts
-    restarting = "start n1, n2 again, with the same --node-id"
+    restarting = "start n1, n2 again, with the same options"
     patch.setattr(advice, "for_cuts", lambda it: f"{restarting}; {mending(it)}")
 
 
@@ -111,7 +117,7 @@ NIGHTS = {
 """Nights in which advice can do harm, each with such an advice as a planted bug."""
 
 
-@pytest.mark.parametrize("faults", NIGHTS)
+@pytest.mark.parametrize("faults", [*NIGHTS, a_wrong_option])
 def test_the_last_copies_are_kept(faults, any_seed):
     assert run_virtual(play, any_seed, faults, seed=any_seed) == ([], [])
 

@@ -66,9 +66,11 @@ def test_the_cause_comes_before_its_consequences():
     link, node, keys = troubles(outage(down=["n3"], cuts=[("n1", "n2")]))
     assert link.headline == "Node n1 is cut off from n2"
     assert link.advice.startswith("mend the network between n1 and n2")
-    assert link.advice.endswith("do not restart n1, n2, which may hold the last copies of writes")
+    assert link.advice.endswith("do not stop n1, n2, which may hold the last copies of writes")
     assert node.headline == "Node n3 is down"
-    assert node.advice.startswith("start n3 again, with the same --node-id, and --seed n1:1")
+    assert node.advice.startswith(
+        "start n3 again, with the same options as before (--node-id, --data-dir) and also --seed n1"
+    )
     assert keys.headline == "All keys are unavailable at QUORUM"
     assert keys.advice == (
         "this follows from the above: first mend the network between n1 and n2; "
@@ -90,12 +92,30 @@ def test_a_cut_is_found_although_the_node_behind_it_is_down():
 def test_a_silent_node_is_looked_for_before_another_is_started():
     node, _ = troubles(outage(down=["n3"], silent=["n2"]))
     assert node.headline == "Nodes n2, n3 do not answer"
-    assert re.fullmatch(r"look for n2: .*; then start n3 again.*restart n1, n2, .*", node.advice)
+    assert re.fullmatch(r"look for n2: .*; then start n3 again.*stop n1, n2, .*", node.advice)
 
 
-def test_a_disk_is_named_in_the_advice():
-    node, *_ = troubles(with_fields_of_all(outage(down=["n3"]), disk=DISK))
-    assert "with the same --node-id and --data-dir" in node.advice
+def test_a_node_with_another_cluster_name_is_no_fault_of_the_network():
+    refusal = "n3:1 refused the connection: this is the cluster other"
+    dials = [{"address": "n3:1", "reason": refusal, "seed": False}]
+    link, node = troubles(with_fields_of_all(outage(silent=["n3"]), silent=dials))
+    assert link.headline == "Nodes refuse each other"
+    assert "restart only the node that has it wrong" in link.advice
+    assert node.advice == "this follows from the above: first correct the options of the nodes"
+
+
+def test_a_node_that_its_seeds_refuse_is_not_told_to_found_a_cluster():
+    dials = [{"address": "n9:1", "reason": "n9:1 refused the connection: no", "seed": True}]
+    alone = with_fields_of_all(outage(1, 1), ring=NO_RING, ready=False, reason="x", silent=dials)
+    assert {each.advice[:23] for each in troubles(alone)} == {"nodes refuse each other"}
+
+
+def test_of_equal_clusters_the_one_with_records_stays():
+    asked = with_fields_of_all(outage(), records=0)
+    for node_id in ("n1", "n2", "n3"):
+        asked = with_ring_of(asked, node_id, epoch=1, digest=node_id, lineage=node_id)
+    [ring] = troubles(with_fields(asked, n2={"records": 9}))
+    assert "only then stop n1, n3, and start them with --seed n2:1" in ring.advice
 
 
 def with_fields_of_all(asked, **fields):
@@ -116,11 +136,14 @@ def test_the_keys_of_a_second_cluster_are_saved_before_it_is_given_up():
     alone = [{"id": "n3", "copies": 60, "primaries": 60}]
     asked = with_ring_of(outage(), "n3", epoch=3, digest="cc", lineage="bb", nodes=alone)
     [ring] = troubles(asked)
-    assert ring.advice.split("; ")[1:] == [
+    assert ring.advice.split("; ")[1:4] == [
         "save its keys by hypercache export --target n3:1 n3.hc",
-        "stop n3, and then start it with --seed n1:1, and no --bootstrap-expect",
-        "when all nodes are ready, run hypercache import --target n1:1 n3.hc --skip-existing",
+        "only then stop n3, and start it with --seed n1:1, and no --bootstrap-expect",
+        "note for when all nodes are ready: hypercache import --target n1:1 n3.hc --skip-existing",
     ]
+    moved = Answer(attrs.evolve(asked.statuses[2].member, target="n3:9"), asked.statuses[2].body)
+    ring, *_ = troubles(attrs.evolve(asked, statuses=[*asked.statuses[:2], moved]))
+    assert "hypercache export --target n3:9 n3.hc" in ring.advice
 
 
 @pytest.mark.parametrize(
@@ -132,7 +155,7 @@ def test_the_keys_of_a_second_cluster_are_saved_before_it_is_given_up():
             {"ring": NO_RING, "silent": [{"address": "n4:1", "reason": REFUSED, "seed": True}]},
             "start the node at n4:1 again",
         ),
-        (RECOVERING, "wait until the copies of n1, n2, n3 are complete again; do not restart"),
+        (RECOVERING, "wait until the copies of n1, n2, n3 are complete again; do not stop"),
         ({}, "wait a minute"),
     ],
 )
@@ -182,9 +205,12 @@ def test_no_restart_and_no_ring_change_is_advised_during_an_outage():
     assert all("not yet" in each for each in advices(outage(cuts=[("n2", "n3")])))
 
 
-def test_a_restart_that_would_lose_the_only_copy_needs_an_export():
-    [release] = troubles(with_fields(outage(copies=1), n1={"release": "0.2.0"}))
-    assert release.advice.endswith("which a restart loses: first run hypercache export")
+@pytest.mark.parametrize(
+    ("copies", "command"), [(1, "export FILE"), (2, "drain NODE --force"), (3, "drain NODE")]
+)
+def test_the_way_to_restart_depends_on_the_copies(copies, command):
+    [release] = troubles(with_fields(outage(copies=copies), n1={"release": "0.2.0"}))
+    assert release.advice.endswith(f"hypercache {command}")
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -210,6 +236,13 @@ def test_random_outages_are_told_apart(seed):
         for majority in itertools.combinations(ids, quorum(copies)):
             left = [each for each in majority if each not in faults["down"]]
             assert len(left) != 1 or left[0] in situation.last_copies
+
+
+@pytest.mark.parametrize("kept", list(itertools.product((0, 1, 2), repeat=2)))
+def test_nodes_may_fall_silent_between_two_questions(kept):
+    asked = outage(down=["n3"])
+    asked = attrs.evolve(asked, members=asked.members[: kept[0]], rings=asked.rings[: kept[1]])
+    assert [each.headline for each in troubles(asked)] == ["Node n3 is down"]
 
 
 def test_no_node_is_the_last_one_in_a_healthy_cluster():

@@ -29,6 +29,7 @@ class BadNight:
         isolated: by machine, the faults that keep it from all others: it is frozen or off.
         hidden: by machine, the faults that keep only the operator from it.
         full_disks: by node, the function that frees its disk.
+        misconfigured: the nodes that run with other options than their own.
         written: the keys whose writes were acknowledged at QUORUM.
         diary: what has happened, for the message of a failed test.
     """
@@ -42,6 +43,7 @@ class BadNight:
         self.isolated = {}
         self.hidden = {}
         self.full_disks = {}
+        self.misconfigured = set()
         self.written = []
         self.diary = []
         self._on_disk = {}
@@ -77,7 +79,7 @@ class BadNight:
         self.note(f"{size} nodes, {has_disks=}, {is_by_hand=}")
         for name in names:
             options = OPTIONS | {"seeds": () if name == "n1" else ("n1",)}
-            if has_disks:
+            if has_disks and (self.rng.random() < 0.9 or not is_by_hand):
                 options["data_dir"] = "disk"
             if not is_by_hand:
                 options |= {"seeds": tuple(names), "bootstrap_expect": size}
@@ -87,11 +89,13 @@ class BadNight:
 
     async def start(self, name, **changes):
         self.options[name] |= changes
+        self.misconfigured.discard(name)
         await self.cluster.start(name, **self.options[name])
 
     def kill(self, machine):
         [name] = (name for name, life in self.cluster.lives.items() if life.host == machine)
         self.cluster.kill(name)
+        self.misconfigured.discard(name)
 
     async def write(self):
         """Write some new keys through each node."""
@@ -137,7 +141,8 @@ class BadNight:
 
     async def crash(self, name):
         """Kill a node, whose disk may lack its last writes."""
-        if "data_dir" in self.options[name] and self.rng.random() < 0.5:
+        has_disk = self.cluster[name].node.config.data_dir is not None
+        if has_disk and self.rng.random() < 0.5:
             held = await self._held_by(name)
             await trio.sleep(SAVED_S)
             if name not in self.full_disks:
@@ -201,6 +206,13 @@ class BadNight:
             self.cluster.set_disk(name)
         await self.start(name, seeds=(), bootstrap_expect=1)
 
+    async def restart_with_a_wrong_option(self, name):
+        await self.crash(name)
+        wrong = self.rng.choice(({"replication_factor": 2}, {"cluster_name": "other"}))
+        seeds = tuple(each for each in self.names if each != name)
+        self.misconfigured.add(name)
+        await self.cluster.start(name, seeds=seeds, **OPTIONS, **wrong)
+
     async def hide(self, name):
         faults = self.cluster.network.faults.partition(name, SHELL)
         self.hidden.setdefault(name, []).extend(faults)
@@ -238,6 +250,7 @@ FAULTS = (
     BadNight.cut_off,
     BadNight.restart_while_cut_off,
     BadNight.restart_as_a_new_cluster,
+    BadNight.restart_with_a_wrong_option,
     BadNight.hide,
     BadNight.fill_disk,
     BadNight.crash_in_a_ring_change,

@@ -98,7 +98,7 @@ class Operator:
         is_fault = finding["check"] in ("every member reaches every other", "members answer")
         if not is_fault or self._targets != self._night.names or "from here" in finding["advice"]:
             return
-        warning = re.search(r"do not restart (.*), which may hold the last", finding["advice"])
+        warning = re.search(r"do not stop (.*), which may hold the last", finding["advice"])
         warned = names_in(warning[1]) if warning else []
         alone = {nodes[0] for nodes in (await self._night.holders()).values() if len(nodes) == 1}
         seen = set(self._night.awake).difference(self._night.hidden)
@@ -149,6 +149,8 @@ class Operator:
 
     async def _start(self, name, options):
         changes = {}
+        if "with the same options" not in options and "an empty --data-dir" not in options:
+            changes["data_dir"] = None
         if seed := re.search(r"--seed (\w+)", options):
             changes["seeds"] = (*self._night.options[name]["seeds"], seed[1])
         if "no --bootstrap-expect" in options:
@@ -168,6 +170,13 @@ class Operator:
         for name in names_in(text):
             await self._start(f"n{name[1:]}", options)
 
+    async def correct_options(self):
+        if not self._night.misconfigured:
+            self.mistakes.append("no node has a wrong option")
+        for name in sorted(self._night.misconfigured):
+            self._night.kill(name)
+            await self._night.start(name)
+
     async def free_disks(self):
         while self._night.full_disks:
             self._night.full_disks.popitem()[1]()
@@ -184,7 +193,7 @@ class Operator:
 CLAUSES = {
     r"mend the network (between .*): check firewalls.*": Operator.mend_network,
     r"do not restart (.*): mend the network from here.*": Operator.unhide,
-    r"do not restart .*, which may hold the last copies of writes": None,
+    r"do not stop .*, which may hold the last copies of writes": None,
     r"(?:if none answers, )?look for (.*): if the process runs.*": Operator.look_for,
     r"if it has exited, start it (.*)": Operator.start_if_exited,
     r"(?:then |if none answers, )?start (.*) again, (with the same .*)": Operator.start_again,
@@ -193,11 +202,14 @@ CLAUSES = {
     r"if there is no such node, correct --\w+.*": None,
     r"clusters never merge.*": None,
     r"save its keys by (.*)": Operator.run,
-    r"stop (.*), and then start \w+ (with .*)": Operator.stop_and_start,
-    r"when all nodes are ready, run (hypercache import .*)": Operator.import_later,
+    r"only then stop (.*), and start \w+ (with .*)": Operator.stop_and_start,
+    r"note for when all nodes are ready: (hypercache import .*)": Operator.import_later,
+    r"a key that both clusters have .*": None,
+    r"if a process still runs there, leave it.*": None,
+    r"nodes refuse each other: correct the option .*": Operator.correct_options,
     r"(?:then )?run (hypercache .*)": Operator.run,
     r"free space on the disk.*": Operator.free_disks,
-    r"find out why they exited together.*": None,
+    r"find out why these owners exited.*": None,
     r"the disks have all earlier writes.*": None,
     r"import --skip-existing adds the missing keys of a backup.*": None,
     r"the running node then saves everything": None,
