@@ -33,9 +33,9 @@ class Noting(World):
 
     topics: set = attrs.field(factory=set)
 
-    async def ask(self, address, topic, arguments, timeout_s):
+    async def ask(self, address, topic, arguments, timeout_s, *, node_id=""):
         self.topics.add(topic)
-        return await super().ask(address, topic, arguments, timeout_s)
+        return await super().ask(address, topic, arguments, timeout_s, node_id=node_id)
 
 
 @pytest.mark.parametrize("command", NEEDS)

@@ -40,16 +40,17 @@ def as_consequence(situation: Situation) -> str:
 
 
 def when_settled(situation: Situation, advice: str) -> str:
-    """Postpone an advice whose command needs all nodes, or a stable ring."""
-    if situation.is_settled:
-        return advice
-    return f"not yet, but when all nodes are ready and reach each other: {advice}"
+    """Postpone an advice whose command needs all nodes and their disks, or a stable ring."""
+    if not situation.is_settled:
+        return f"not yet, but when all nodes are ready and reach each other: {advice}"
+    if failing := situation.failing_disks:
+        return f"free space on the disk of {', '.join(failing)}, or repair it; then {advice}"
+    return advice
 
 
 def with_restarts(situation: Situation, advice: str) -> str:
     """Make an advice safe for which nodes have to be restarted."""
-    if not situation.is_settled:
-        return when_settled(situation, advice)
+    advice = when_settled(situation, advice)
     if situation.copies == 1 and not all(x.has_disk for x in situation.nodes if x.is_owner):
         return f"{advice}; a restart loses the only copy of keys: first hypercache export FILE"
     if situation.copies in (1, 2):  # a quorum needs all of them

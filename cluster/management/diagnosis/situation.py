@@ -135,6 +135,11 @@ class Situation:
         return any(each.has_disk for each in self.nodes)
 
     @property
+    def failing_disks(self) -> list[str]:
+        """The ids of the nodes whose disks take no changes: a ring change would wait for them."""
+        return [each.id for each in self.nodes if (each.status.get("disk") or {}).get("failure")]
+
+    @property
     def is_broken(self) -> bool:
         """Whether a node or the network has a fault that a person has to mend."""
         missed = self.that_are(Presence.DOWN) + self.that_are(Presence.SILENT)

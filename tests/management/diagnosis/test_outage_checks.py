@@ -205,6 +205,14 @@ def test_no_restart_and_no_ring_change_is_advised_during_an_outage():
     assert all("not yet" in each for each in advices(outage(cuts=[("n2", "n3")])))
 
 
+def test_a_full_disk_is_freed_before_a_ring_change_would_wait_for_it():
+    idle = {"role": "coordinator", "replication_factor": 3, "disk": DISK | {"failure": "full"}}
+    first, *_ = troubles(with_fields(outage(copies=2), n3=idle))
+    assert first.advice == (
+        "free space on the disk of n3, or repair it; then run hypercache plan join n3 --commit"
+    )
+
+
 @pytest.mark.parametrize(
     ("copies", "command"), [(1, "export FILE"), (2, "drain NODE --force"), (3, "drain NODE")]
 )

@@ -180,6 +180,7 @@ class Operator:
     async def free_disks(self):
         while self._night.full_disks:
             self._night.full_disks.popitem()[1]()
+        await trio.sleep(NOTICED_S)
 
     async def import_later(self, command):
         self._imports.append(command)
