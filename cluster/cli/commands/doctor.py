@@ -15,7 +15,7 @@ from cluster.cli.asking import EACH_BY_ITSELF, Question, ask_all, find_members, 
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.parsing import Commands
 from cluster.cli.shell import Shell
-from cluster.cli.terminal.output import harmless
+from cluster.cli.terminal.quoting import harmless
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.telemetry.history import sample_of
 from cluster.management.diagnosis.answers import (
