@@ -115,6 +115,11 @@ class ClientsLeft:
 
 
 @attrs.frozen
+class PortStops:
+    """The Redis port reads no further commands, since the node stops. Pops that block end."""
+
+
+@attrs.frozen
 class AbandonPop:
     """The client of a pop that may be undone has closed its connection."""
 
@@ -173,6 +178,7 @@ ToOrdered: TypeAlias = (
     | ClientsLeft
     | PopReceipt
     | AbandonPop
+    | PortStops
     | RecordFailed
     # Requests.
     | RunTransaction

@@ -38,6 +38,7 @@ from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
 from cluster.redis.core.ordered.storing import StoreFailedError, used_databases
 from cluster.redis.core.ordered.transactions import (
+    POPS,
     Ending,
     Transaction,
     TransactionKind,
@@ -53,6 +54,7 @@ from cluster.redis.messages import (
     GetQueues,
     ListDatabases,
     PopReceipt,
+    PortStops,
     ReadHead,
     ReadPages,
     RecordFailed,
@@ -165,6 +167,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._open = 0
         """Transactions without an outcome."""
         self._ended: Final[list[EndedTransaction]] = []
+        self._is_port_stopped = False
         self._is_draining = False
         self._drained: Reply[None] | None = None
         metrics.show(node.registry, self._counts, lambda: self._used)
@@ -187,6 +190,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             owners_of=self._owners_of,
             wary_until=self._wary_until,
             may_lead=self._may_lead,
+            is_port_stopped=lambda: self._is_port_stopped,
             run_script=self._run_script,
             has_lua=self._has_lua,
             in_turns=in_turns,
@@ -317,6 +321,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
                 self._view = message.view
             case _Check():
                 self._on_check(ctx, message)
+            case PortStops():
+                self._on_port_stops()
             case Drain():
                 self._on_drain(ctx, message)
             case _:
@@ -401,7 +407,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         """Pass a transaction to its sender. `then` gets its outcome and its time asleep."""
 
         def is_wanted() -> bool:
-            if self._is_draining and run.transaction.ticket:
+            if self._is_port_stopped and run.transaction.kind in POPS:
                 return False  # pops end at once
             return asker is None or asker.open
 
@@ -426,8 +432,13 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     def _confirmations(self, database: int) -> PopConfirmations:
         return self._core.sender(database).confirmations
 
+    def _on_port_stops(self) -> None:
+        self._is_port_stopped = True
+        for sender in self._used.values():
+            sender.wake_pops()
+
     def _on_drain(self, ctx: _Context, _: Drain) -> None:
-        """Refuse further transactions, end pops that wait, hand over, and then answer."""
+        """Refuse further transactions, hand over, and then answer."""
         self._is_draining, self._drained = True, ctx.take_reply()
         for sender in self._used.values():
             sender.drain()

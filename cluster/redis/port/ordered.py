@@ -23,7 +23,7 @@ from cluster.core.identity.identity import Identity
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.telemetry.calls import Step
 from cluster.core.values import KEY_BYTES_MAX
-from cluster.errors import ClusterError, Draining, Effect, Overloaded, Timeout, Unavailable
+from cluster.errors import ClusterError, Effect, Overloaded, Timeout, Unavailable
 from cluster.redis.core.commands.answers import (
     NO_LIST,
     OK,
@@ -61,6 +61,7 @@ from cluster.redis.messages import (
     FromPort,
     ListDatabases,
     PopReceipt,
+    PortStops,
     RecordFailed,
     RunTransaction,
     TransactionsEnded,
@@ -148,7 +149,7 @@ class OrderedAccess:
         scripts: knows the scripts by their names.
         publisher: passes messages on.
         redeliver: the pops whose elements may be put back: `kombu`, `all` or `none`.
-        port_closed: set when this node stops, and refuses connections.
+        is_stopping: set when this node stops, and closes the connections of its clients.
         reads: how many keys its clients have found (True) and missed (False).
         confirmed: the pops that the next `send` confirms.
     """
@@ -157,7 +158,7 @@ class OrderedAccess:
     scripts: Scripts
     publisher: Publisher
     redeliver: str
-    port_closed: trio.Event = attrs.field(factory=trio.Event, init=False)
+    is_stopping: trio.Event = attrs.field(factory=trio.Event, init=False)
     reads: Counter[bool] = attrs.field(factory=Counter, init=False)
     confirmed: list[ConfirmPop] = attrs.field(factory=list, init=False)
     _shared: dict[object, list[OrderedCall]] = attrs.field(factory=dict, init=False)
@@ -191,6 +192,11 @@ class OrderedAccess:
         if not ordered_ref(node).hand_over(FromPort(messages)):
             full = Overloaded("the mailbox of the actor `ordered` is full: nothing was done")
             self._take_outcomes([EndedTransaction(chain, full) for chain in chains])
+
+    def stop(self) -> None:
+        """Let the pops that block end, since this node stops. Other commands are still executed."""
+        self.is_stopping.set()
+        ordered_ref(self.node).tell_control(PortStops())
 
     def take(self, message: TransactionsEnded | CheckClients) -> None:
         """Handle a message of the actor `ordered`."""
@@ -341,8 +347,8 @@ class OrderedCommands:
             self._popped = None
 
     def close(self) -> None:
-        """Note that the connection has ended."""
-        if (popped := self._popped) is not None:
+        """Note that the connection has ended. If this node ends it, its last pop stays in doubt."""
+        if (popped := self._popped) is not None and not self._access.is_stopping.is_set():
             ordered_ref(self._access.node).tell(AbandonPop(popped.database, popped.ticket))
             self._popped = None
 
@@ -416,9 +422,6 @@ class OrderedCommands:
             return outcome
         assert outcome is not None, "the call is done"
         self.note_failed_record(recorded_by(transaction))  # it may not have reached the database
-        if isinstance(outcome, Draining) and not self._repeats.has_written:
-            await self._access.port_closed.wait()
-            raise trio.ClosedResourceError from outcome
         raise CommandError(self._failure_of(call.request, outcome))
 
     def _failure_of(self, request: RunTransaction, error: ClusterError) -> Problem:

@@ -210,7 +210,7 @@ class Publisher:
             return
         rows = [row for own in peer.sent for row in own.rows]
         batch = Published(*map(list, zip(*rows, strict=True)))
-        if up.tag_max and not self._store.local.is_closed:  # a port that stops takes no mail
+        if up.tag_max:
             up.link.hand_over(Outgoing(FrameHeader(0, 0, 0), [batch]))
         else:
             peer.resend_at = inf

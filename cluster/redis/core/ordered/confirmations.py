@@ -219,6 +219,8 @@ class PopConfirmations:
 
     def answer_check(self, node: NodeId, number: int, tags: list[int]) -> None:
         """Take a check, given the tags of the records that are under way here."""
+        if self._host.is_port_stopped():
+            return  # it would not know of the records that it has left unread
         if self._failed_at + RECORD_S <= self._scheduler.now:
             self._host.outbox.send(node, self._database, RecordsChecked([number, *tags]))
 

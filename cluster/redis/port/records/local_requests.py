@@ -276,9 +276,6 @@ class LocalRequests:
         node_id: of this node.
         own: learns the outcomes of writes.
         registry: for the metric.
-
-    Attributes:
-        is_closed: whether all requests go elsewhere from now on, since this node stops.
     """
 
     def __init__(
@@ -329,7 +326,6 @@ class LocalRequests:
         """The task of `run` while it waits."""
         self.contended: Final[dict[bytes, float]] = {}
         """Keys that other coordinators write, too, and until when they are remembered."""
-        self.is_closed = False
 
     async def run(self, reply_to: Ref[ToSession]) -> None:
         """Submit gathered requests to the replicator, until cancelled.
@@ -439,7 +435,7 @@ class LocalRequests:
     def begin_alone(self, call: LocalCall, deadline: float = 0.0) -> LocalCall:
         """Begin a call as a request of its own, which leaves at once; 0 is the usual deadline."""
         is_fit = call.level in LEVELS or call.kind is Atomic
-        if self._reply_to is None or self.is_closed or not is_fit:
+        if self._reply_to is None or not is_fit:
             return call.elsewhere()
         request = _Request(call.kind, call.level, call.ttl_ms, deadline=deadline)
         request.trace = ASKED_IN.get()
@@ -449,7 +445,7 @@ class LocalRequests:
 
     def begin(self, call: LocalCall) -> LocalCall:
         """Add a read or write to a waiting request of the same kind, or else to a new one."""
-        if self._reply_to is None or self.is_closed or call.level not in LEVELS:
+        if self._reply_to is None or call.level not in LEVELS:
             return call.elsewhere()
         slot = call.kind, call.level, call.ttl_ms
         request = None if (trace := ASKED_IN.get()) else self._joinable.get(slot)

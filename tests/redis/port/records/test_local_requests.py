@@ -67,16 +67,6 @@ async def test_a_node_that_cannot_coordinate_passes_requests_to_another_one():
 
 
 @virtual()
-async def test_a_node_that_stops_coordinates_nothing_more():
-    async with redis_cluster(3) as cluster:
-        local = services_of(cluster).store.local
-        say = await talker(cluster)
-        local.is_closed = True
-        assert await read(local, [b"k"]).wait() == [ELSEWHERE]
-        assert [await say("SET k 1"), await say("GET k")] == ["OK", b"1"]
-
-
-@virtual()
 async def test_lost_replies_end_the_calls_that_wait_for_them():
     async with redis_cluster(3) as cluster:
         local = services_of(cluster).store.local

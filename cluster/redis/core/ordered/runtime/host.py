@@ -68,6 +68,7 @@ class OrderedHost:
         wary_until: by lost node, until when clients may fail to record tasks there. The node keeps
             this up to date.
         may_lead: returns whether it takes over without a client of its own.
+        is_port_stopped: returns whether it stops, and no longer reads what clients of Redis send.
         run_script: runs a Lua script.
         has_lua: whether `run_script` works.
         in_turns: runs a function as a generator; None: long transactions run at once.
@@ -88,6 +89,7 @@ class OrderedHost:
     owners_of: Callable[[bytes], Sequence[NodeId]]
     wary_until: Mapping[NodeId, float] = attrs.field(factory=dict)
     may_lead: Callable[[], bool] = lambda: True
+    is_port_stopped: Callable[[], bool] = lambda: False
     run_script: ScriptRunner
     has_lua: bool = True
     in_turns: Callable[[Callable[..., None]], Generator[Any, None, None]] | None = None

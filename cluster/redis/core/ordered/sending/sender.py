@@ -115,6 +115,10 @@ class DatabaseSender:
             pending.confirms = self.confirmations.claim(tag)
         self._queue.add(pending)
 
+    def wake_pops(self) -> None:
+        """Wake all sleeping pops, so that those end that are no longer wanted."""
+        self._pops.wake_all()
+
     def drain(self) -> None:
         """Begin the clean shutdown, which is complete when `is_leaving` is false again."""
         self.confirmations.drain()
