@@ -67,6 +67,8 @@ from cluster.services.running_time import move_on_after_running
 M = TypeVar("M")
 
 DRAIN_TIMEOUT_S: Final = 3.0
+REDIS_TIMEOUT_S: Final = 5.0
+"""The Redis port itself gives its connections less time."""
 PART_TIMEOUT_S: Final = 4.0
 LEAVE_TIMEOUT_S: Final = 1.0
 HINTS_TIMEOUT_S: Final = 1.0
@@ -262,19 +264,21 @@ class Node:
     async def stop(self) -> None:
         """Shut down cleanly, so that clients and other nodes are not disturbed.
 
-        In this order: refuse new requests, finish pending ones, close the connections of clients,
-        replay hints to peers, make sure that other nodes know if this one has left the ring,
-        announce the exit, and stop the tree. Each step has a timeout, after which the next one
-        begins. Time in which the process stands still does not count. Further calls return at once.
+        The Redis port comes first, since its last commands need all other actors: it stops reading,
+        answers what it has read, and closes its connections. Then, in this order: refuse new
+        requests, finish pending ones, close the connections of other clients, replay hints to
+        peers, make sure that other nodes know if this one has left the ring, announce the exit, and
+        stop the tree. Each step has a timeout, after which the next one begins. Time in which the
+        process stands still does not count. Further calls return at once.
         """
         if self._told_to_stop:
             return
         self._told_to_stop = True
         self.events.end()
         refs = self._wiring.node.refs
-        drained = await self._asked(refs.front_door, Drain(), DRAIN_TIMEOUT_S)
         if refs.resp is not None:
-            await self._asked(refs.resp, Drain(), DRAIN_TIMEOUT_S)
+            await self._asked(refs.resp, Drain(), REDIS_TIMEOUT_S)
+        drained = await self._asked(refs.front_door, Drain(), DRAIN_TIMEOUT_S)
         await self._asked(refs.ordered, Drain(), DRAIN_TIMEOUT_S)
         idle = await self._asked(refs.replicator, WaitIdle(), DRAIN_TIMEOUT_S)
         await self._asked(refs.front_door, DisconnectClients(idle=drained and idle), PART_TIMEOUT_S)

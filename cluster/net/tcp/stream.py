@@ -29,6 +29,10 @@ RECEIVE_BYTES_DEFAULT: Final = 64 * 1024
 LINGER_BYTES: Final = 64 * 1024
 
 
+class UntakenError(trio.BrokenResourceError):
+    """Raised if the other side accepts no bytes for too long. It may still be sending."""
+
+
 class TcpStream:
     """One TCP connection; see the module. Made by `take_over`.
 
@@ -145,9 +149,7 @@ class TcpStream:
                 return
             before, untaken = untaken, _untaken_bytes(self._socket)
             if untaken >= before:
-                raise trio.BrokenResourceError(
-                    f"the other side accepted no bytes for {limit_s:g} s"
-                )
+                raise UntakenError(f"the other side accepted no bytes for {limit_s:g} s")
 
     def _send(self, data: bytes | bytearray | memoryview) -> int:
         if self._closed:

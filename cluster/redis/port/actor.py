@@ -5,6 +5,9 @@ actor. Each connection has a task that reads what has arrived, executes it and w
 It executes further commands only once the answers are sent, so a client that does not read its
 answers delays only itself. The rest of a long pipeline is received meanwhile (`pipelines`).
 While it has nothing to do, it leaves the connection to the one task of `lone_commands`.
+
+At a stop, the port accepts and reads nothing more. Each connection executes and answers what was
+read, and is closed. So its client may send all unanswered commands again, at another node.
 """
 
 from collections.abc import Mapping
@@ -15,7 +18,7 @@ from typing import Final, assert_never
 import attrs
 import trio
 
-from actors import Behaviour, Context
+from actors import Behaviour, Context, Reply
 from cluster.config.redis_ports import PortKind
 from cluster.core.identity.attempts import place_of
 from cluster.core.identity.shared_capacity import SharedCapacity
@@ -60,6 +63,7 @@ from cluster.services.messages.front_door import (
 )
 from cluster.services.messages.peers import ChannelsHeard, MembersChanged, PeerUp
 from cluster.services.messages.replicator import GetSlowRequests
+from cluster.services.running_time import move_on_after_running
 
 OPENING_S: Final = 5.0
 """How long a client has to agree on TLS."""
@@ -67,8 +71,9 @@ UNKNOWN_S: Final = 10.0
 """How long a client has to authenticate, if it has to."""
 USUAL_S: Final = 1.0
 """After this time without authentication, it makes room for any newcomer at a full port."""
-GRACE_S: Final = 2.0
-"""How long commands may take to finish at a stop."""
+BEGIN_WITHIN_S: Final = 2.0
+GRACE_S: Final = 4.0
+"""At a stop, commands that were read may begin for the first time, and must end by the second."""
 LINGER_S: Final = 1.0
 """How long data is discarded after the last answer, so that the client can read it."""
 OVERRUN_S: Final = 3.0
@@ -130,6 +135,8 @@ class RedisActor(Behaviour[ToRedisPort]):
         self._certificates: Final = certificates
         self._open: Final[dict[int, RespStream | None]] = {}
         """The connections, by number; None while one has a command to execute."""
+        self._answering: Final[dict[PipelineStream, None]] = {}
+        """The connections that have not sent their last answer yet."""
         self._clients: Final[dict[int, tuple[RespClient, RespStream]]] = {}
         """By number: the clients, and their connections."""
         self._outcomes: Final[dict[int, str]] = {}
@@ -146,7 +153,9 @@ class RedisActor(Behaviour[ToRedisPort]):
         services.reports.kill = self._kill
         self._activity: Final = services.reports.activity
         self._accepting: Final = trio.CancelScope()
-        self._stop: Final = trio.Event()
+        self._is_reading = True
+        self._drained: Reply[None] | None = None
+        """The reply to `Drain`, until all connections have sent their last answers."""
         self._stopped: Final = trio.Event()
         self._log: Final = ThrottledLog()
         connections = registry.gauge(
@@ -183,8 +192,8 @@ class RedisActor(Behaviour[ToRedisPort]):
             case TransactionsEnded() | CheckClients():
                 self._services.ordered.take(message)
             case Drain():
-                self._local.is_closed = True
-                ctx.reply(None)
+                self._drained = ctx.take_reply()
+                self._accepting.cancel("the node stops")
             case CloseSlowClient():
                 self._local.lose()
             case GetClients():
@@ -217,32 +226,52 @@ class RedisActor(Behaviour[ToRedisPort]):
         ]
 
     async def stopping(self, ctx: Context[ToRedisPort]) -> None:
-        """Let commands finish, for a limited time.
-
-        If the node stops, its ports refuse connections first, so that clients whose connections end
-        find another node.
-        """
+        """Let commands finish, and clients read their answers, for a limited time."""
         del ctx
-        self._accepting.cancel("the node stops")
-        if self._local.is_closed:
-            for port in self._ports.values():
-                port.refuse()
-            self._services.ordered.port_closed.set()
-        self._stop.set()
+        self._accepting.cancel("the port stops")
         await self._stopped.wait()
 
     async def _serve(self) -> None:
         try:
-            async with trio.open_nursery() as connections:
-                with self._accepting:
-                    await self._listen(connections)
-                for waiting in self._open.values():
-                    if waiting is not None:
-                        waiting.wake_receiver()
-                self._lone.stop()
-                connections.cancel_scope.deadline = trio.current_time() + GRACE_S
+            async with trio.open_nursery() as timer:
+                async with trio.open_nursery() as connections:
+                    with self._accepting:
+                        await self._listen(connections)
+                    self._stop_reading()
+                    timer.start_soon(self._end_in_time, connections.cancel_scope)
+                timer.cancel_scope.cancel("all connections have ended")
         finally:
             self._stopped.set()
+
+    def _stop_reading(self) -> None:
+        """Let each connection end once it has answered what was read from it.
+
+        If the node stops, its ports refuse connections first, so that these clients find another.
+        """
+        if self._drained is not None:
+            for port in self._ports.values():
+                port.refuse()
+            self._services.ordered.stop()
+        for pipeline in self._answering:
+            pipeline.end_input()
+        self._lone.stop()
+        self._is_reading = False
+        self._reply_if_drained()
+
+    def _reply_if_drained(self) -> None:
+        if self._drained is not None and not (self._is_reading or self._answering):
+            self._drained.send(None)
+            self._drained = None
+
+    async def _end_in_time(self, connections: trio.CancelScope) -> None:
+        """End the connections that a stop leaves open for long: first between two commands."""
+        async with move_on_after_running(BEGIN_WITHIN_S):
+            await trio.sleep_forever()
+        for client, _ in self._clients.values():
+            client.is_leaving = True
+        async with move_on_after_running(GRACE_S - BEGIN_WITHIN_S):
+            await trio.sleep_forever()
+        connections.cancel("the port stops")
 
     async def _listen(self, connections: trio.Nursery) -> None:
         """Accept connections, and start each in the nursery at its turn."""
@@ -352,6 +381,9 @@ class RedisActor(Behaviour[ToRedisPort]):
             kind,
         )
         await client.enter(reads_own=self._services.reads_own)
+        if not self._is_reading:  # the port has stopped before it read any command
+            await _end(stream)
+            return
         self._clients[number] = client, stream
         async with trio.open_nursery() as nursery:
 
@@ -376,6 +408,7 @@ class RedisActor(Behaviour[ToRedisPort]):
             )
             connection.call.session = self._ports[kind].session_of(stream.remote)
             RUNNING.set(connection.call)
+            self._answering[pipeline] = None
             try:
                 problem = await self._answer(connection, pipeline)
             except OverrunError as overrun:
@@ -390,6 +423,10 @@ class RedisActor(Behaviour[ToRedisPort]):
                 self._services.reports.log.end(connection.call)
                 connection.close()
                 pipeline.close()
+                del self._answering[pipeline]
+                self._reply_if_drained()
+            if pipeline.is_reset:
+                self._outcomes.setdefault(number, "lost")
             await pipeline.stop()
             await _end(stream, encoded(Problem(problem)) if problem else b"")
             nursery.cancel_scope.cancel("the connection ends")
@@ -428,9 +465,10 @@ class RedisActor(Behaviour[ToRedisPort]):
         """Answer commands until the connection has to end; returns the error to send, if any."""
         client, parser, problem, is_first = connection.call.client, connection.parser, "", True
         turns = PipelineTurns(self._services.access_control.turns)
-        while not problem and not client.is_leaving and not self._stop.is_set():
+        while not problem and not client.is_leaving:
             if (
                 is_first
+                or pipeline.is_input_ended
                 or parser.unfinished_bytes
                 or not (connection.is_plain and pipeline.is_idle)
             ):
@@ -444,10 +482,10 @@ class RedisActor(Behaviour[ToRedisPort]):
                 parsed = connection.feed(data, is_short=turns.is_crowded)
             else:
                 left = await self._leave_to_lone(connection, pipeline)
-                if left is None:
+                if left is None and not pipeline.held_bytes:
                     break
                 data = b""
-                parsed = left
+                parsed = left or Parsed([])
             is_late = self._lone.has_stood_still(self._services.reports.log.now())
             if is_late and parsed.commands and not pipeline.is_open():
                 self._note_end(client, "given_up", "it has left while this node stood still")
@@ -472,11 +510,18 @@ class RedisActor(Behaviour[ToRedisPort]):
     ) -> Parsed | None:
         """Wait until `lone_commands` gives the connection back, and finish what it has begun.
 
-        Returns the commands that are left; None if the connection ends.
+        Returns the commands that are left; None if the client has closed, or the port stops.
         """
         self._open[number := connection.call.client.number] = pipeline.stream
         try:
             rest = await self._lone.serve(connection, pipeline)
+        except trio.BrokenResourceError as lost:
+            if not pipeline.has_more():
+                raise
+            _drop_tracebacks(lost)
+            pipeline.is_reset = True  # the commands behind a lost answer are still executed
+            await connection.answer()
+            return Parsed([])
         finally:
             self._open[number] = None
         if rest.write is not None:
@@ -517,7 +562,7 @@ class RedisActor(Behaviour[ToRedisPort]):
             if not parsed.has_more:
                 unfinished_bytes = parser.unfinished_bytes
                 may_go_on = unfinished_bytes or len(parsed.commands) >= LONG_COMMANDS
-                if may_go_on and unfinished_bytes < KEPT_BYTES_MIN and not self._stop.is_set():
+                if may_go_on and unfinished_bytes < KEPT_BYTES_MIN:
                     data = pipeline.receive_now()
                 if not data:
                     break
@@ -541,9 +586,6 @@ class RedisActor(Behaviour[ToRedisPort]):
                 return await pipeline.receive_some()
             with trio.move_on_at(client.entered_at + UNKNOWN_S):
                 return await pipeline.receive_some()
-        except trio.ClosedResourceError:
-            if not self._stop.is_set():
-                raise
         finally:
             self._open[client.number] = None
         return b""
@@ -578,6 +620,8 @@ class RedisActor(Behaviour[ToRedisPort]):
                     data = b""
                     with trio.move_on_after(REST_WITHIN_S):
                         data = await pipeline.receive_some()
+                    if not data and pipeline.is_input_ended:
+                        return ""
                     if not data:
                         return "ERR Protocol error: the rest of a command did not come"
                     is_executing = True

@@ -96,6 +96,9 @@ class PipelineStream:
 
     Attributes:
         held_bytes: of the commands that wait.
+        is_reset: whether an answer has failed since the client has left. Its commands can still
+            be received.
+        is_input_ended: whether `end_input` was called.
     """
 
     def __init__(
@@ -113,12 +116,16 @@ class PipelineStream:
         self._is_known: Final = is_known
         self._on_overrun: Final = on_overrun
         self.held_bytes = 0
+        self.is_reset = False
+        self.is_input_ended = False
         self._holding: Final = room.kept.holding(Held.PIPELINE, party, self.overrun)
         self._chunks: Final = deque[bytes]()
         self._ahead: tuple[trio.CancelScope, trio.Event] | None = None
         """The scope of the task that receives ahead, and whether it has ended."""
         self._error: Exception | None = None
         """What `receive_some` raises after the commands that wait."""
+        self._was_open = True
+        """The last that `is_open` could know before the input ended."""
         self._is_receiving = False
         self._sending_since = inf
 
@@ -141,7 +148,7 @@ class PipelineStream:
             self._sending_since = inf
 
     async def receive_some(self) -> bytes:
-        """Return the next bytes; none at the end of the stream.
+        """Return the next bytes; none at the end of the stream, or of the input (`end_input`).
 
         Raises:
             OverrunError: commands were dropped.
@@ -156,10 +163,16 @@ class PipelineStream:
             data = self._next_chunk()
         elif self._error is not None:
             raise self._error
+        elif self.is_input_ended:
+            return b""
         else:
             self._is_receiving = True
             try:
                 data = await self.stream.receive_some(RECEIVE_BYTES)
+            except trio.ClosedResourceError:
+                if not self.is_input_ended:
+                    raise
+                return b""
             finally:
                 self._is_receiving = False
         if len(data) >= LONG_BYTES or self._sending_since < inf:
@@ -170,7 +183,7 @@ class PipelineStream:
         """Return the next bytes if they have arrived. An error is left to `receive_some`."""
         if self._chunks:
             return self._next_chunk()
-        if self._ahead is not None or self._error is not None:
+        if self._ahead is not None or self._error is not None or self.is_input_ended:
             return b""
         try:
             data = self.stream.receive_now(RECEIVE_BYTES) or b""
@@ -186,6 +199,8 @@ class PipelineStream:
 
         Any task may call this while the owner waits for something else than the stream.
         """
+        if self.is_input_ended:
+            return self._was_open and self._error is None and not self.is_reset
         try:
             while self._ahead is None and self._error is None:
                 data = self.stream.receive_now(RECEIVE_BYTES)
@@ -195,10 +210,11 @@ class PipelineStream:
                 self._count(len(data) + CHUNK_BYTES)
                 if self.held_bytes >= LONG_BYTES:
                     self._start()
-                    return True
+                    return not self.is_reset
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             self._error = error
-        return self._error is None and self._ahead is not None and not self._ahead[1].is_set()
+        is_receiving = self._ahead is not None and not self._ahead[1].is_set()
+        return is_receiving and self._error is None and not self.is_reset
 
     def has_more(self) -> bool:
         """Whether bytes have arrived that nobody has taken yet."""
@@ -223,6 +239,18 @@ class PipelineStream:
             scope.cancel("nothing is executed now")
             await has_ended.wait()
             self._ahead = None
+
+    def end_input(self) -> None:
+        """Take the bytes that have arrived, and no later ones. Any task may call this.
+
+        Later bytes are discarded while answers wait, since their client may read none until it has
+        sent all.
+        """
+        if self._is_receiving:
+            self.stream.wake_receiver()
+        else:
+            self._was_open = self.is_open()  # it empties the socket, so few pipelines are cut
+        self.is_input_ended = True
 
     def close(self) -> None:
         """Drop the commands that wait, and discard further ones."""
@@ -255,7 +283,7 @@ class PipelineStream:
             with scope:
                 await trio.lowlevel.checkpoint_if_cancelled()
                 while data := await self.stream.receive_some(RECEIVE_BYTES):
-                    if self._error is None:
+                    if self._error is None and not self.is_input_ended:
                         self._room.streams[self] = None
                         self._chunks.append(data)
                         self._count(len(data) + CHUNK_BYTES)
@@ -268,7 +296,7 @@ class PipelineStream:
     async def _wait_for_room(self) -> None:
         room = self._room
         await trio.lowlevel.checkpoint()
-        while self._error is None:
+        while self._error is None and not self.is_input_ended:
             waited_s = trio.current_time() - self._sending_since
             if room.taken_bytes < room.size_bytes // (1 if waited_s >= BLOCKED_S else 2):
                 return

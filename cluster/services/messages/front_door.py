@@ -58,7 +58,8 @@ class BootProven:
 class Drain(Request[None]):
     """Asks the front door to accept no new requests, since the node is about to stop.
 
-    Once it answers, every admitted request is with the replicator.
+    Once it answers, every admitted request is with the replicator. The Redis port and the actor
+    `ordered` take it, too, and answer when their clients have all answers.
     """
 
 

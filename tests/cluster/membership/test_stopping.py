@@ -158,18 +158,6 @@ async def test_a_node_that_has_disconnected_its_clients_welcomes_no_further_one(
 
 
 @virtual()
-async def test_redis_clients_are_served_until_the_port_closes_after_the_front_door():
-    """The client within the node connects only now, and the front door refuses it."""
-    async with ports() as (cluster, connect):
-        link, system = await connect("n1"), cluster["n1"].node.system
-        for actor in ("front_door", "resp"):
-            await system.ref(actor).ask(Drain())
-        await system.ref("front_door").ask(DisconnectClients(idle=True))
-        with trio.fail_after(0.5):
-            assert await say(link, "SET k 1", "INCR k") == 2
-
-
-@virtual()
 async def test_a_node_that_stops_holds_back_no_write_for_an_owner():
     async with ports() as (cluster, connect):
         node, link = cluster["n1"].node, await connect("n1")

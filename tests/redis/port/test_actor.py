@@ -30,7 +30,7 @@ from cluster.redis.port.records.store import RecordStore
 from cluster.redis.port.reports.server import Reports
 from cluster.redis.port.scripts import Scripts
 from cluster.redis.port.transactions.execution import Transactions
-from cluster.services.messages.front_door import GetClients
+from cluster.services.messages.front_door import Drain, GetClients
 from tests.client.kit.fake_cluster import town_of
 from tests.cluster.kit.memory_cluster import generator
 from tests.gateway.kit.fake_node import WALL_MS, fake_node
@@ -53,7 +53,8 @@ async def port(connections_max=10, certificates=None, identities=None, request_m
                 node = made[0]
                 client = OwnDriver(lambda: town.addresses[0], 30.0)
                 local = requests_to(node.context.refs.replicator, 30.0)
-                local.is_closed = True  # the keys are in the town
+                # The keys are in the town
+                local.begin = local.begin_alone = lambda call, *_: call.elsewhere()
                 store = RecordStore(client.driver, 30.0, Level.QUORUM, Level.QUORUM, local, None)
                 rng = generator(1)
                 publisher = Publisher(node.control._node, node.control.channels, store)
@@ -143,11 +144,12 @@ async def test_a_node_that_stops_refuses_clients_whose_connections_it_ends():
             await connect()
         await stream.aclose()
 
-    async with trio.open_nursery() as nursery, port() as connect:
+    async with port() as connect, trio.open_nursery() as nursery:
         stream = await connect()
         await stream.send_all(b"PING\r\n")
         await stream.receive_some()
         nursery.start_soon(move, connect, stream)
+        await connect.node.context.refs.resp.ask(Drain(), timeout_s=30)
 
 
 async def test_connections_beyond_the_limit_are_told_so():

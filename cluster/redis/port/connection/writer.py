@@ -3,6 +3,9 @@
 Small answers wait in a buffer, so that those of a pipeline leave together. Large ones leave in
 pieces, and count against the node's room for clients (`KeptBytes`) until the client has taken them.
 Two tasks may write: the one that executes commands, and the one that sends messages of channels.
+
+A client may send commands and close its connection without reading. Their answers are discarded,
+so that all of these commands are executed.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -12,6 +15,7 @@ from typing import Final
 import trio
 
 from cluster.gateway.access.buffer_limit import Holding, KeptBytes
+from cluster.net.tcp.stream import UntakenError
 from cluster.redis.core.commands.answers import OK, Answer, bytes_in, encoded, pieces
 from cluster.redis.port.batches import LARGE_BYTES
 from cluster.redis.port.command_log import RunningCall
@@ -31,6 +35,8 @@ SLOW: Final = "it took its answers slowly, and others needed the room"
 
 _OK: Final = encoded(OK)
 _ERROR: Final = ord("-")
+_OUTAGES: Final = "overloaded", "timeout", "unavailable"
+"""The outcomes of a call of which the cluster has left a command undone, or may have."""
 
 
 class AnswerWriter:
@@ -200,13 +206,21 @@ class AnswerWriter:
 
         The waits would add up to the client's timeout, after which it repeats the whole pipeline.
         An error whose code depends on the commands to come has to wait for them.
+
+        A client that has left cannot learn what an outage has left undone, so its commands end.
         """
-        if self._call.outcome and (self._repeats.has_written or not has_repeated(self._buffer)):
+        if not self._call.outcome:
+            return
+        if self._call.outcome in _OUTAGES and not self._stream.is_open():
+            self._call.client.is_leaving = True
+        if self._repeats.has_written or not has_repeated(self._buffer):
             await self.flush()
 
     async def flush_last(self) -> None:
         """Send the answers up to the last command taken. The pipeline ends unless more has come."""
         await self.flush(is_answered=True)
+        if self._stream.is_reset:
+            self._call.fail("lost")
         goes_on = self._unfinished_bytes() or (self._was_followed and self._stream.held_bytes)
         if not goes_on:
             self._repeats.end_pipeline()
@@ -246,11 +260,22 @@ class AnswerWriter:
         return self._repeats.may_be_repeated(is_answered=is_answered, is_followed=is_followed)
 
     async def send(self, data: bytes) -> None:
-        """Send bytes past the buffer. This waits only if the client is slow."""
+        """Send bytes past the buffer, or discard them if the client has closed the connection.
+
+        This waits only if the client is slow.
+
+        Raises:
+            UntakenError: the client is there, and takes no bytes.
+        """
         self._activity.output_bytes += len(data)
         stream = self._stream
-        if data and not self._stream_lock.locked() and stream.send_now(data):
-            data = b""
-        if data or stream.has_unsent:
-            async with self._stream_lock:
-                await stream.send_all(data)
+        try:
+            if data and not self._stream_lock.locked() and stream.send_now(data):
+                data = b""
+            if data or stream.has_unsent:
+                async with self._stream_lock:
+                    await stream.send_all(data)
+        except UntakenError:
+            raise
+        except trio.BrokenResourceError:
+            stream.is_reset = True

@@ -16,6 +16,7 @@ VALUE_MAX = 1 << 20
 class Wire:
     """A writer, and its stream. Each send lets other tasks run, and is noted in `sent`."""
 
+    is_reset = False
     has_unsent = False
     held_bytes = 0
 
