@@ -16,6 +16,7 @@ from cluster.process.trace_recording import TRACE_FAILURES
 from cluster.redis.port.actor import ENDED_TOTAL
 from cluster.redis.port.records.local_requests import SLOW_TOTAL
 from cluster.redis.port.records.own_copy import OWN_READS_TOTAL
+from cluster.redis.port.reports.activity import COMMANDS_TOTAL
 from cluster.redis.port.transactions.execution import TRANSACTIONS_TOTAL
 from tests.cluster.kit.memory_cluster import memory_cluster
 
@@ -24,6 +25,7 @@ OF_PROCESSES = {
     **dict.fromkeys((CONNECTIONS_TOTAL, ENDED_TOTAL, OWN_READS_TOTAL), ("counter", ("outcome",))),
     **dict.fromkeys((TRACE_FAILURES, SLOW_TOTAL, CPU_SECONDS, BUSY_SECONDS), ("counter", ())),
     **dict.fromkeys((RESIDENT_BYTES, CONTAINER_BYTES), ("gauge", ())),
+    COMMANDS_TOTAL: ("counter", ()),
     STEP_CPU: ("histogram", ()),
     CONNECTIONS_MAX: ("gauge", ("kind",)),
     DROPPED: ("counter", ("stream",)),

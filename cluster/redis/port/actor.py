@@ -149,7 +149,6 @@ class RedisActor(Behaviour[ToRedisPort]):
         self._transactions: Final = transactions
         services.reports.clients = lambda: len(self._open)
         services.reports.listed = lambda: [client for client, _ in self._clients.values()]
-        services.reports.activity.ordered_reads = services.ordered.reads
         services.reports.kill = self._kill
         self._activity: Final = services.reports.activity
         self._accepting: Final = trio.CancelScope()

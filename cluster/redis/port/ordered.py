@@ -10,7 +10,6 @@ An outage leaves the outcome of some writes unknown. An error would either end a
 client repeat the write unseen. So the usual writes of workers wait for their true answer.
 """
 
-from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from math import inf
 from typing import Any, Final, TypeAlias
@@ -22,6 +21,7 @@ from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity import Identity
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.telemetry.calls import Step
+from cluster.core.telemetry.metrics import Counter
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Effect, Overloaded, Timeout, Unavailable
 from cluster.redis.core.commands.answers import (
@@ -81,6 +81,7 @@ from cluster.redis.port.reports.refusals import RefusalLog
 from cluster.redis.port.scripts import Scripts
 from cluster.services.asking import ask
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.metrics import keys_read
 
 PIPELINE_COMMANDS_MAX: Final = 500
 PIPELINE_BYTES_MAX: Final = 128 * 1024
@@ -150,7 +151,6 @@ class OrderedAccess:
         publisher: passes messages on.
         redeliver: the pops whose elements may be put back: `kombu`, `all` or `none`.
         is_stopping: set when this node stops, and closes the connections of its clients.
-        reads: how many keys its clients have found (True) and missed (False).
         confirmed: the pops that the next `send` confirms.
     """
 
@@ -159,11 +159,17 @@ class OrderedAccess:
     publisher: Publisher
     redeliver: str
     is_stopping: trio.Event = attrs.field(factory=trio.Event, init=False)
-    reads: Counter[bool] = attrs.field(factory=Counter, init=False)
     confirmed: list[ConfirmPop] = attrs.field(factory=list, init=False)
     _shared: dict[object, list[OrderedCall]] = attrs.field(factory=dict, init=False)
     _open: dict[int, tuple[float, list[OrderedCall]]] = attrs.field(factory=dict, init=False)
     """By chain, when each transaction without an outcome was sent, and the calls that share it."""
+    _reads: dict[bool, Counter] = attrs.field(init=False)
+    """Count the keys that clients have found (True) and missed (False)."""
+
+    @_reads.default
+    def _counters_of_reads(self) -> dict[bool, Counter]:
+        read = keys_read(self.node.registry)
+        return {True: read.labels("hit"), False: read.labels("miss")}
 
     def begin(self, call: OrderedCall, slot: object = None) -> OrderedCall:
         """Gather a transaction. Single commands with equal slots share one, which costs less."""
@@ -265,9 +271,11 @@ class OrderedAccess:
         for words, answer in zip(commands, answers, strict=False):
             name = b"" if answer.startswith(b"-") else words[0].lower()
             if name in _WHOLE_READS:
-                self.reads[not answer.startswith(_MISSES)] += 1
+                self._reads[not answer.startswith(_MISSES)].value += 1
             elif name == b"mget" and isinstance(values := decoded(answer), list):
-                self.reads.update(each is not None for each in values)
+                misses = values.count(None)
+                self._reads[False].value += misses
+                self._reads[True].value += len(values) - misses
 
     async def used(self) -> list[int]:
         """The databases that have ever been used; raises `ClusterError`."""

@@ -9,7 +9,7 @@ from cluster.core.replicator.common.request import GET, PendingRequest
 from cluster.core.reserved_keys import PREFIX as RESERVED_PREFIX
 from cluster.core.storage.record import is_visible
 from cluster.core.telemetry.calls import LARGE_BYTES, OK, SLOW_S
-from cluster.core.telemetry.metrics import Counter, Histogram
+from cluster.core.telemetry.metrics import Counter, Histogram, MetricFamily, Registry
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
 from cluster.services.node_context import NodeContext
 
@@ -67,6 +67,13 @@ _COUNTERS: Final = {
 """Metric, help text and label of each attribute of `Counters`."""
 
 
+def keys_read(registry: Registry) -> MetricFamily[Counter]:
+    """Return the counters of hits and misses. The Redis port adds those of ordered databases."""
+    return registry.counter(
+        "hypercache_dist_keys_read_total", "Keys that clients have read.", ("outcome",)
+    )
+
+
 class ReplicatorMetrics:
     """Counts client operations, and remembers the slowest ones.
 
@@ -97,9 +104,7 @@ class ReplicatorMetrics:
         )
         registry.follow(counters, _COUNTERS)
         self.slow: Final = SlowRequests(node.trace.kept)
-        read = registry.counter(
-            "hypercache_dist_keys_read_total", "Keys that clients have read.", ("outcome",)
-        )
+        read = keys_read(registry)
         self._hits: Final = read.labels("hit")
         self._misses: Final = read.labels("miss")
         self._series: dict[tuple[str, int, str], tuple[Counter, Histogram]] = {}

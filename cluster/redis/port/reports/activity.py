@@ -1,4 +1,4 @@
-"""The traffic at the Redis ports of a node, for INFO."""
+"""The traffic at the Redis ports of a node, for INFO and metrics."""
 
 from collections import Counter
 from typing import Final, NoReturn
@@ -9,6 +9,7 @@ from cluster.core.telemetry.history import total_of
 from cluster.services.node_context import NodeContext
 
 SAMPLE_S: Final = 2.0
+COMMANDS_TOTAL: Final = "hypercache_dist_resp_commands_total"
 
 
 class Activity:
@@ -19,17 +20,17 @@ class Activity:
         commands: that clients have sent so far.
         input_bytes: of these commands.
         output_bytes: of answers and messages.
-        ordered_reads: see `OrderedAccess.reads`.
     """
 
     def __init__(self, node: NodeContext) -> None:
         self._node: Final = node
         self.connections = self.commands = self.input_bytes = self.output_bytes = 0
-        self.ordered_reads = Counter[bool]()
         self._commands_per_s = 0
         self._peak_bytes = 0
         self._reset = Counter[str]()
         """The totals at the last CONFIG RESETSTAT."""
+        sent = node.registry.counter(COMMANDS_TOTAL, "Commands that clients of Redis have sent.")
+        sent.follow(lambda: self.commands)
 
     async def run(self) -> NoReturn:
         """Take samples until cancelled."""
@@ -57,7 +58,6 @@ class Activity:
 
     def _totals(self) -> dict[str, int]:
         registry = self._node.registry
-        reads = self.ordered_reads
         return {
             "total_connections_received": self.connections,
             "total_commands_processed": self.commands,
@@ -65,6 +65,6 @@ class Activity:
             "total_net_output_bytes": self.output_bytes,
             "rejected_connections": total_of(registry, "resp_connections_total", "refused"),
             "evicted_keys": total_of(registry, "evicted_total"),
-            "keyspace_hits": total_of(registry, "keys_read_total", "hit") + reads[True],
-            "keyspace_misses": total_of(registry, "keys_read_total", "miss") + reads[False],
+            "keyspace_hits": total_of(registry, "keys_read_total", "hit"),
+            "keyspace_misses": total_of(registry, "keys_read_total", "miss"),
         }

@@ -229,9 +229,13 @@ async def test_a_refusal_names_the_channel():
 
 
 @virtual()
-async def test_info_counts_hits_and_misses():
-    async with ordered(1) as (_, connect):
+async def test_info_and_metrics_count_hits_misses_and_commands():
+    async with ordered(1) as (cluster, connect):
         link = await connect("n1")
         for line in ("SET k 1", "GET k", "GET no", "MGET no k no", "HGETALL no"):
             await say(link, line)
         assert "keyspace_hits:2\r\nkeyspace_misses:4\r\n" in await say(link, "INFO stats")
+        counter = cluster["n1"].counter
+        assert counter("hypercache_dist_keys_read_total", outcome="hit") == 2
+        assert counter("hypercache_dist_keys_read_total", outcome="miss") == 4
+        assert counter("hypercache_dist_resp_commands_total") == 7
