@@ -35,6 +35,7 @@ HEALTHY = {
     "ring_conflicts_total": "0",
     "journal_behind_seconds": "1",
     "ring_epoch": "3",
+    "ring_members": "3",
     "partitions_warming": "0",
     "partitions_unsynced": "0",
     "transfer_pages_total": "70",
@@ -59,6 +60,8 @@ HEALTHY = {
 
 ONE_NODE = {"instance": NODES[0]}
 CLUSTER = {}
+NO_TARGETS = {"up": "_"}
+"""The one fault that all nodes have: their series end."""
 
 FAULTS = {
     "HyperCacheKeysUnavailable": ({"partitions_without_quorum": "341"}, 3, CLUSTER),
@@ -79,6 +82,8 @@ FAULTS = {
     ),
     "HyperCacheWritesRefused": ({"full_refusals_total": "0+60"}, 10, CLUSTER),
     "HyperCacheNodeDown": ({"up": "0"}, 5, ONE_NODE),
+    "HyperCacheNodeGone": ({"ring_members": "4"}, 3, CLUSTER),
+    "HyperCacheClusterGone": (NO_TARGETS, 8, CLUSTER),
     "HyperCacheRingConflict": ({"ring_conflicts_total": "0+2"}, 3, ONE_NODE),
     "HyperCacheDiskBehind": ({"journal_behind_seconds": "40+60"}, 3, ONE_NODE),
     "HyperCacheNoRing": ({"ring_epoch": "0"}, 7, ONE_NODE),
@@ -137,7 +142,7 @@ def input_series(job, fault, minutes, step):
         }
         for node in NODES
         for series, well in (HEALTHY | dict.fromkeys(fault.keys() - HEALTHY.keys(), "0")).items()
-        for then in [fault.get(series, well) if node == NODES[0] else well]
+        for then in [fault.get(series, well) if node == NODES[0] or fault is NO_TARGETS else well]
     ]
 
 

@@ -42,7 +42,7 @@ def check_rules(directory):
     """Let promtool check the files, and play the faults."""
     for kind, path in (("rules", ALERTS), ("config", CONFIG)):
         subprocess.run(["promtool", "check", kind, path], check=True)
-    played = [Path(__file__).with_name("data_loss.yml")]
+    played = sorted(Path(__file__).parent.glob("*.yml"))
     for number, play in enumerate(plays(RULES)):
         played.append(directory / f"faults-{number}.json")  # which is YAML, too
         played[-1].write_text(json.dumps({"rule_files": [str(ALERTS)], **play}))
@@ -150,9 +150,10 @@ async def try_real_nodes(directory):
     files = await make_certificate(directory)
     tls = ("--tls-cert", files.cert, "--tls-key", files.key, "--tls-ca", files.ca)
     kept = ("--data-dir", str(directory / "{node}"), "--memory-max", "64MiB")
+    redis = ("--resp-ordered", "127.0.0.1:0")
     context = dialling_context(TlsFiles("", "", files.ca))
     async with (
-        launch_cluster(3, options=(*tls, *kept)) as cluster,
+        launch_cluster(3, options=(*tls, *kept, *redis)) as cluster,
         prometheus(directory, config_for(cluster, files.ca)) as address,
         connect(*cluster.addresses, tls=context, direct=True) as direct,
         connect(cluster.addresses[0], tls=context, direct=False) as coordinated,

@@ -29,6 +29,7 @@ SEEN = {
     "HyperCacheDataLoss": counted({"possible_data_loss_total": 12}),
     "HyperCacheWritesRefused": counted({"full_refusals_total": 100}, **FULL),
     "HyperCacheNodeDown": without_third(),
+    "HyperCacheNodeGone": without_third(),
     "HyperCacheRingConflict": seen_by("n1", ring=OTHER_RING),
     "HyperCacheDiskBehind": counted({"journal_bytes": 1, "journal_behind_seconds": 40}),
     "HyperCacheNoRing": seen_by("n1", ring=NO_RING, ready=False, reason="no ring yet"),
@@ -54,9 +55,11 @@ SEEN = {
     "HyperCacheUnprotected": seen_by("n1", open="everybody may do everything"),
 }
 """The answers of the nodes during the fault of each alert."""
+WITH_NODES = [alert for alert in FAULTS if alert != "HyperCacheClusterGone"]
+"""The alerts during whose faults the doctor reaches a node."""
 
 
-@pytest.mark.parametrize("alert", FAULTS)
+@pytest.mark.parametrize("alert", WITH_NODES)
 def test_the_doctor_finds_what_the_alert_is_about(alert):
     page = (PAGES / f"{alert}.md").read_text()
     [headlines] = re.findall(r"^\| (?:critical|warning) \| (.*) \|$", page, re.MULTILINE)
@@ -64,7 +67,7 @@ def test_the_doctor_finds_what_the_alert_is_about(alert):
     assert found & set(headlines.split("; or: "))
 
 
-@pytest.mark.parametrize("alert", FAULTS)
+@pytest.mark.parametrize("alert", WITH_NODES)
 def test_no_fault_has_the_headline_of_a_healthy_cluster(alert):
     healthy = {each.headline.lower() for each in diagnose(seen_by("n1"))}
     for each in diagnose(SEEN[alert]):

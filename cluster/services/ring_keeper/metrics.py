@@ -1,4 +1,4 @@
-"""Metrics of the ring keeper: the epoch of its ring, void members, and rings that it refused."""
+"""Metrics of the ring keeper: its ring's epoch and members, and rings that it refused."""
 
 from collections.abc import Callable
 from typing import Final
@@ -14,12 +14,16 @@ class RingKeeperMetrics:
         registry: Registry,
         *,
         epoch: Callable[[], int],
+        member_count: Callable[[], int],
         is_confirmed: Callable[[], bool],
         void_count: Callable[[], int],
     ) -> None:
         registry.gauge(
             "hypercache_dist_ring_epoch", "Epoch of the current ring; 0: the node has none."
         ).follow(epoch)
+        registry.gauge(
+            "hypercache_dist_ring_members", "Members of the current ring, whether they run or not."
+        ).follow(member_count)
         registry.gauge(
             "hypercache_dist_ring_confirmed",
             "1 once this node knows that no earlier boot of it used a later ring. Until then "

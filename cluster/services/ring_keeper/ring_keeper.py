@@ -148,6 +148,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._metrics: Final = RingKeeperMetrics(
             node.registry,
             epoch=lambda: 0 if self._state is None else self._state.epoch,
+            member_count=self._member_count,
             is_confirmed=lambda: register.confirmed,
             void_count=lambda: len(self._void),
         )
@@ -497,6 +498,10 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         if output.tell and (told := self._ring_for_peers()) is not None:
             ctx.tell(self._node.refs.peers, SendTo(other, told))
 
+    def _member_count(self) -> int:
+        view = None if self._state is None else self._state.view
+        return 0 if view is None else len(view.members)
+
     def _ring_for_peers(self) -> RingState | None:
         """Return the current ring as a message to peers; None if there is none."""
         state = self._state
@@ -518,7 +523,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._node.happened("ring", "", text)
         self._record(ctx, view)
         self._report_void(ctx, view)
-        self._warn_of_other_size(view)
+        if state.is_founder:  # a node that comes later may expect the size that it grows to
+            self._warn_of_other_size(view)
         self._agreement.change_driver.enter(view, driver, ctx.now())
         to_spread = self._ring_for_peers() if is_own else None
         self._agreement.enter(ctx, view.spec, to_spread, founded=state.is_founder)

@@ -75,6 +75,31 @@ groups:
           summary: A node does not answer; another one that fails may make keys unavailable
           runbook: docs/alerts/HyperCacheNodeDown.md
 
+      - alert: HyperCacheNodeGone
+        # A pod without an address is no target, so its `up` ends and never becomes 0. The second
+        # half is for nodes of earlier releases, which do not say how many members their ring has.
+        expr: |
+          max by (job) (hypercache_dist_ring_members) > count by (job) (up)
+          or (max by (job) (hypercache_dist_members{state="dead"}) > 0
+            unless on (job) hypercache_dist_ring_members
+            unless on (job) up == 0)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus no longer finds a node; another one that fails may make keys unavailable
+          runbook: docs/alerts/HyperCacheNodeGone.md
+
+      - alert: HyperCacheClusterGone
+        # For a day after a job has lost its last target, and for as long as no job has one.
+        expr: |
+          (count by (job) (count_over_time(up{job=~".*hypercache.*"}[1d])) unless on (job) up)
+          or absent_over_time(up{job=~".*hypercache.*"}[1d])
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus finds no node of a cluster
+          runbook: docs/alerts/HyperCacheClusterGone.md
+
       - alert: HyperCacheRingConflict
         expr: increase(hypercache_dist_ring_conflicts_total[10m]) > 0
         labels: {severity: critical}
@@ -111,10 +136,11 @@ groups:
           runbook: docs/alerts/HyperCacheCopiesStuck.md
 
       - alert: HyperCacheLinkDown
-        # A node that is down has its own alert.
+        # A node that is down or gone has its own alert.
         expr: |
           sum by (job, instance) (hypercache_dist_members{state=~"unreachable|suspect|dead"}) > 0
             unless on (job) up == 0
+            unless on (job) max by (job) (hypercache_dist_ring_members) > count by (job) (up)
         for: 5m
         labels: {severity: warning}
         annotations:

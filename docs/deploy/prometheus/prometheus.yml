@@ -12,7 +12,7 @@ scrape_configs:
   - job_name: hypercache
     static_configs:
       - targets: ["127.0.0.1:8946", "127.0.0.1:8947", "127.0.0.1:8948"]  # --http of each node
-    # In Kubernetes, in place of the addresses: all pods behind the headless service
+    # In Kubernetes, in place of the addresses: all pods behind the headless service; with IPv6, the type is AAAA
     # dns_sd_configs: [{names: [hypercache.default.svc], type: A, port: 8946}]
     # For nodes with TLS and identities; any token will do, but only admins see clients by name:
     # scheme: https

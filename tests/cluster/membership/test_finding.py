@@ -337,6 +337,9 @@ async def test_founders_that_expect_different_numbers_and_one_that_is_missing_ar
         assert cluster.logged(
             "n3 warning", "--bootstrap-expect is 4 here, and the ring has 3 members"
         )
+        await cluster.start("n4", seeds=("n1",), bootstrap_expect=5, join=True)
+        await cluster["n4"].node.serving.wait()
+        assert not cluster.logged("n4 warning", "--bootstrap-expect"), "it is no founder"
 
 
 @pytest.mark.swarm

@@ -115,6 +115,7 @@ def test_it_founds_once_all_expected_are_met_and_publishes_the_ring():
     assert told[-1:] == [("peers", SendTo("n3", message))]
     assert world.status().view == ring()
     assert world.metric("ring_epoch") == 1
+    assert world.metric("ring_members") == 3
 
 
 def test_alone_it_founds_at_once():
