@@ -15,9 +15,11 @@ RUN python -m venv --without-pip /opt/hypercache \
 
 FROM python:3.14-slim
 COPY --from=build /opt/hypercache /opt/hypercache
+# [::] is every interface, for IPv4 and IPv6. With `all`, a job that a worker pops is not lost with its node
 ENV PATH=/opt/hypercache/bin:$PATH \
-    HYPERCACHE_BIND=0.0.0.0:7946 \
-    HYPERCACHE_HTTP=0.0.0.0:8946
+    HYPERCACHE_BIND=[::]:7946 \
+    HYPERCACHE_HTTP=[::]:8946 \
+    HYPERCACHE_RESP_REDELIVER=all
 # For --data-dir; a new volume takes over the owner. The import saves byte code of the standard library, which the image
 # of Python lacks: otherwise each start would compile it
 RUN install --directory --owner=10001 --group=10001 --mode=700 /var/lib/hypercache \

@@ -7,7 +7,7 @@ x-node: &node
   pull_policy: never  # `identities` builds it; several builds of one tag would race
   restart: unless-stopped
   depends_on: {identities: {condition: service_completed_successfully}}
-  stop_grace_period: 30s  # a clean shutdown takes up to 10 s
+  stop_grace_period: 30s  # a clean shutdown takes up to 15 s
   mem_limit: 1024m  # one and a half times HYPERCACHE_MEMORY_MAX, and 200 MiB
   healthcheck:  # healthy: ready to serve
     test: [CMD, python, -c, "import urllib.request as web; web.urlopen('http://127.0.0.1:8946/readyz')"]
@@ -22,7 +22,8 @@ x-options: &options
   HYPERCACHE_DATA_DIR: /var/lib/hypercache
   HYPERCACHE_MEMORY_MAX: 512MiB
   HYPERCACHE_VALUE_MAX: 16MiB
-  HYPERCACHE_RESP_ORDERED: 0.0.0.0:6379
+  HYPERCACHE_RESP_ORDERED: "[::]:6379"
+  HYPERCACHE_RESP_REDELIVER: all  # a job that a worker pops is not lost with its node
   HYPERCACHE_AUTH_FILE: /etc/auth/auth.toml
   HYPERCACHE_INSECURE: 1  # no TLS: only containers of this network reach the nodes
 
@@ -57,7 +58,7 @@ services:
     restart: unless-stopped
     stop_signal: SIGTERM  # with the image's own signal, it would wait until all clients have left
     mem_limit: 256m
-    environment: {REDIS_BIND: "0.0.0.0:6379"}
+    environment: {REDIS_BIND: "0.0.0.0:6379", FOLLOW_DNS: 1}  # a container may come back at another address
     volumes: ["./haproxy/haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
     # ports: ["127.0.0.1:6379:6379"]  # for programs outside of containers
     depends_on:

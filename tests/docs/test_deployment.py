@@ -2,6 +2,7 @@
 
 import base64
 import json
+import os
 import re
 import runpy
 import ssl
@@ -10,6 +11,7 @@ import time
 import tomllib
 import urllib.error
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 import yaml
@@ -19,7 +21,7 @@ from cluster.config import load
 from cluster.core.storage.memory.limit import HARD_TENTHS
 from cluster.core.storage.memory.sizing import OWN_BYTES, left_for_clients, planned_bytes
 from cluster.management.http.actor import HEALTH_CHECKS
-from cluster.parsing.values import duration_s, port_of
+from cluster.parsing.values import duration_s, host_of, port_of
 from cluster.redis.core.ordered.budget import COPIES, transaction_bytes_max
 
 ROOT = Path(__file__).parents[2]
@@ -37,6 +39,7 @@ def test_the_image_has_all_packages_and_asks_for_the_health_of_its_node():
     assert set(extras.split(",")) <= set(project["project"]["optional-dependencies"])
 
     config = load([], IMAGE | {"HYPERCACHE_ADVERTISE": "127.0.0.1:7946"})
+    assert config.resp_redeliver == "all"
     ports = [port_of(config.bind), port_of(config.http)]
     assert re.findall(r"^EXPOSE (\d+) (\d+)$", DOCKERFILE, re.MULTILINE) == [tuple(map(str, ports))]
     assert ASKED.findall(DOCKERFILE) == [(str(ports[1]), "/healthz")]
@@ -44,6 +47,8 @@ def test_the_image_has_all_packages_and_asks_for_the_health_of_its_node():
 
 def check_for_applications(config, limit_mib):
     assert config.resp_ordered
+    assert config.resp_redeliver == "all"
+    assert {host_of(each) for each in config.ports.values()} == {"::"}, "for IPv4 and IPv6"
     assert config.auth_file
     assert config.value_max_bytes == 16 << 20
     assert config.memory_max_bytes
@@ -73,6 +78,7 @@ def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
         [(port, path)] = ASKED.findall(service["healthcheck"]["test"][-1])
         assert port == str(port_of(config.http))
         assert path in HEALTH_CHECKS
+    assert "FOLLOW_DNS" in compose["services"]["redis"]["environment"]
     assert sum("build" in service for service in compose["services"].values()) == 1
     assert set(compose["volumes"]) == {*configs, "auth"}
     assert set(compose["services"]) == {*configs, "identities", "redis"}
@@ -83,12 +89,12 @@ def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
 def pod_of(folder, **fields):
     """The variables of a container as Kubernetes sets them: each may use those above it."""
     given = {}
-    [patch] = [
+    [stateful_set] = [
         each
         for each in yaml.safe_load_all((DEPLOY / folder).read_text())
         if each["kind"] == "StatefulSet"
     ]
-    [container] = patch["spec"]["template"]["spec"]["containers"]
+    [container] = stateful_set["spec"]["template"]["spec"]["containers"]
     for each in container["env"]:
         if "value" in each:
             given[each["name"]] = re.sub(
@@ -96,7 +102,21 @@ def pod_of(folder, **fields):
             )
         elif "fieldRef" in each["valueFrom"]:
             given[each["name"]] = fields.get(each["valueFrom"]["fieldRef"]["fieldPath"], "")
-    return patch["spec"], container, given
+    return stateful_set["spec"], container, given
+
+
+def started_with(given):
+    """The options of the node that the script of a pod starts, given the pod's variables."""
+    script = runpy.run_path(str(DEPLOY / "kubernetes/pod.py"))["main"].__globals__
+    script["find_replicas"] = lambda _: None
+    with (
+        patch.dict(os.environ, given, clear=True),
+        patch.object(sys, "argv", ["pod.py", "start"]),
+        patch.object(os, "execvp", side_effect=SystemExit),
+    ):
+        with pytest.raises(SystemExit):
+            script["main"]()
+        return load([], os.environ)
 
 
 FIELDS = {
@@ -106,11 +126,15 @@ FIELDS = {
 }
 
 
-def test_a_pod_of_kubernetes_is_a_node_that_finds_the_others():
-    spec, container, given = pod_of("kubernetes/hypercache.yaml", **FIELDS)
-    config = load([], given)
+@pytest.mark.parametrize(
+    ("pod_ip", "address"), [("10.244.1.7", "10.244.1.7:7946"), ("fd00::7", "[fd00::7]:7946")]
+)
+def test_a_pod_of_kubernetes_is_a_node_that_finds_the_others(pod_ip, address):
+    fields = FIELDS | {"status.podIP": pod_ip}
+    spec, container, given = pod_of("kubernetes/hypercache.yaml", **fields)
+    config = started_with(given)
     assert (config.cluster_name, config.node_id) == ("shop", "hypercache-1")
-    assert config.advertise == "10.244.1.7:7946"
+    assert config.advertise == address
     assert (config.seeds, config.founders, config.join) == (
         (f"{spec['serviceName']}:7946",),
         spec["replicas"],
@@ -132,7 +156,7 @@ def test_the_service_for_redis_leads_to_the_ordered_port_of_ready_pods():
     _, container, given = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
     service = yaml.safe_load((DEPLOY / "kubernetes-redis/service.yaml").read_text())
     link = service["metadata"]["name"].upper().replace("-", "_") + "_SERVICE_HOST"
-    config = load([], plain | given | {link: "10.96.0.7"})
+    config = started_with(plain | given | {link: "10.96.0.7"})
     check_for_applications(config, int(base["resources"]["limits"]["memory"].removesuffix("Mi")))
     assert service["spec"].keys() == {"selector", "ports"}
     assert service["spec"]["selector"] == spec["selector"]["matchLabels"]
@@ -146,7 +170,7 @@ def test_secure_pods_know_each_other_by_names_of_their_certificate():
     _, base, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)
     _, container, given = pod_of("kubernetes-secure/patch.yaml", **FIELDS)
     _, below, identities = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
-    config = load([], plain | identities | given)
+    config = started_with(plain | identities | given)
     assert "resources" not in container | below, "the limit of the base holds"
     check_for_applications(config, int(base["resources"]["limits"]["memory"].removesuffix("Mi")))
     names = [f"hypercache-{number}.hypercache.shop.svc:7946" for number in range(3)]

@@ -1,23 +1,28 @@
 """The programs that read the files of docs/deploy accept them. A test needs its program in PATH."""
 
+import json
 import os
+import re
+import select
 import shutil
+import socket
 import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
+from subprocess import PIPE
 
 import pytest
 import redis
 import trio
-from redis.backoff import NoBackoff
+from redis.backoff import ConstantBackoff, NoBackoff
 from redis.retry import Retry
 
 from cluster.launch import launch_cluster
 from cluster.launch.certificate import make_certificate
 from tests.docs.test_deployment import DEPLOY
 from tests.redis.applications.application import wait_for
-from tests.redis.applications.balancer import frozen, haproxy, killed, wait_for_nodes
+from tests.redis.applications.balancer import CONFIGURATION, frozen, haproxy, killed, wait_for_nodes
 from tests.redis.differential import free_port
 from tests.redis.programs.run import process_group
 from tests.redis.worst_day.run import Nodes
@@ -25,6 +30,8 @@ from tests.redis.worst_day.run import Nodes
 pytestmark = pytest.mark.nightly
 
 PATIENCE_S = 120
+RESTARTS = 4
+HEALTH_CHECKS = 3
 
 
 def needs(*programs):
@@ -83,32 +90,108 @@ def test_an_api_server_of_kubernetes_accepts_all_objects(tmp_path):
             assert complaints(*kubectl, "apply", "--validate=strict", "--kustomize", folder) == ""
 
 
-def cut_off(nodes):
-    return Nodes(nodes, ca="").cut_off()
+@needs("haproxy")
+@pytest.mark.parametrize("variables", [{}, {"FOLLOW_DNS": "1"}])
+def test_a_name_depends_on_dns_only_if_haproxy_is_told_to_follow_it(variables, tmp_path):
+    """DNS does not know the names of /etc/hosts, so HAProxy would drop their nodes some day."""
+    with (
+        socket.socket(type=socket.SOCK_DGRAM) as dns,
+        socket.create_server(("127.0.0.1", 0)) as node,
+    ):
+        dns.bind(("127.0.0.1", 0))
+        node.settimeout(PATIENCE_S)
+        text = re.sub(r"(user|group) haproxy|(?m:^ *server .*)", "", CONFIGURATION.read_text())
+        text = text.replace("parse-resolv-conf", f"nameserver own 127.0.0.1:{dns.getsockname()[1]}")
+        text += f"    server n1 ipv4@localhost:{node.getsockname()[1]}\n"
+        (tmp_path / "haproxy.cfg").write_text(text)
+        given = {**os.environ, **variables, "REDIS_BIND": f"127.0.0.1:{free_port()}"}
+        with process_group(["haproxy", "-db", "-f", "haproxy.cfg"], tmp_path, given):
+            for _ in range(HEALTH_CHECKS):
+                node.accept()[0].close()
+        has_asked, _, _ = select.select([dns], [], [], 0)
+        assert bool(has_asked) == bool(variables)
+
+
+async def beside_three_nodes(play, *options):
+    """Call a function in a thread, with the processes of a cluster."""
+    async with launch_cluster(3, options=["--resp-ordered", "127.0.0.1:0", *options]) as cluster:
+        await trio.to_thread.run_sync(play, cluster.nodes)
+
+
+def node_of(client):
+    return client.info("server")["hypercache_node"]
+
+
+def cut_off(node, nodes):
+    def by_clients():
+        return sorted(nodes, key=lambda each: each is node)
+
+    servers = Nodes(nodes, ca="")
+    servers.by_clients = by_clients
+    return servers.cut_off()
 
 
 @needs("haproxy")
 @pytest.mark.parametrize("trouble", [killed, frozen, cut_off])
-async def test_haproxy_closes_the_connections_of_a_lost_node_and_no_others(trouble, tmp_path):
+async def test_all_connections_meet_at_one_node_after_a_failover_and_a_return(trouble, tmp_path):
     def play(nodes):
         with haproxy(nodes, tmp_path) as port, ExitStack() as stack:
             options = {"socket_timeout": PATIENCE_S, "retry": Retry(NoBackoff(), 0)}
-            waiting = [redis.Connection("127.0.0.1", port, **options) for _ in nodes]
-            for connection in waiting:  # one at each node
-                stack.callback(connection.disconnect)
-                connection.send_command("BLPOP", "jobs", 0)
-            stack.enter_context(trouble(nodes if trouble is cut_off else nodes[0]))
-            wait_for_nodes(tmp_path, 2)
-            for _ in nodes:
-                stack.enter_context(redis.Redis("127.0.0.1", port, **options)).rpush("jobs", "job")
-            assert sorted(map(is_served, waiting)) == [False, True, True]
 
-    def is_served(connection):
-        try:
-            return connection.read_response() == [b"jobs", b"job"]
-        except redis.ConnectionError:
-            return False
+            def workers():
+                clients = [redis.Redis("127.0.0.1", port, **options) for _ in range(3)]
+                for client in clients:
+                    stack.enter_context(client).client_setname("worker")
+                return clients
 
-    options = ["--resp-ordered", "127.0.0.1:0", "--resp", "127.0.0.1:0", "--chaos"]
-    async with launch_cluster(3, options=options) as cluster:
-        await trio.to_thread.run_sync(play, cluster.nodes)
+            before = workers()
+            assert {*map(node_of, before)} == {"n1"}
+            before[0].incr("count")
+            waiting = redis.Connection("127.0.0.1", port, **options)
+            stack.callback(waiting.disconnect)
+            waiting.send_command("BLPOP", "jobs", 0)
+            with cut_off(nodes[0], nodes) if trouble is cut_off else trouble(nodes[0]):
+                wait_for_nodes(tmp_path, 2)
+                with pytest.raises(redis.ConnectionError):
+                    waiting.read_response()
+                during = workers()
+            wait_for_nodes(tmp_path, 3)
+            after = workers()
+            assert {*map(node_of, during + after)} == {"n2"}
+            assert [each["name"] for each in after[0].client_list()] == ["worker"] * 6
+            assert after[0].incr("count") == 2
+
+    await beside_three_nodes(play, "--chaos")
+
+
+@needs("haproxy", "node", "npm")
+async def test_ioredis_counts_exactly_and_without_an_error_through_planned_restarts(tmp_path):
+    install = ["npm", "install", "--loglevel", "error", "--ignore-scripts", "--prefix", tmp_path]
+    assert complaints(*install, "ioredis") == ""
+    program = shutil.copy(Path(__file__).with_name("count_with_ioredis.js"), tmp_path)
+
+    def play(nodes):
+        again = Retry(ConstantBackoff(0.1), 10)
+        with (
+            haproxy(nodes, tmp_path) as port,
+            redis.Redis("127.0.0.1", port, socket_timeout=PATIENCE_S, retry=again) as client,
+            subprocess.Popen(["node", program, str(port)], stdin=PIPE, stdout=PIPE) as counting,
+        ):
+
+            def wait_for_progress():
+                count = int(client.get("count") or 0)
+                wait_for(lambda: int(client.get("count") or 0) > count + 200)
+
+            for _ in range(RESTARTS):
+                wait_for_progress()
+                node = {each.id: each for each in nodes}[node_of(client)]
+                assert trio.from_thread.run(node.terminate) == 0
+                wait_for_nodes(tmp_path, 2)
+                trio.from_thread.run(node.restart)
+                wait_for_nodes(tmp_path, 3)
+            wait_for_progress()
+            seen = json.loads(counting.communicate(timeout=PATIENCE_S)[0])
+            count = int(client.get("count"))
+            assert seen == {"answered": count, "errors": [], "connections": RESTARTS + 1}
+
+    await beside_three_nodes(play, "--data-dir", str(tmp_path / "{node}"))

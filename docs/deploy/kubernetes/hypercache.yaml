@@ -44,15 +44,14 @@ spec:
           image: registry.example/hypercache  # made from docs/deploy/Dockerfile
           command: [python, /etc/pod/pod.py, start]
           env:
-            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}  # pod.py advertises it
             - {name: HYPERCACHE_NODE_ID, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             # Addresses of pods are used again, maybe by another cluster: nodes refuse each other then
             - {name: HYPERCACHE_CLUSTER_NAME, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             # Empty before Kubernetes 1.35, which is the same as no zone
             - {name: HYPERCACHE_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
-            - {name: HYPERCACHE_BIND, value: "0.0.0.0:7946"}
-            - {name: HYPERCACHE_ADVERTISE, value: "$(POD_IP):7946"}
-            - {name: HYPERCACHE_HTTP, value: "0.0.0.0:8946"}
+            - {name: HYPERCACHE_BIND, value: "[::]:7946"}  # every interface, for IPv4 and IPv6
+            - {name: HYPERCACHE_HTTP, value: "[::]:8946"}
             - {name: HYPERCACHE_SEED, value: "hypercache:7946"}
             - {name: HYPERCACHE_BOOTSTRAP_EXPECT, value: "3"}  # only if the API does not say how many replicas there are
             - {name: HYPERCACHE_JOIN, value: "1"}

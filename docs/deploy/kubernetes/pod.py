@@ -1,7 +1,7 @@
 """Starts and stops the node of a pod, by the number of replicas that its StatefulSet has now.
 
 `start` replaces this process with the node. As many nodes as there are replicas bootstrap a new
-cluster together.
+cluster together. The node advertises the address of the pod, unless it is given another.
 `stop` is the `preStop` hook. If the number of replicas has been reduced, a pod that is no longer
 needed first leaves the ring, which moves its copies to other nodes. Any other pod comes back, and
 stops once the other nodes can do without it. If all pods go, none waits for the others.
@@ -34,6 +34,7 @@ def main() -> None:
     if sys.argv[1] == "start":
         if replicas:
             os.environ["HYPERCACHE_BOOTSTRAP_EXPECT"] = str(replicas)
+        os.environ.setdefault("HYPERCACHE_ADVERTISE", own_address())
         os.execvp("hypercache", ["hypercache", "node"])  # noqa: S606, S607 - the image has one
     commands = [["drain", pod, "--timeout", "10m"]]
     if replicas is None:
@@ -43,6 +44,13 @@ def main() -> None:
         commands.insert(0, ["plan", "leave", pod, "--commit", "--wait"])
     if replicas == 0 or not all(run(each, stateful_set) for each in commands):
         run(["drain", pod, "--force"])
+
+
+def own_address() -> str:
+    """Return where other pods reach this node. An IPv6 address needs brackets."""
+    host = os.environ["POD_IP"]
+    port = os.environ["HYPERCACHE_BIND"].rpartition(":")[2]
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def run(command: list[str], stateful_set: str = "") -> bool:

@@ -2,8 +2,9 @@
 
     python tests/measure/load/behind_haproxy.py redis queue restart slow
 
-It needs `haproxy` on the path. Clients then have one address, and reuse any idle connection. So a
-slow node gets fewer commands, and a node that starts gets none before it is ready.
+It needs `haproxy` on the path, which spreads the connections over the nodes here. Clients have one
+address, and reuse any idle connection. So a slow node gets fewer commands, and a node that starts
+gets none before it is ready.
 """
 
 import sys
@@ -26,7 +27,7 @@ async def open_balanced_callers(setup, nodes, clients):
     """Open as many pools of connections as without HAProxy, all to its address."""
     assert setup.kind.uses_redis, "name the loads redis and queue only"
     servers = [SimpleNamespace(id=it.id, http=it.http, resp_ordered=it.resp) for it in nodes]
-    with tempfile.TemporaryDirectory() as folder, haproxy(servers, folder) as port:
+    with tempfile.TemporaryDirectory() as folder, haproxy(servers, folder, spreads=True) as port:
         balancer = SimpleNamespace(resp=f"127.0.0.1:{port}")
         async with open_callers(setup, [balancer] * len(nodes), clients) as callers:
             yield callers

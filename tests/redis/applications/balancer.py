@@ -17,10 +17,15 @@ CONFIGURATION = Path(__file__).parents[3] / "docs/deploy/haproxy/haproxy.cfg"
 
 
 @contextmanager
-def haproxy(nodes, folder):
-    """Run it with the addresses of the nodes; yields its port. Its log is the folder's `output`."""
+def haproxy(nodes, folder, *, spreads=False):
+    """Run it with the addresses of the nodes; yields its port. Its log is the folder's `output`.
+
+    With `spreads`, it has the change that the manual gives for caches.
+    """
     # A test stays with its own account, and looks up no names
     text = re.sub("(user|group) haproxy|parse-resolv-conf", "", CONFIGURATION.read_text())
+    if spreads:
+        text = re.sub("stick.*", "", text).replace("balance first", "balance leastconn")
     for node in nodes:
         line = f"server {node.id} {node.resp_ordered} port {port_of(node.http)}"
         text, count = re.subn(rf"server {node.id} \S+ port \d+", line, text)
