@@ -72,8 +72,9 @@ UNKNOWN_S: Final = 10.0
 USUAL_S: Final = 1.0
 """After this time without authentication, it makes room for any newcomer at a full port."""
 BEGIN_WITHIN_S: Final = 2.0
+"""For how long after a stop commands that were read may still begin."""
 GRACE_S: Final = 4.0
-"""At a stop, commands that were read may begin for the first time, and must end by the second."""
+"""How long after a stop commands may take to finish."""
 LINGER_S: Final = 1.0
 """How long data is discarded after the last answer, so that the client can read it."""
 OVERRUN_S: Final = 3.0
@@ -153,6 +154,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         self._activity: Final = services.reports.activity
         self._accepting: Final = trio.CancelScope()
         self._is_reading = True
+        """False once the port stops."""
         self._drained: Reply[None] | None = None
         """The reply to `Drain`, until all connections have sent their last answers."""
         self._stopped: Final = trio.Event()

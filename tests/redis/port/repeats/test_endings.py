@@ -59,6 +59,7 @@ async def test_a_stop_answers_exactly_the_commands_of_a_shared_connection_that_i
     assert not cluster.logged("stopping anyway")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("commit_s", "is_whole"), [(0.001, True), (0.1, False)])
 @virtual()
 async def test_a_stop_executes_a_pipeline_that_has_arrived_for_as_long_as_it_may(
@@ -92,6 +93,7 @@ async def test_a_stop_gives_no_error_for_a_command_that_has_arrived_in_part(size
             assert await answers_to_the_end(client) == [1]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_reads_nothing_holds_up_a_stop_for_a_stated_time_only():
     async with redis_cluster(1) as cluster:
@@ -105,6 +107,7 @@ async def test_a_client_that_reads_nothing_holds_up_a_stop_for_a_stated_time_onl
         assert not cluster.logged("stopping anyway")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_job_comes_back_if_a_stop_closes_the_connection_that_has_taken_it():
     async with redis_cluster(resp_redeliver="all") as cluster:
