@@ -16,14 +16,19 @@ STEP_S: Final = 0.1
 """The time is counted in steps of this length. A pause of any length counts as one step."""
 
 
+async def sleep_running(seconds: float) -> None:
+    """Wait until this process has run for so long."""
+    for _ in range(round(seconds / STEP_S)):
+        await trio.sleep(STEP_S)
+
+
 @asynccontextmanager
 async def move_on_after_running(seconds: float) -> AsyncIterator[trio.CancelScope]:
     """Cancel the block once this process has run for so long; otherwise as `trio.move_on_after`."""
     scope = trio.CancelScope()
 
     async def count() -> None:
-        for _ in range(round(seconds / STEP_S)):
-            await trio.sleep(STEP_S)
+        await sleep_running(seconds)
         scope.cancel("the time is up")
 
     async with plain_nursery() as nursery:

@@ -63,7 +63,7 @@ from cluster.services.messages.front_door import (
 )
 from cluster.services.messages.peers import ChannelsHeard, MembersChanged, PeerUp
 from cluster.services.messages.replicator import GetSlowRequests
-from cluster.services.running_time import move_on_after_running
+from cluster.services.running_time import sleep_running
 
 OPENING_S: Final = 5.0
 """How long a client has to agree on TLS."""
@@ -266,12 +266,10 @@ class RedisActor(Behaviour[ToRedisPort]):
 
     async def _end_in_time(self, connections: trio.CancelScope) -> None:
         """End the connections that a stop leaves open for long: first between two commands."""
-        async with move_on_after_running(BEGIN_WITHIN_S):
-            await trio.sleep_forever()
+        await sleep_running(BEGIN_WITHIN_S)
         for client, _ in self._clients.values():
             client.is_leaving = True
-        async with move_on_after_running(GRACE_S - BEGIN_WITHIN_S):
-            await trio.sleep_forever()
+        await sleep_running(GRACE_S - BEGIN_WITHIN_S)
         connections.cancel("the port stops")
 
     async def _listen(self, connections: trio.Nursery) -> None:

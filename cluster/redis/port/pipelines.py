@@ -166,18 +166,22 @@ class PipelineStream:
         elif self.is_input_ended:
             return b""
         else:
-            self._is_receiving = True
-            try:
-                data = await self.stream.receive_some(RECEIVE_BYTES)
-            except trio.ClosedResourceError:
-                if not self.is_input_ended:
-                    raise
-                return b""
-            finally:
-                self._is_receiving = False
+            data = await self._wait_for_bytes()
         if len(data) >= LONG_BYTES or self._sending_since < inf:
             self._start()
         return data
+
+    async def _wait_for_bytes(self) -> bytes:
+        """Receive from the stream; returns no bytes if `end_input` interrupts the wait."""
+        self._is_receiving = True
+        try:
+            return await self.stream.receive_some(RECEIVE_BYTES)
+        except trio.ClosedResourceError:
+            if not self.is_input_ended:
+                raise
+            return b""
+        finally:
+            self._is_receiving = False
 
     def receive_now(self) -> bytes:
         """Return the next bytes if they have arrived. An error is left to `receive_some`."""

@@ -47,6 +47,7 @@ from cluster.redis.port.transactions.execution import Transactions
 
 _HTTP_WORDS: Final = frozenset(("post", "host:"))
 """Words by which Redis recognises that a web page makes a browser talk to it."""
+_BEHIND_POP: Final = Problem("ERR this node shuts down, and has ended a pop: nothing was done")
 
 
 class _State(enum.Enum):
@@ -132,6 +133,8 @@ class RespConnection:
         self._to_publish: list[Sequence[bytes]] = []
         """The channel and the message of each PUBLISH that waits."""
         self._batch = self._new_batch()
+        self._is_behind_ended_pop = False
+        """Whether a stop has failed a pop. Later commands were meant to wait for its element."""
 
     @property
     def _state(self) -> _State:
@@ -302,6 +305,8 @@ class RespConnection:
         command = COMMANDS.get(name)
         if name in _HTTP_WORDS:
             self._client.is_leaving = True
+        elif self._is_behind_ended_pop:
+            self._batch.refuse(_BEHIND_POP)
         elif isinstance(words, TooLarge):
             self._refuse(words.name, [words.name.encode("latin-1")], words.problem)
         elif command is None:
@@ -477,7 +482,10 @@ class RespConnection:
         """Execute a command that may wait for an element. The earlier answers leave before it."""
         await self._execute_waiting()
         await self.writer.flush()
-        await self.writer.write_encoded([await self.ordered.pop(command, words)])
+        answer = await self.ordered.pop(command, words)
+        if answer.startswith(b"-") and self._services.ordered.is_stopping.is_set():
+            self._is_behind_ended_pop = True
+        await self.writer.write_encoded([answer])
         await self.writer.flush_after_failure()
 
     async def _execute_subscribing(self, words: Sequence[bytes]) -> None:

@@ -8,6 +8,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.values import hash_of
 from cluster.redis.core.ordered.confirmations import PopConfirmations
+from cluster.services.messages.front_door import Drain
 from tests.redis.port.ordered.kit import counted, ordered
 from tests.redis.port.ordered.test_tasks import POPS, RECORD, TASK, returned, taken
 from tests.redis.port.ports import say
@@ -118,6 +119,20 @@ async def test_a_later_task_is_kept(before):
         cluster.kill("n2")  # with the record
         await say(worker, POPS[0])
         assert await returned(worker) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_stopped", [False, True])
+@virtual()
+async def test_a_node_whose_port_has_stopped_does_not_vouch_for_records(is_stopped):
+    async with ordered() as (cluster, connect):
+        worker = await recording(connect)
+        if is_stopped:
+            await cluster["n2"].node.system.ref("resp").ask(Drain())
+        await taken(worker)
+        await say(worker, "PING")
+        await trio.sleep(10)
+        assert await returned(worker) == is_stopped
 
 
 @virtual()
