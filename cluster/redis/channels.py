@@ -12,6 +12,8 @@ that is not connected misses them, as with Redis.
 * PUBLISH waits only `PUBLISH_S` for a slow node, where a later message of another node may then
   overtake its own. That node sees this by the times of both, and cuts off its listeners.
 
+Channels have their full names here (`core.channel_names`), so shard channels follow the same rules.
+
 Batches travel by the links. Nodes of release 0.2.0 send and take them by the topic `publish`, and
 those of 0.1.0 single messages without numbers; earlier ones have no channels.
 """
@@ -29,6 +31,7 @@ from cluster.core.messages.channels import Published, PublishedReply
 from cluster.errors import InvalidValue
 from cluster.gateway.access.buffer_limit import REMEDY, Held, KeptBytes, SharedBytes
 from cluster.gateway.arguments import Arguments
+from cluster.redis.core.channel_names import client_name, is_shard
 from cluster.redis.core.commands.answers import Push, encoded
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.patterns import glob
@@ -63,7 +66,8 @@ class ChannelListener:
         party: returns the identity or address that they count for.
 
     Attributes:
-        channels: their names.
+        channels: their full names.
+        shard_count: how many of them are shard channels.
         patterns: of names.
         why_cut_off: why it cannot get every message; empty while it can.
         told: how many messages there were for it.
@@ -76,6 +80,7 @@ class ChannelListener:
     ) -> None:
         self._protocol: Final = protocol
         self.channels: Final[dict[bytes, None]] = {}
+        self.shard_count = 0
         self.patterns: Final[dict[bytes, Callable[[bytes], bool]]] = {}
         self.why_cut_off = ""
         self.told = 0
@@ -169,6 +174,8 @@ class Channels:
         self._now: Final = now
         self._began_at: Final = now()
         self._by_name: Final[dict[bytes, dict[ChannelListener, None]]] = {}
+        self._shard_count = 0
+        """How many of these are shard channels."""
         self._with_patterns: Final[dict[ChannelListener, None]] = {}
         self._numbers: Final[dict[str, int]] = {}
         """By node and boot: the highest number of a message that was passed on or missed."""
@@ -185,8 +192,10 @@ class Channels:
         if is_pattern:
             listener.patterns[name] = glob(name)
             self._with_patterns[listener] = None
-        else:
+        elif name not in listener.channels:
             listener.channels[name] = None
+            listener.shard_count += is_shard(name)
+            self._shard_count += is_shard(name) and name not in self._by_name
             self._by_name.setdefault(name, {})[listener] = None
 
     def leave(self, listener: ChannelListener, name: bytes, *, is_pattern: bool) -> None:
@@ -196,11 +205,14 @@ class Channels:
             if not listener.patterns:
                 self._with_patterns.pop(listener, None)
             return
-        listener.channels.pop(name, None)
-        others = self._by_name.get(name, {})
-        others.pop(listener, None)
-        if not others:
-            self._by_name.pop(name, None)
+        if name not in listener.channels:
+            return
+        del listener.channels[name]
+        listener.shard_count -= is_shard(name)
+        del self._by_name[name][listener]
+        if not self._by_name[name]:
+            del self._by_name[name]
+            self._shard_count -= is_shard(name)
 
     def forget(self, listener: ChannelListener) -> None:
         """End all subscriptions of a client that has left."""
@@ -212,9 +224,13 @@ class Channels:
     def deliver(self, channel: bytes, message: bytes) -> int:
         """Pass a message on to the clients of this node; returns how many times it is heard."""
         count, written = 0, dict[int, SharedBytes]()
+        is_sharded = is_shard(channel)
+        head = (b"smessage", client_name(channel)) if is_sharded else (b"message", channel)
         for listener in self._by_name.get(channel, ()):
-            listener.tell(b"message", channel, message, written=written)
+            listener.tell(*head, message, written=written)
             count += 1
+        if is_sharded:
+            return count
         by_pattern: dict[bytes, dict[int, SharedBytes]] = {}
         for listener in self._with_patterns:
             for pattern, matches in listener.patterns.items():
@@ -283,13 +299,14 @@ class Channels:
 
     @property
     def count(self) -> int:
-        """How many channels have listeners at this node."""
-        return len(self._by_name)
+        """How many ordinary channels have listeners at this node."""
+        return len(self._by_name) - self._shard_count
 
     def survey(self, pattern: bytes | None, names: Sequence[bytes]) -> "Subscriptions":
         """The subscriptions at this node; see `Publisher.survey`."""
         if pattern is not None:
-            names = list(filter(glob(pattern), self._by_name))
+            matching = filter(glob(pattern), self._by_name)
+            names = [name for name in matching if is_shard(name) == is_shard(pattern)]
         found = {name: len(self._by_name[name]) for name in names if name in self._by_name}
         if pattern is not None or names:
             return Subscriptions(Counter(found), set())

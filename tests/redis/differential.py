@@ -32,7 +32,9 @@ from typing import Any, TypeAlias
 import trio
 
 from cluster.launch import launch_cluster
+from cluster.redis.core.commands.answers import Problem
 from cluster.redis.core.commands.table import COMMANDS, Join
+from cluster.redis.core.refused_commands import RefusalReason, refusal_of
 
 Words: TypeAlias = Sequence[str]
 Reply: TypeAlias = tuple[str, Any]
@@ -52,12 +54,27 @@ DRIFT_S = 30
 KEYS = {"string": "s", "list": "l", "hash": "h", "set": "e", "sorted-set": "z", "stream": "x"}
 KEYS |= {"hyperloglog": "p"}
 ALL_KEYS = [letter + digit for letter in KEYS.values() for digit in "12"]
+KEYS |= {"bitmap": "s"}
 TEXTS = ("a", "b", "c", "ab", "", "0", "1", "-7", "2.5", "4294967296", "x y\r\n")
 INTEGERS = ("0", "0", "1", "1", "2", "3", "-1", "-1", "-2", "7", "-100", "x")
 NUMBERS = ("0", "1", "-1", "2", "0.5", "-2.25", "1e3", "inf", "-inf", "x")
 SCORE_BOUNDS = ("-inf", "+inf", "0", "1", "(1", "2", "(2", "x")
 NAME_BOUNDS = ("-", "+", "[a", "(a", "[b", "(c", "x")
 IDS = ("0", "1", "1-1", "2-0", "2-*", "5", "7-3", "x")
+OFFSETS = ("0", "1", "7", "8", "13", "63", "100", "#0", "#1", "#3", "-1", "4294967296")
+ENCODINGS = ("u1", "u4", "u8", "u16", "u63", "i1", "i5", "i8", "i32", "i64", "u64")
+FIELD_NUMBERS = (
+    "0",
+    "1",
+    "-1",
+    "15",
+    "127",
+    "-128",
+    "256",
+    "-70000",
+    str(2**63 - 1),
+    str(-(2**63)),
+)
 FUTURE_S = 4_000_000_000
 
 BY_CHANCE = ("hrandfield", "spop", "srandmember", "zrandmember")
@@ -78,6 +95,10 @@ FILLING = ("set", "rpush", "hset", "sadd", "zadd")
 WITHOUT_KEY = (
     *("PING", "ECHO a", "DBSIZE", "KEYS *", "KEYS [sl]?", "PUBLISH news a", "PUBLISH news b"),
     *("PUBLISH other a", "PUBSUB NUMSUB news", "SELECT {0}", "SELECT {0}", "SELECT {1}"),
+    *("SPUBLISH news c", "SPUBLISH other c", "PUBSUB SHARDNUMSUB news other", "PUBSUB CHANNELS"),
+    *("PUBSUB SHARDCHANNELS", "PUBSUB SHARDCHANNELS o*", "OBJECT REFCOUNT l1", "OBJECT FREQ none"),
+    *("OBJECT ENCODING h1", "OBJECT ENCODING l1", "OBJECT ENCODING z1", "OBJECT ENCODING"),
+    *("WAIT 0 0", "WAIT 0 -1", "WAIT x 0", "WAITAOF 0 0 0", "WAITAOF 1 0 0", "WAITAOF 2 0 0"),
     *("UNWATCH", "FLUSHDB", "GET", "NOTHING a"),
 )
 WITHOUT_STATISTICS = "if type(r[1]) == 'table' then r[1].ignore_error_stats_update = nil end"
@@ -143,6 +164,16 @@ class Dice(random.Random):
             yield from (["pfcount", key], ["pfcount", *keys])
             yield from (["getrange", key, "0", "7"], ["getrange", key, "16", "-1"])
 
+    def fresh_values(self) -> Iterator[Words]:
+        """Commands that ask for the encodings of new values, around the sizes where they change."""
+        for name in FILLING:
+            prefix = self.choice(("", "", "x", "x" * 42, "x" * 62, "x" * 99))
+            count = self.choice((1, 99, 128, 129, 512, 513))
+            members = [f"{prefix}{number}" for number in range(count)]
+            pairs = [word for member in members for word in ("1", member)]
+            words = {"set": members[-1:], "zadd": pairs, "hset": pairs[::-1]}.get(name, members)
+            yield from ([name, "new", *words], ["object", "encoding", "new"], ["del", "new"])
+
     def _feeding(self) -> list[str]:
         """A command that adds an entry or a group."""
         key = self.choice(("x1", "x2"))
@@ -190,6 +221,9 @@ class Dice(random.Random):
             **dict.fromkeys(("field", "member"), TEXTS[:5]),
             **dict.fromkeys(("min", "max"), bounds),
             "score": self._scores,
+            "bit": "0011112",
+            "encoding": ENCODINGS,
+            "number": FIELD_NUMBERS,
             "increment": amounts,
             "pattern": ("*", "a*", "?", "[^a]"),
             "cursor": ("0",),
@@ -204,6 +238,8 @@ class Dice(random.Random):
             return self.choice(("-", "+", "-", "+", "(1", "(2-0", *IDS))
         if name in ("zrange", "zrangestore") and kind in ("start", "stop"):
             return self.choice(self.choice((INTEGERS, INTEGERS, SCORE_BOUNDS, self._names)))
+        if COMMANDS[name].group == "bitmap" and kind == "offset":
+            return self.choice(OFFSETS)
         if name in SCANS and kind == "count":
             return "1000"
         return self.choice(choices.get(kind, INTEGERS))
@@ -312,6 +348,12 @@ class Time(float):
 def comparable(words: Words, reply: Reply) -> Reply:
     """An answer without what depends on the clock, or on the order of a hash table."""
     name, (kind, content) = words[0], reply
+    if name == "wait" and kind == ":":  # this Redis has no replicas
+        return kind, None
+    if name == "object" and content in ("int", "embstr", "raw", "intset", "listpack"):
+        return reply if words[2] == "new" else (kind, "compact")  # Redis remembers earlier values
+    if name == "object" and words[1].lower() == "refcount" and kind == ":":  # it shares integers
+        return kind, None
     if name in CLOCKS and kind == ":" and int(content) > 0:
         return kind, Time(int(content) / CLOCKS[name])
     if not isinstance(content, list):
@@ -361,7 +403,7 @@ def play(dice: Dice, clients: Sequence[Connection], subscriber: Connection) -> l
     for _ in range(TURNS):
         for number, commands in dice.turn():
             found += answers(clients[number], commands)
-    found += answers(dice.choice(clients), [*dice.sketches()])
+    found += answers(dice.choice(clients), [*dice.sketches(), *dice.fresh_values()])
     reads = ("get", "lrange 0 -1", "hgetall", "smembers", "zrange 0 -1 WITHSCORES", "pexpiretime")
     every = [[name, key, *rest] for key in ALL_KEYS for name, *rest in map(str.split, reads)]
     every += [["xrange", key, "-", "+"] for key in ALL_KEYS if dice.is_ordered]
@@ -374,6 +416,15 @@ def play(dice: Dice, clients: Sequence[Connection], subscriber: Connection) -> l
     return [*found, "end"]
 
 
+def is_miscounted(pair: tuple[Words, Reply]) -> bool:
+    """Whether an answer of Redis is an error that nodes would take for a refusal of their own."""
+    words, (kind, text) = pair
+    if kind != "-" or words[0].startswith("eval"):
+        return False
+    refusal = refusal_of([word.encode("latin-1") for word in words], Problem(text))
+    return refusal is not None and refusal.reason is RefusalReason.UNSUPPORTED
+
+
 def compare(real: str, nodes: Sequence[str], seeds: range, dice_of: Callable[[int], Dice]) -> int:
     """Play rounds at both sides, and print the first difference of each; returns how many."""
     differences = count = 0
@@ -381,13 +432,16 @@ def compare(real: str, nodes: Sequence[str], seeds: range, dice_of: Callable[[in
         sides = []
         for addresses in ([real] * 4, [*nodes, nodes[-1]]):
             *clients, last = (stack.enter_context(closing(Connection(each))) for each in addresses)
-            last.ask(["subscribe", "news"])
+            last.ask(["subscribe", "news"], ["ssubscribe", "news"])
             sides.append((clients, last))
         for seed in seeds:
             wanted, found = (play(dice_of(seed), *side) for side in sides)
             count += len(wanted)
             pairs = zip(wanted, found, strict=False)  # both end with a mark
-            if first := next((pair for pair in pairs if pair[0] != pair[1]), None):
+            if miscounted := next(filter(is_miscounted, wanted[:-1]), None):
+                differences += 1
+                sys.stdout.write(f"seed {seed}\n  nodes count this error of Redis: {miscounted}\n")
+            elif first := next((pair for pair in pairs if pair[0] != pair[1]), None):
                 differences += 1
                 sys.stdout.write(f"seed {seed}\n  Redis: {first[0]}\n  nodes: {first[1]}\n")
     sys.stdout.write(f"{len(seeds)} rounds, {count} answers: {differences} rounds differ\n")

@@ -19,7 +19,7 @@ from cluster.launch import launch_cluster
 DRIVER = Path(__file__).with_name("unit.tcl")
 FILES = (
     *("type/string", "type/incr", "type/hash", "type/set", "type/zset", "type/list"),
-    *("expire", "scan", "multi", "keyspace", "hyperloglog"),
+    *("expire", "scan", "multi", "keyspace", "hyperloglog", "bitops", "bitfield", "pubsubshard"),
 )
 ONLY_ORDERED = ("scripting", "type/stream", "type/stream-cgroups")
 OPTIONS = (

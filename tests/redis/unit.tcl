@@ -28,6 +28,8 @@ set ::skiptests {/fuzz {/(?i)stress} {/issue #4906} {/sanitize dump} {ZRANGESTOR
 lappend ::skiptests {/very long nested loops} {/does not affect WATCH while still blocked}
 # The first two send ten thousands of commands, too. PFCOUNT writes no cached count into the value.
 lappend ::skiptests {/^Fuzzing dense} {/^PFCOUNT multiple-keys merge} {/PFCOUNT cache invalidation}
+# It turns answers off by CLIENT REPLY, and would wait for ever behind the error.
+lappend ::skiptests {/^PubSubShard with CLIENT REPLY}
 set ::test_server_fd none
 set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|options of a node are set}
 
@@ -123,6 +125,8 @@ foreach file $server_files {
     set channel [open tests/unit/$file.tcl]
     # The tests of scripts would be run a second time, with FUNCTION in place of EVAL.
     set tests [string map {"foreach is_eval {0 1}" "foreach is_eval {1}"} [read $channel]]
+    # Of the tests of shard channels, only the last ones need servers of their own.
+    regsub {pubsubshard external:skip} $tests pubsubshard tests
     close $channel
     if {[catch $tests error]} {
         send_data_packet none err "$file (outside of a test): $error"

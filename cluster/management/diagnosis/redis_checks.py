@@ -24,6 +24,10 @@ _CHECKS: Final = {
     ),
     RefusalReason.TOO_LARGE: ("Redis commands fit the limits", "Redis commands were too large"),
     RefusalReason.UNKNOWN: ("Redis commands are known", "Programs send unknown Redis commands"),
+    RefusalReason.UNSUPPORTED: (
+        "Redis commands are supported",
+        "Programs ask for what only Redis does",
+    ),
 }
 """The name and the headline of the check for each reason."""
 _MENDED_BY_OPTIONS: Final = (RefusalReason.WRONG_DATABASE, RefusalReason.TOO_LARGE)

@@ -1,7 +1,9 @@
-"""Tells from its error why a Redis command was refused, and what an operator has to change.
+"""Tells whether an error is a refusal, why, and what an operator has to change.
 
-Errors reach the port as written answers, also from leaders of other releases. So their texts are
-all that can be looked at.
+A **refusal** is an error for something that Redis would have done. Every error counts as one,
+unless Redis has it too (`redis_errors`), a script has raised it, or it reports an outage. So a new
+refusal needs no mark. Its words only choose the advice, for example by naming the option of a
+limit. They also arrive from leaders of other releases, whose answers are written already.
 """
 
 import re
@@ -9,7 +11,14 @@ from collections.abc import Sequence
 from enum import StrEnum
 from typing import Final
 
+import attrs
+
+from cluster.core.messages.operations import Effect
 from cluster.core.telemetry.metrics import OTHER
+from cluster.redis.core.commands.answers import ErrorSource, Problem
+from cluster.redis.core.commands.calls import DISCARDED
+from cluster.redis.core.commands.table import Trait, words_with
+from cluster.redis.core.redis_errors import is_error_of_redis
 
 
 class RefusalReason(StrEnum):
@@ -19,6 +28,8 @@ class RefusalReason(StrEnum):
     NO_SUCH_DATABASE = "no_such_database"
     TOO_LARGE = "too_large"
     UNKNOWN = "unknown"
+    UNSUPPORTED = "unsupported"
+    """Any other refusal, such as that of an option or for a fixed limit."""
 
 
 ADVICE: Final = {
@@ -31,11 +42,13 @@ ADVICE: Final = {
     "values, --value-max 16MiB is enough by itself",
     RefusalReason.UNKNOWN: "turn off the feature of the program that needs the command, or keep a "
     "Redis for it (docs/reference/redis-commands.md)",
+    RefusalReason.UNSUPPORTED: "the log says what is missing: turn off the feature of the program "
+    "that needs it, or keep a Redis for it (docs/reference/redis-details.md#refused-commands)",
 }
 ERROR_CHARS_MAX: Final = 1024
 """How much of an error is searched. A script can return errors of any length."""
 
-_MARKS: Final = re.compile(
+_REASONS: Final = re.compile(
     r"(?P<unknown>ERR unknown (sub)?command '|Unknown Redis command called from script"
     r"|command is not allowed from script|is not allowed in transactions here"
     r"|COPY stays within its database|has all its keys in that one)"
@@ -44,26 +57,50 @@ _MARKS: Final = re.compile(
     r"|(?P<too_large>proto-max-bulk-len"
     r"|--(value|resp-request|script-steps|ordered-steps|ordered-bytes|client-memory)-max)"
 )
+_OUTAGES: Final = ("CLUSTERDOWN ", "LOADING ", "TRYAGAIN ", "a part of this database is lost")
+"""How the errors of outages begin, after `ERR`. They have their own metrics and checks."""
 _NAME: Final = re.compile(r"[a-z][a-z._-]{1,23}(\|[a-z_-]{1,23})?")
+_WITH_SUBCOMMANDS: Final = words_with(Trait.SUBCOMMANDS)
 _PROBES: Final = frozenset(
     ("client|capa", "client|maint_notifications", "cluster", "latency", "module")
 )
 """Libraries and monitors try these by themselves, and go on without them."""
 
 
-def refusal_of(words: Sequence[bytes], error: str) -> tuple[RefusalReason, str, str] | None:
-    """Return the reason, the command's name, and the option that limits it or an empty text.
+@attrs.frozen
+class RefusedCommand:
+    """One refusal.
 
-    None stands for any other error. A word that does not look like a command may be a secret, so
-    it is named `OTHER`.
+    Attributes:
+        reason: chooses the advice.
+        name: of the command; `OTHER` for a word that does not look like one, and may be a secret.
+        option: that sets the limit which it has met; empty if there is none.
     """
-    mark = _MARKS.search(error, 0, ERROR_CHARS_MAX)
-    if mark is None:
+
+    reason: RefusalReason
+    name: str
+    option: str = ""
+
+
+def refusal_of(words: Sequence[bytes], error: Problem) -> RefusedCommand | None:
+    """Return the refusal that the error of a command is; None if it is none, or is expected."""
+    text = error[:ERROR_CHARS_MAX].removeprefix(DISCARDED)
+    if is_error_of_redis(text):
         return None
-    reason = RefusalReason(str(mark.lastgroup))
-    named = words[:2] if "subcommand" in mark[0] else words[:1]
+    if mark := _REASONS.search(text):
+        reason, has_subcommand = RefusalReason(str(mark.lastgroup)), "subcommand" in mark[0]
+        option = (mark["too_large"] or "").replace("proto-max-bulk-len", "--value-max")
+    elif error.source is ErrorSource.COMMAND and not _is_outage(text, error.effect):
+        reason, has_subcommand = RefusalReason.UNSUPPORTED, words[0].lower() in _WITH_SUBCOMMANDS
+        option = ""
+    else:
+        return None
+    named = words[:2] if has_subcommand else words[:1]
     name = b"|".join(word[:ERROR_CHARS_MAX] for word in named).lower().decode("latin-1")
     if name in _PROBES:
         return None
-    option = (mark["too_large"] or "").replace("proto-max-bulk-len", "--value-max")
-    return reason, name if _NAME.fullmatch(name) else OTHER, option
+    return RefusedCommand(reason, name if _NAME.fullmatch(name) else OTHER, option)
+
+
+def _is_outage(text: str, effect: Effect) -> bool:
+    return effect is Effect.UNKNOWN or text.removeprefix("ERR ").startswith(_OUTAGES)

@@ -39,7 +39,8 @@ class RespClient:
         is_leaving: whether the connection ends with the answers so far.
         connected_at: when it connected.
         entered_at: the same, or when it gave up its identity by RESET.
-        subscriptions: returns to how many channels and patterns it listens.
+        subscriptions: returns to how many channels, patterns and shard channels it listens.
+        is_connected: returns whether it has not closed its connection.
     """
 
     def __init__(
@@ -65,7 +66,8 @@ class RespClient:
         self.library: dict[bytes, bytes] = {}
         self.is_leaving = False
         self.entered_at = self.connected_at = trio.current_time()
-        self.subscriptions: Callable[[], tuple[int, int]] = lambda: (0, 0)
+        self.subscriptions: Callable[[], tuple[int, int, int]] = lambda: (0, 0, 0)
+        self.is_connected: Callable[[], bool] = lambda: True
         self._shown: tuple[bytes, bytes] | None = None
         """User and password that it has authenticated with."""
         self._asking: Final = trio.Lock()
@@ -168,16 +170,17 @@ class RespClient:
 
     def described(self) -> bytes:
         """This connection in one line, as CLIENT INFO shows it."""
-        channels, patterns = self.subscriptions()
+        channels, patterns, shards = self.subscriptions()
         fields = {
             "id": self.number,
             "addr": self.remote,
             "name": self.name.decode("latin-1"),
             "age": int(trio.current_time() - self.connected_at),
-            "flags": "P" * bool(channels or patterns) + "r" * self.reads_own or "N",
+            "flags": "P" * bool(channels or patterns or shards) + "r" * self.reads_own or "N",
             "db": self.selected,
             "sub": channels,
             "psub": patterns,
+            "ssub": shards,
             "user": self.user or DEFAULT_USER.decode(),
             "lib-name": self.library.get(b"lib-name", b"").decode("latin-1"),
             "lib-ver": self.library.get(b"lib-ver", b"").decode("latin-1"),

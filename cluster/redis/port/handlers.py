@@ -1,6 +1,7 @@
 """The commands that concern no single key: the connection, all keys, the node."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, TypeAlias
 
 import attrs
@@ -14,17 +15,29 @@ from cluster.core.storage.record import EXPIRY_BYTES
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.access.access_control import AccessControl
-from cluster.redis.core.commands.answers import OK, RESP2, RESP3, Answer, Problem, Written
+from cluster.redis.core.channel_names import client_name
+from cluster.redis.core.commands.answers import (
+    OK,
+    RESP2,
+    RESP3,
+    Answer,
+    ErrorSource,
+    Problem,
+    Written,
+)
 from cluster.redis.core.commands.cell import SYNTAX, CommandError, KeyCell, cell_of, integer
+from cluster.redis.core.commands.patterns import glob
 from cluster.redis.core.commands.scans import cursor_in, scan_options
 from cluster.redis.core.commands.syntax import check_flush, measured_key, wrong_subcommand
 from cluster.redis.core.commands.table import CommandFunctions
+from cluster.redis.core.object_command import inspect
 from cluster.redis.port.client import DEFAULT_USER, RespClient
 from cluster.redis.port.keyspace import Keyspace, matching, prefix_of, slices
 from cluster.redis.port.lua.runner import run_script
 from cluster.redis.port.ordered import FLUSH_OTHERS, OrderedAccess
 from cluster.redis.port.publisher import Publisher
 from cluster.redis.port.records.store import RecordStore
+from cluster.redis.port.reports.durability import Durability
 from cluster.redis.port.reports.info import VERSION, InfoCommand
 from cluster.redis.port.reports.server import Reports
 from cluster.redis.port.scripts import Scripts
@@ -49,6 +62,7 @@ class Services:
         request_max: see `--resp-request-max`.
         wall_ms: returns the wall clock.
         reads_own: whether connections begin as if they had sent READONLY.
+        may_block: whether a command may wait. Within a transaction it may not.
     """
 
     store: RecordStore
@@ -62,6 +76,7 @@ class Services:
     request_max: int
     wall_ms: Callable[[], int]
     reads_own: bool = False
+    may_block: bool = True
 
 
 Handler: TypeAlias = Callable[[Services, RespClient, Sequence[bytes]], Awaitable[Answer]]
@@ -184,6 +199,9 @@ async def _client(services: Services, client: RespClient, arguments: Sequence[by
         return await _client_list(services, client, rest)
     if what == "kill":
         return _client_kill(services, client, rest)
+    if what in ("no-evict", "no-touch") and [each.upper() for each in rest] == [b"ON"]:
+        ignored = Problem(f"CLIENT {what.upper()} ON has no effect here")
+        services.reports.refusals.note(client, [b"client", word], ignored)
     count, function = _CLIENT.get(what, (0, None))
     if function is None or len(rest) != count:
         return wrong_subcommand("client", word, _CLIENT)
@@ -213,6 +231,8 @@ def _filtered(clients: list[RespClient], option: bytes, value: bytes) -> list[Re
         return [each for each in clients if each.remote.encode() == value]
     if option == b"user":
         return [each for each in clients if (each.user.encode() or DEFAULT_USER) == value]
+    if option == b"laddr":
+        raise CommandError("ERR CLIENT KILL has no filter LADDR here")
     raise CommandError(SYNTAX)
 
 
@@ -309,6 +329,7 @@ async def _scan(services: Services, client: RespClient, arguments: Sequence[byte
 
 @HANDLERS.executes("keys")
 async def _keys(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    glob(arguments[0])  # a pattern is refused before any node lists its keys
     found = Written()
     async for keys in services.keyspace.pages(client.database, client.identity, 0, arguments[0]):
         found.add(await matching(keys, arguments[0]))
@@ -360,7 +381,7 @@ async def _flush(
 def _deleted_in_part(things: str, error: ClusterError) -> Problem:
     """The answer to a command that has failed while it deleted one page after the other."""
     what = f"the command was executed in part, so that some {things} may be deleted"
-    return Problem(f"ERR {what}; for others: {error}", Effect.PARTIAL)
+    return Problem(f"ERR {what}; for others: {error}", Effect.PARTIAL, source=ErrorSource.CLUSTER)
 
 
 # ---------------------------------------------------------------------- scripts
@@ -405,22 +426,51 @@ async def _flush_scripts(services: Services, client: RespClient, words: Sequence
 
 @HANDLERS.executes("publish")
 async def _publish(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return await services.publisher.publish(*arguments)
+    channel = services.publisher.name_of(arguments[0], is_sharded=False)
+    return await services.publisher.publish(channel, arguments[1])
+
+
+@HANDLERS.executes("spublish")
+async def _spublish(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    channel = services.publisher.name_of(arguments[0], is_sharded=True)
+    return await services.publisher.publish(channel, arguments[1])
 
 
 @HANDLERS.executes("pubsub")
 async def _pubsub(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     what, *names = arguments
     survey = services.publisher.survey
-    if what.upper() == b"CHANNELS" and len(names) <= 1:
-        seen, found = client.identity.key_prefixes or b"", await survey((names or [b"*"])[0])
-        return [each for each in found.listeners if each.startswith(seen)]
-    if what.upper() == b"NUMSUB":
-        listeners = (await survey(None, names)).listeners
-        return [part for name in names for part in (name, listeners[name])]
+    name_of = partial(services.publisher.name_of, is_sharded=what.upper().startswith(b"SHARD"))
+    if what.upper() in (b"CHANNELS", b"SHARDCHANNELS") and len(names) <= 1:
+        found = await survey(name_of(names[0] if names else b"*"))
+        seen = client.identity.key_prefixes or b""
+        return [each for each in map(client_name, found.listeners) if each.startswith(seen)]
+    if what.upper() in (b"NUMSUB", b"SHARDNUMSUB"):
+        name_of(b"")  # libraries ask without a name, to learn whether shard channels work
+        full_names = [*map(name_of, names)]
+        listeners = (await survey(None, full_names)).listeners
+        return [part for name in full_names for part in (client_name(name), listeners[name])]
     if what.upper() == b"NUMPAT" and not names:
         return len((await survey()).patterns)
     return Problem(f"ERR unknown subcommand '{_shown(what)}'. Try PUBSUB HELP.")
+
+
+# ---------------------------------------------------------------------- replicas and disks
+
+
+@HANDLERS.executes("wait")
+async def _wait(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await _durability(services, client).wait(arguments)
+
+
+@HANDLERS.executes("waitaof")
+async def _waitaof(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    return await _durability(services, client).wait_for_disks(arguments)
+
+
+def _durability(services: Services, client: RespClient) -> Durability:
+    node, refusals = services.ordered.node, services.reports.refusals
+    return Durability(node, services.store, refusals, client, may_block=services.may_block)
 
 
 # ---------------------------------------------------------------------- the node
@@ -428,6 +478,8 @@ async def _pubsub(services: Services, client: RespClient, arguments: Sequence[by
 
 @HANDLERS.executes("command")
 async def _command(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    if [word.upper() for word in arguments[:2]] == [b"LIST", b"FILTERBY"]:
+        raise CommandError("ERR COMMAND LIST has no filters here")
     return services.reports.command(arguments)
 
 
@@ -461,10 +513,28 @@ async def _role(_: Services, __: RespClient, ___: Sequence[bytes]) -> Answer:
 @HANDLERS.executes("memory")
 async def _memory(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     key = prefix_of(client.database) + measured_key(arguments)
+    return usage_of(key, await _read_cell(services, key))
+
+
+@HANDLERS.executes("object")
+async def _object(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    subcommand, key = arguments
+    return inspect(await _read_cell(services, prefix_of(client.database) + key), subcommand)
+
+
+async def _read_cell(services: Services, key: bytes) -> KeyCell:
     (record,) = await services.store.read([key])
     if isinstance(record, ClusterError):
         raise record
-    return usage_of(key, cell_of(record, services.wall_ms(), services.value_max))
+    return cell_of(record, services.wall_ms(), services.value_max)
+
+
+def inspected(cell: KeyCell, subcommand: bytes) -> Answer:
+    """The answer to OBJECT, which may be an error."""
+    try:
+        return inspect(cell, subcommand)
+    except CommandError as error:
+        return error.problem
 
 
 def usage_of(key: bytes, cell: KeyCell) -> int | None:

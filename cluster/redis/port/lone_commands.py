@@ -470,6 +470,9 @@ class LoneCommands:
             key: problem_of(outcome) if isinstance(outcome, ClusterError) else OK
             for key, outcome in zip(call.keys, outcomes, strict=True)
         }
+        for words in parsed.commands:
+            answer = answers[served.prefix + words[1]]
+            self._services.reports.refusals.note(served.client, words, answer)
         return [encoded(answers[served.prefix + words[1]]) for words in parsed.commands]
 
     def _read_answers(

@@ -27,6 +27,8 @@ from cluster.redis.channels import (
     from_base64,
     to_base64,
 )
+from cluster.redis.core.channel_names import full_name, is_shard
+from cluster.redis.core.releases import check_upgraded
 from cluster.redis.port.command_log import RUNNING, add_steps
 from cluster.redis.port.records.store import RecordStore
 from cluster.services.messages.link import Outgoing
@@ -55,7 +57,7 @@ NOT_BEGUN: Final = "a message needs a majority of the nodes: nothing was done"
 NO_MAJORITY: Final = "this node reaches too few others to get all messages of channels"
 
 Pairs: TypeAlias = Sequence[Sequence[bytes]]
-"""Messages, as channel and content."""
+"""Messages, as the full name of the channel and the content."""
 
 
 @attrs.define(eq=False)
@@ -96,6 +98,11 @@ def _fitting(sizes: Iterable[int]) -> int:
 
 def _size_of(pair: Sequence[bytes]) -> int:
     return MESSAGE_BYTES + sum(map(len, pair))
+
+
+def _lacks_shards(up: PeerUp) -> bool:
+    """Whether a node runs release 0.4.0 or an earlier one. These lack void members, too."""
+    return not up.knows_void
 
 
 class Publisher:
@@ -150,6 +157,13 @@ class Publisher:
             self.channels.take(mail)
         elif mail.message.boot == self._node.boot:
             self._on_answer(mail.sender, mail.message.first, mail.message.heard)
+
+    def name_of(self, name: bytes, *, is_sharded: bool) -> bytes:
+        """Return the full name of a client's channel; raises `CommandError` if it is refused."""
+        if is_sharded:
+            outdated = [node for node, up in self._up.items() if _lacks_shards(up)]
+            check_upgraded("shard channels", outdated)
+        return full_name(name, is_sharded=is_sharded)
 
     async def publish(self, channel: bytes, message: bytes) -> int:
         """Publish a message; returns or raises its outcome."""
@@ -209,6 +223,8 @@ class Publisher:
         if (up := self._up.get(node)) is None:
             return
         rows = [row for own in peer.sent for row in own.rows]
+        if _lacks_shards(up) and any(is_shard(name) for _, _, name, _ in rows):
+            return  # it has come up since `name_of`; it misses them, like a node that is away
         batch = Published(*map(list, zip(*rows, strict=True)))
         if up.tag_max:
             up.link.hand_over(Outgoing(FrameHeader(0, 0, 0), [batch]))

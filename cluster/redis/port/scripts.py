@@ -10,7 +10,7 @@ cluster, under a key made of its name, where the other nodes look for it.
 
 import random
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -19,15 +19,18 @@ import attrs
 from cluster.core.storage.record import BYTES, value_of
 from cluster.errors import ClusterError, Effect
 from cluster.net.throttled_log import ThrottledLog
-from cluster.redis.core.commands.answers import Answer, Problem
+from cluster.redis.core.commands.answers import Answer, ErrorSource, Problem
 from cluster.redis.core.commands.calls import Call, command_in_script, execute, keyless_in_script
 from cluster.redis.core.commands.cell import CommandError, KeyCell
 from cluster.redis.core.commands.shebang import flags_of
+from cluster.redis.core.commands.syntax import help_of
 from cluster.redis.core.commands.table import NEEDS_ORDER, SEVERAL_KEYS, Join, RedisCommand, Trait
+from cluster.redis.core.object_command import inspect
 from cluster.redis.port.batches import joined
 from cluster.redis.port.keyspace import script_key
 from cluster.redis.port.lua.bridge import ScriptLimits
 from cluster.redis.port.lua.runner import MEMORY_VALUES, ON_ONE_KEY, run_script, sha_of
+from cluster.redis.port.publisher import Publisher
 from cluster.redis.port.records.store import RecordStore
 
 SCRIPTS_MAX: Final = 1_000
@@ -53,7 +56,7 @@ class Script:
         keys: at most one.
         arguments: all others.
         refusal: returns why its client may not execute a command; None if it may.
-        publish: publishes a message to a channel; returns how many times it was heard.
+        publisher: publishes its messages.
         writes: whether it may change the key, and publish.
     """
 
@@ -61,7 +64,7 @@ class Script:
     keys: Sequence[bytes]
     arguments: Sequence[bytes]
     refusal: Callable[[RedisCommand, Sequence[bytes]], Problem | None]
-    publish: Callable[[bytes, bytes], Awaitable[int]]
+    publisher: Publisher
     writes: bool = True
 
 
@@ -190,10 +193,10 @@ class ScriptRun:
         numbers, on the same value, for its answer alone.
         """
         try:
-            heard = [await self._script.publish(*each) for each in self.messages]
+            heard = [await self._script.publisher.publish(*each) for each in self.messages]
         except ClusterError as error:
             text = f"ERR the script was executed, but its messages may be lost: {error}"
-            return Problem(text, Effect.PARTIAL)
+            return Problem(text, Effect.PARTIAL, source=ErrorSource.CLUSTER)
         if not any(heard):
             return self.answer
         again = self._again(heard)
@@ -209,8 +212,13 @@ class ScriptRun:
             return Problem(NEEDS_ORDER.format(command.name))
         if command.function is not None:
             return self._call_on_key(command, words)
-        if command.name == "publish":
-            return self._script.refusal(command, words) or self._note(*words[1:])
+        try:
+            if command.name == "object":
+                return help_of("object", words[1:]) or self._inspect(*words[1:])
+            if Trait.PUBLISHES in command.traits:
+                return self._script.refusal(command, words) or self._note(command, *words[1:])
+        except CommandError as error:
+            return error.problem
         return keyless_in_script(command.name, words, lambda: self._time_us)
 
     def _call_on_key(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
@@ -220,14 +228,20 @@ class ScriptRun:
         self.written.extend(written)
         return joined(command, [answer]) if command.join is Join.LIST else answer
 
-    def _note(self, channel: bytes, message: bytes) -> Answer:
-        """Note a message, to be published later."""
+    def _inspect(self, subcommand: bytes, key: bytes) -> Answer:
+        if key not in self._script.keys:
+            return not_one_key("which it gets in KEYS[1]")
+        return inspect(self._cell, subcommand)
+
+    def _note(self, command: RedisCommand, channel: bytes, message: bytes) -> Answer:
+        """Note a message, to be published later. Raises `CommandError` for a refused channel."""
+        name = self._script.publisher.name_of(channel, is_sharded=Trait.SHARDED in command.traits)
         size_bytes, value_max = len(channel) + len(message), self._cell.value_max
         if max(len(channel), len(message)) > value_max or size_bytes > self._left_bytes:
             most = f"{MEMORY_VALUES * value_max} bytes of messages here, and {value_max} in one"
             return Problem(f"ERR a script has at most {most} (--value-max)", is_limit=True)
         self._left_bytes -= size_bytes
-        self.messages.append((channel, message))
+        self.messages.append((name, message))
         return next(self._heard, 0)
 
 

@@ -2,13 +2,14 @@
 
 import re
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 import trio
 
 from actors.testing import virtual
 from cluster.errors import Timeout
+from cluster.redis.core.channel_names import full_name
 from cluster.redis.core.commands.answers import encoded
 from cluster.redis.core.commands.cell import TOO_LONG, KeyCell
 from cluster.redis.port.keyspace import script_key
@@ -23,7 +24,7 @@ RECORDED = (Path(__file__).parent / "lua" / "answers_of_redis.txt").read_text()
 def test_answers_are_those_of_redis(case):
     source, *lines = case.splitlines()
     due = [line[2:].encode().decode("unicode_escape").encode("latin-1") for line in lines]
-    script = Script(source.encode(), [b"k"], [], lambda *_: None, None)
+    script = Script(source.encode(), [b"k"], [], lambda *_: None, Mock(name_of=full_name))
     answer = ScriptRun(script, KeyCell(None, 0, 1, VALUE_MAX), 0, 0).answer
     got = [re.sub(rb" script: \w{40}", b"", encoded(answer, protocol)) for protocol in (2, 3)]
     assert got == [due[0], due[-1]]

@@ -5,6 +5,7 @@ between RESP 2 and 3; the second has types for maps, sets and numbers with a fra
 writes as lists and values.
 """
 
+import enum
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from math import isfinite
@@ -14,20 +15,39 @@ from cluster.core.messages.operations import Effect
 from cluster.core.values import CoreError
 
 
+class ErrorSource(enum.Enum):
+    """Where an error comes from. Only that of a command can be a refusal (`refused_commands`)."""
+
+    COMMAND = enum.auto()
+    SCRIPT = enum.auto()
+    """A script has raised or returned it, in words of its own choice."""
+    CLUSTER = enum.auto()
+    """Nodes have failed or are full, or other clients were faster."""
+
+
 class Problem(str):  # noqa: SLOT000 - it has fields
     """An error as an answer.
 
     Attributes:
         effect: how much of the command was done.
         is_limit: whether it has met a limit that Redis lacks, which undoes a transaction.
+        source: where it comes from.
     """
 
     effect: Effect
     is_limit: bool
+    source: ErrorSource
 
-    def __new__(cls, text: object, effect: Effect = Effect.NONE, *, is_limit: bool = False) -> Self:  # noqa: D102
+    def __new__(  # noqa: D102
+        cls,
+        text: object,
+        effect: Effect = Effect.NONE,
+        *,
+        is_limit: bool = False,
+        source: ErrorSource = ErrorSource.COMMAND,
+    ) -> Self:
         problem = super().__new__(cls, text)
-        problem.effect, problem.is_limit = effect, is_limit
+        problem.effect, problem.is_limit, problem.source = effect, is_limit, source
         return problem
 
     @property
@@ -37,7 +57,7 @@ class Problem(str):  # noqa: SLOT000 - it has fields
 
     def after(self, start: str, effect: Effect = Effect.NONE) -> "Problem":
         """An error that begins with other words, and has this one as its reason."""
-        return Problem(start + self.removeprefix("ERR "), effect)
+        return Problem(start + self.removeprefix("ERR "), effect, source=self.source)
 
 
 class Push(list["Answer"]):

@@ -44,7 +44,7 @@ from cluster.redis.core.commands.packed import (
     collection_of,
 )
 from cluster.redis.core.commands.syntax import misuse_of
-from cluster.redis.core.commands.table import COMMANDS, FUNCTIONS, RedisCommand
+from cluster.redis.core.commands.table import COMMANDS, FUNCTIONS, RedisCommand, Trait
 
 Call: TypeAlias = Sequence[bytes]
 """The name of a command in small letters, and its arguments without the key."""
@@ -285,7 +285,7 @@ def limit_in(answers: Sequence[Answer]) -> Problem | None:
 
 def discarded(why: str) -> Problem:
     """The answer to a transaction of which nothing was done, given the error."""
-    return Problem(why).after(DISCARDED)
+    return (why if isinstance(why, Problem) else Problem(why)).after(DISCARDED)
 
 
 def why_discarded(answer: Answer) -> Problem | None:
@@ -319,7 +319,7 @@ def command_in_script(words: Sequence[bytes], *, writes: bool) -> RedisCommand |
         return Problem("ERR Unknown Redis command called from script")
     if not command.takes(len(words)) or misuse_of(command.name, words, 1):
         return Problem("ERR Wrong number of args calling Redis command from script")
-    if (command.is_write or command.name == "publish") and not writes:
+    if (command.is_write or Trait.PUBLISHES in command.traits) and not writes:
         return Problem("ERR Write commands are not allowed from read-only scripts.")
     return command
 
@@ -328,6 +328,8 @@ def keyless_in_script(name: str, words: Sequence[bytes], time_us: Callable[[], i
     """The answer to a command of a script that concerns neither a key nor a channel."""
     if name == "time":
         return [b"%d" % part for part in divmod(time_us(), 10**6)]
+    if name == "wait":
+        return 0  # no replica has the writes of a script that still runs
     if name in ("echo", "ping") and not words[2:]:
         return words[1] if words[1:] else "PONG"
     return Problem("ERR This Redis command is not allowed from script")

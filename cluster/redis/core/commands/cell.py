@@ -35,6 +35,7 @@ from cluster.redis.core.commands.packed import (
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 SYNTAX: Final = "ERR syntax error"
+UNUSUAL_FLOAT: Final = "ERR value is not a decimal number of a size that nodes calculate with"
 TOO_LONG: Final = Problem(
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)", is_limit=True
 )
@@ -52,6 +53,9 @@ _ITEM_BYTES_MAX: Final = 5 + 512
 result of a calculation may be stored in its place."""
 
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
+_FLOAT_OF_C: Final = re.compile(
+    rb"[-+]?(0x[0-9a-f.]++(p[-+]?\d++)?|(\d++\.?\d*+|\.\d++)(e[-+]?\d++)?)", re.IGNORECASE
+)
 _BYTES: Final = bytes((BYTES,))
 _STR: Final = bytes((STR,))
 _M = TypeVar("_M", List, Hash, Set, SortedSet)
@@ -294,6 +298,11 @@ def integer_from(least: int, text: bytes, error: str) -> int:
         if (number := integer(text)) >= least:
             return number
     raise CommandError(error)
+
+
+def no_float(text: bytes, error: str) -> CommandError:
+    """The error for a text that was not read as a number. Redis reads more, such as `0x10`."""
+    return CommandError(UNUSUAL_FLOAT if _FLOAT_OF_C.fullmatch(text) else error)
 
 
 def count_in(arguments: Sequence[bytes], command: str = "") -> int:

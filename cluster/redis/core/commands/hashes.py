@@ -6,7 +6,7 @@ from typing import Any, Final, cast
 
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 from cluster.redis.core.commands.answers import OK, Answer, Pairs, SetMembers
-from cluster.redis.core.commands.cell import SYNTAX, CommandError, count_in, integer
+from cluster.redis.core.commands.cell import SYNTAX, UNUSUAL_FLOAT, CommandError, count_in, integer
 from cluster.redis.core.commands.interface import Named, Value
 from cluster.redis.core.commands.packed import Hash, Set
 from cluster.redis.core.commands.strings import added
@@ -155,7 +155,9 @@ def hincrbyfloat(cell: Value, arguments: Sequence[bytes]) -> Answer:
     field, fields = arguments[0], cell.members(Hash)
     try:
         total = added(_number_in(fields, field), arguments[1])
-    except CommandError:
+    except CommandError as error:
+        if error.problem == UNUSUAL_FLOAT:
+            raise
         raise CommandError("ERR hash value is not a float") from None
     fields[field] = total
     cell.keep(fields)

@@ -8,7 +8,7 @@ from typing import Final
 import attrs
 
 from cluster.redis.core.commands.answers import NO_LIST, Answer, Pairs
-from cluster.redis.core.commands.cell import SYNTAX, CommandError, count_in, integer
+from cluster.redis.core.commands.cell import SYNTAX, CommandError, count_in, integer, no_float
 from cluster.redis.core.commands.hashes import chosen, picks_in, without
 from cluster.redis.core.commands.interface import Scores, Value
 from cluster.redis.core.commands.lists import places_of
@@ -25,7 +25,7 @@ def score_in(text: bytes, error: str = NOT_FLOAT) -> float:
     except ValueError:
         score = None
     if score is None or isnan(score) or text != text.strip():
-        raise CommandError(error)
+        raise no_float(text, error)
     return score
 
 
@@ -332,6 +332,12 @@ def zrangebylex(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZRANGEBYLEX key min max [LIMIT offset count]."""
     first, last, *words = arguments
     return _ranged(cell, first, last, _options(words, b"BYLEX", is_reversed=False, is_fixed=True))
+
+
+def zrevrangebylex(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """ZREVRANGEBYLEX key max min [LIMIT offset count]."""
+    first, last, *words = arguments
+    return _ranged(cell, first, last, _options(words, b"BYLEX", is_reversed=True, is_fixed=True))
 
 
 def zcount(cell: Value, arguments: Sequence[bytes]) -> Answer:

@@ -6,7 +6,14 @@ from typing import Final
 
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 from cluster.redis.core.commands.answers import OK, Answer
-from cluster.redis.core.commands.cell import SYNTAX, TOO_LONG, CommandError, integer
+from cluster.redis.core.commands.cell import (
+    SYNTAX,
+    TOO_LONG,
+    UNUSUAL_FLOAT,
+    CommandError,
+    integer,
+    no_float,
+)
 from cluster.redis.core.commands.expiry import expiry_of, expiry_option
 from cluster.redis.core.commands.interface import Value
 
@@ -29,13 +36,14 @@ def set_(cell: Value, arguments: Sequence[bytes]) -> Answer:
     at = 0
     while at < len(options):
         word = options[at].upper()
+        is_same_unit = time is None or time[0] == word  # the last time counts
         if word in _CONDITIONS and condition in (b"", word):
             condition = word
         elif word == b"GET":
             gets = True
         elif word == b"KEEPTTL" and time is None:
             keeps = True
-        elif expiry_option(word) and not keeps and time is None and at + 1 < len(options):
+        elif expiry_option(word) and not keeps and is_same_unit and at + 1 < len(options):
             at += 1
             time = word, options[at]
         else:
@@ -194,7 +202,9 @@ def _decimal(text: bytes) -> Decimal:
             raise ValueError("no number")  # noqa: TRY301 - one answer for all
         number = Decimal(text.decode("ascii"))
     except (InvalidOperation, ValueError):
-        raise CommandError("ERR value is not a valid float") from None
-    if number.is_nan() or abs(number.adjusted()) > _FLOAT_CHARS_MAX:
+        raise no_float(text, "ERR value is not a valid float") from None
+    if number.is_nan():
         raise CommandError("ERR value is not a valid float")
+    if abs(number.adjusted()) > _FLOAT_CHARS_MAX:
+        raise CommandError(UNUSUAL_FLOAT)
     return number

@@ -23,6 +23,7 @@ from cluster.core.identity.identity import Scope
 from cluster.redis.core.commands import expiry, hashes, lists, scans, strings
 from cluster.redis.core.commands import sorted_sets as zsets
 from cluster.redis.core.commands.answers import Answer
+from cluster.redis.core.commands.bits import bitmaps, fields
 from cluster.redis.core.commands.cell import CommandError, integer
 from cluster.redis.core.commands.hyperloglog.commands import pfadd, pfcount
 from cluster.redis.core.commands.interface import Value
@@ -116,6 +117,10 @@ class Trait(enum.Enum):
     """After MULTI it is executed at once, not queued."""
     SUBSCRIBES = enum.auto()
     """It begins or ends subscriptions, and its answers travel among their messages."""
+    PUBLISHES = enum.auto()
+    """It sends a message to a channel. Like a write, it must not be repeated."""
+    SHARDED = enum.auto()
+    """Its channels are shard channels."""
     WHILE_SUBSCRIBED = enum.auto()
     """A client that listens to channels by RESP2 may send it, beside those that subscribe."""
 
@@ -323,7 +328,7 @@ def _listening(words: Sequence[bytes]) -> CommandPlan:
 
 
 def _counting_listeners(words: Sequence[bytes]) -> CommandPlan:
-    channels = words[2:] if words[1].upper() == b"NUMSUB" else ()
+    channels = words[2:] if words[1].upper() in (b"NUMSUB", b"SHARDNUMSUB") else ()
     return CommandPlan(OTHER, READS, (), channels)
 
 
@@ -385,6 +390,22 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _ordered("msetnx key value [key value ...]",
                  -3, -1, "stores several values if all keys are absent", _GROWS, step=2),
     ),
+    "bitmap": (
+        _key("setbit key offset bit", 4, bitmaps.setbit, "sets a bit, returns the old one", _GROWS),
+        _key("getbit key offset", 3, bitmaps.getbit, "one bit of a value", _READ),
+        _key("bitcount key [start end [BYTE | BIT]]",
+             -2, bitmaps.bitcount, "how many bits are set", "readonly"),
+        _key("bitpos key bit [start | start end [BYTE | BIT]]",
+             -3, bitmaps.bitpos, "where the first 0 or 1 is", "readonly"),
+        _key("bitfield key [(GET encoding offset | SET encoding offset number | INCRBY encoding "
+             "offset number | OVERFLOW (WRAP | SAT | FAIL)) ...]",
+             -2, fields.bitfield, "reads and changes integers within a value", _GROWS),
+        _key("bitfield_ro key [GET encoding offset ...]",
+             -2, fields.bitfield_ro, "only reads them", _READ),
+        attrs.evolve(_ordered("bitop (AND | OR | XOR | NOT) destination key [key ...]",
+                              -4, -1, "stores a combination of the bits of values", _GROWS),
+                     first=2),
+    ),
     "generic": (
         _keys("del key [key ...]",
               -2, expiry.delete, Join.SUM, "deletes keys, returns how many existed", _ENDS,
@@ -412,6 +433,13 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _ordered("renamenx key newkey", 3, 2, "the same, if no key has that name", _ENDS),
         _ordered("copy source destination [REPLACE]",
                  -3, 2, "copies a key within its database", _GROWS),
+        attrs.evolve(_other("object (ENCODING key | REFCOUNT key | IDLETIME key | FREQ key)",
+                            -2, "`ENCODING` and `REFCOUNT` of a value", "readonly",
+                            Trait.SUBCOMMANDS, Trait.CHECKED_EARLY),
+                     find_keys=_SECOND),
+        _other("wait numreplicas timeout",
+               3, "how many replicas are known to have the writes of this connection"),
+        _other("waitaof numlocal numreplicas timeout", 4, "waits until they are on disks"),
         _other("scan cursor [MATCH pattern] [COUNT count] [TYPE type]",
                -2, "some keys, page by page", "readonly", Trait.LISTS_KEYS),
         _other("keys pattern", 2, "all keys that match a pattern", "readonly", Trait.LISTS_KEYS),
@@ -545,6 +573,8 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
              -4, zsets.zrevrangebyscore, "with `REV`, too", "readonly"),
         _key("zrangebylex key min max [LIMIT offset count]",
              -4, zsets.zrangebylex, "`ZRANGE` with `BYLEX`", "readonly"),
+        _key("zrevrangebylex key max min [LIMIT offset count]",
+             -4, zsets.zrevrangebylex, "the same with `REV`", "readonly"),
         _key("zpopmin key [count]",
              -2, zsets.zpopmin, "takes the members with the lowest scores", _ENDS,
              Trait.ANSWERS_VALUE, Trait.CONSUMES),
@@ -680,7 +710,8 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
     ),
     "pubsub": (
         _other("publish channel message",
-               3, "sends a message to all clients that listen to a channel", plan=_publishing),
+               3, "sends a message to all clients that listen to a channel", "fast",
+               Trait.PUBLISHES, plan=_publishing),
         _other("subscribe channel [channel ...]",
                -2, "listens to channels", "fast", Trait.SUBSCRIBES, plan=_listening),
         _other("unsubscribe [channel ...]", -1, "ends that", "fast", Trait.SUBSCRIBES),
@@ -688,7 +719,16 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
                -2, "listens to all channels that match a pattern", "fast", Trait.SUBSCRIBES,
                plan=_listening),
         _other("punsubscribe [pattern ...]", -1, "ends that", "fast", Trait.SUBSCRIBES),
-        _other("pubsub (CHANNELS [pattern] | NUMSUB [channel ...] | NUMPAT)",
+        _other("spublish channel message",
+               3, "`PUBLISH` for shard channels, which have names of their own", "fast",
+               Trait.PUBLISHES, Trait.SHARDED, plan=_publishing),
+        _other("ssubscribe channel [channel ...]",
+               -2, "listens to shard channels", "fast", Trait.SUBSCRIBES, Trait.SHARDED,
+               plan=_listening),
+        _other("sunsubscribe [channel ...]",
+               -1, "ends that", "fast", Trait.SUBSCRIBES, Trait.SHARDED),
+        _other("pubsub (CHANNELS [pattern] | NUMSUB [channel ...] | NUMPAT | SHARDCHANNELS "
+               "[pattern] | SHARDNUMSUB [channel ...])",
                -2, "the channels that clients of all nodes listen to", "fast", Trait.SUBCOMMANDS,
                plan=_counting_listeners),
     ),

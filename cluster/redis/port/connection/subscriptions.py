@@ -15,9 +15,10 @@ import trio
 from cluster.core.reserved_keys import DATABASES
 from cluster.gateway.access.buffer_limit import REMEDY, Held, KeptBytes
 from cluster.redis.channels import ChannelListener
+from cluster.redis.core.channel_names import client_name, full_name, is_shard
 from cluster.redis.core.commands.answers import RESP2, Problem
 from cluster.redis.core.commands.cell import CommandError
-from cluster.redis.core.commands.table import READS
+from cluster.redis.core.commands.table import COMMANDS, READS, Trait
 from cluster.redis.port.client import RespClient
 from cluster.redis.port.connection.writer import AnswerWriter
 from cluster.redis.port.parsing import exceeds
@@ -93,14 +94,16 @@ class ClientSubscriptions:
         listener = self._listener
         return bool(listener.channels or listener.patterns) and self._client.protocol == RESP2
 
-    def counts(self) -> tuple[int, int]:
-        """Return to how many channels and patterns the client listens."""
-        return len(self._listener.channels), len(self._listener.patterns)
+    def counts(self) -> tuple[int, int, int]:
+        """Return to how many ordinary channels, patterns and shard channels the client listens."""
+        listener = self._listener
+        ordinary_count = len(listener.channels) - listener.shard_count
+        return ordinary_count, len(listener.patterns), listener.shard_count
 
     # ------------------------------------------------------------------ commands
 
     async def execute(self, words: Sequence[bytes]) -> Problem | None:
-        """Execute (P)SUBSCRIBE or (P)UNSUBSCRIBE, and queue a confirmation for each name.
+        """Execute SUBSCRIBE, UNSUBSCRIBE or their kin, and queue a confirmation for each name.
 
         Returns an error if a name is refused. The names before it stay, and are confirmed.
         """
@@ -108,30 +111,37 @@ class ClientSubscriptions:
         word = words[0].lower()
         is_pattern = word.startswith(b"p")
         leaves = word.endswith(b"unsubscribe")
-        names = words[1:] or [*self._names(is_pattern=is_pattern)]
+        is_sharded = Trait.SHARDED in COMMANDS[word.decode()].traits
+        names = words[1:] or self._all_names(is_pattern=is_pattern, is_sharded=is_sharded)
         if self._state is _State.UNUSED:
             self._start()
             self._state = _State.STARTED
         if not leaves:
             await self._publisher.prepare_to_listen()
         if not names:
-            self._confirm(word, None)
+            self._confirm(word, None, is_sharded=is_sharded)
         change = self._leave if leaves else self._listen
+        name_of = full_name if leaves else self._publisher.name_of
         for number, name in enumerate(names, 1):
             try:
-                change(name, is_pattern=is_pattern)
+                change(name_of(name, is_sharded=is_sharded), is_pattern=is_pattern)
             except CommandError as error:
                 await self._send_waiting()
                 return error.problem
             if not name.startswith(self._checked_prefixes):
                 self._checked_prefixes = ()
-            self._confirm(word, name)
+            self._confirm(word, name, is_sharded=is_sharded)
             if not number % HANDLED_AT_ONCE:
                 await trio.lowlevel.checkpoint()
         return None
 
     def _names(self, *, is_pattern: bool) -> Collection[bytes]:
         return self._listener.patterns if is_pattern else self._listener.channels
+
+    def _all_names(self, *, is_pattern: bool, is_sharded: bool) -> list[bytes]:
+        """Return the client's subscriptions of one kind, as it has named them."""
+        names = self._names(is_pattern=is_pattern)
+        return [client_name(name) for name in names if is_shard(name) == is_sharded]
 
     def _listen(self, name: bytes, *, is_pattern: bool) -> None:
         """Begin a subscription unless the client has it.
@@ -158,9 +168,10 @@ class ClientSubscriptions:
             self._publisher.channels.leave(self._listener, name, is_pattern=is_pattern)
             self._holding.shrink(_counted_bytes(name, is_pattern=is_pattern))
 
-    def _confirm(self, word: bytes, name: bytes | None) -> None:
-        """Queue the answer for one name, which tells how many subscriptions the client has now."""
-        self._listener.tell(word, name, len(self._listener))
+    def _confirm(self, word: bytes, name: bytes | None, *, is_sharded: bool) -> None:
+        """Queue the answer for one name, with the client's subscriptions in that namespace."""
+        channels, patterns, shards = self.counts()
+        self._listener.tell(word, name, shards if is_sharded else channels + patterns)
         self._last_confirmation = self._listener.told
 
     def leave_all(self) -> None:
@@ -227,7 +238,7 @@ class ClientSubscriptions:
         prefixes = principal.identity.key_prefixes
         if prefixes == self._checked_prefixes:  # saves a look at all names for each message
             return True
-        if not principal.may(READS, chain(listener.channels, listener.patterns)):
+        if not principal.may(READS, chain(map(client_name, listener.channels), listener.patterns)):
             return False
         self._checked_prefixes = prefixes
         return True

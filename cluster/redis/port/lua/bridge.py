@@ -10,6 +10,8 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
+from cluster.redis.core.refused_commands import RefusedCommand
+
 STEP_S: Final = 5e-6
 """The processor time for each step that a script may take: one instruction may copy a long text."""
 PAUSING_S: Final = 120.0
@@ -42,6 +44,10 @@ class ScriptLimitError(LibraryError):
     """Raised for a limit that Redis lacks."""
 
 
+class TooDeepError(LibraryError):
+    """Raised for more than `DEPTH_MAX` tables within each other, which Redis allows."""
+
+
 class ArgumentError(LibraryError):
     """Raised for a wrong argument; `at` counts from 0."""
 
@@ -60,6 +66,8 @@ class ScriptLimits:
     memory_option: str = "--value-max"
     on_no_lua: Callable[[], None] = lambda: None
     """Called if the run is refused, since the extra is missing."""
+    on_refusal: Callable[[RefusedCommand, str, str], None] = lambda *_: None
+    """Called after the run for each refusal within it, with its error and the script's name."""
 
     @property
     def too_slow(self) -> str:

@@ -14,6 +14,7 @@ from cluster.redis.port.lua.bridge import (
     Bridge,
     Library,
     LibraryError,
+    TooDeepError,
     hexadecimal,
 )
 
@@ -73,7 +74,7 @@ def _written(bridge: Bridge, value: Any, depth: int) -> bytes:
     if kind != "table":
         raise LibraryError(f"Cannot serialise {kind}: type not supported")
     if depth > DEPTH_MAX:
-        raise LibraryError(f"Cannot serialise, excessive nesting ({depth})")
+        raise TooDeepError(f"Cannot serialise, excessive nesting ({depth})")
     return _table_written(bridge, list(bridge.pairs(value)), depth + 1)
 
 
@@ -137,7 +138,7 @@ class _Reader:
             return self._bridge.null if kind == "T_NULL" else word == b"true"
         if depth > DEPTH_MAX:
             where = f"({depth}) at character {token.end()}"
-            raise LibraryError(f"Found too many nested data structures {where}")
+            raise TooDeepError(f"Found too many nested data structures {where}")
         return self._object(depth + 1) if kind == "T_OBJ_BEGIN" else self._array(depth + 1)
 
     def _array(self, depth: int) -> Any:

@@ -18,7 +18,7 @@ from cluster.redis.core.commands.answers import (
     Written,
     number_text,
 )
-from cluster.redis.port.lua.bridge import DEPTH_MAX, Bridge, LibraryError, truncated
+from cluster.redis.port.lua.bridge import DEPTH_MAX, Bridge, TooDeepError, truncated
 
 _FORMAT_BYTES: Final = 3
 
@@ -80,7 +80,7 @@ def from_lua(bridge: Bridge, value: Any, protocol: int, depth: int = 0) -> Answe
     if kind != "table":
         return None
     if depth >= DEPTH_MAX:
-        raise LibraryError("reached lua stack limit")
+        raise TooDeepError("reached lua stack limit")
     fields = fields_of(bridge, value)
     if (marked := _marked(bridge, fields)) is not None:
         return marked

@@ -14,9 +14,17 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.redis.core.commands.answers import RESP2, RESP3, Answer, Problem, number_text
+from cluster.redis.core.commands.answers import (
+    RESP2,
+    RESP3,
+    Answer,
+    ErrorSource,
+    Problem,
+    number_text,
+)
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.shebang import flags_of
+from cluster.redis.core.refused_commands import RefusedCommand, refusal_of
 from cluster.redis.port.lua import bit, cjson, cmsgpack, patterns, structs
 from cluster.redis.port.lua.bridge import (
     RESULTS_MAX,
@@ -26,6 +34,7 @@ from cluster.redis.port.lua.bridge import (
     LibraryError,
     ScriptLimitError,
     ScriptLimits,
+    TooDeepError,
     truncated,
 )
 from cluster.redis.port.lua.replies import fields_of, from_lua, to_lua
@@ -39,6 +48,8 @@ SOURCE_STEP_BYTES: Final = 256
 """The work of making a state, and how much of a script is compiled in a step."""
 MEMORY_VALUES: Final = 8
 """A run has memory for at least this many of the largest values."""
+REFUSALS_MAX: Final = 16
+"""Most distinct refusals of one run that are counted."""
 
 Call: TypeAlias = Callable[[list[bytes]], Answer]
 """Executes a command of a script."""
@@ -52,6 +63,7 @@ _LIBRARIES: Final[Mapping[bytes, Library]] = {
     b"struct": structs.FUNCTIONS,
 }
 _WRONG_ARGUMENTS: Final = Problem("ERR wrong number or type of arguments")
+_EVAL: Final = (b"eval",)
 _RANDOM_MAX: Final = 2**31 - 1
 
 
@@ -106,7 +118,7 @@ def run_script(
 
     try:
         bridge.spend(START_STEPS + len(source) // SOURCE_STEP_BYTES)
-        functions = host.call, host.call_with, host.tick, bridge.limit_memory, host.limits_met.add
+        functions = host.call, host.call_with, host.tick, bridge.limit_memory, host.note_limit
         most = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
         errors = limits.too_slow.encode(), limits.too_large.encode()
         run, bridge.null = lua.execute(_sandbox(), *functions, *most, *errors)
@@ -117,13 +129,17 @@ def run_script(
     except (lua51.LuaError, LibraryError) as error:
         first, *_ = str(error).splitlines() or ("",)  # without the stack
         answer = Problem(f"ERR {first} script: {name}", is_limit=type(error) is ScriptLimitError)
+        host.note_if_too_deep(error)
     finally:
         bridge.close()
         if host.fault is not None:
             raise host.fault
-    if isinstance(answer, Problem) and any(each.decode() in answer for each in host.limits_met):
-        return Problem(answer, is_limit=True)
-    return answer
+    for refusal, text in host.refusals.items():
+        limits.on_refusal(refusal, text, name)
+    if not isinstance(answer, Problem):
+        return answer
+    is_limit = answer.is_limit or any(each.decode() in answer for each in host.limits_met)
+    return Problem(answer, is_limit=is_limit, source=ErrorSource.SCRIPT)
 
 
 def sha_of(source: bytes) -> str:
@@ -146,6 +162,7 @@ class _Host:
     Attributes:
         protocol: the version of RESP in which the script gets answers.
         fault: an exception that is not meant for the script, and ends it.
+        refusals: those that the run has met, each with its error. A script may hide them.
     """
 
     def __init__(self, bridge: Bridge, call: Call, seed: int) -> None:
@@ -156,6 +173,26 @@ class _Host:
         self.fault: BaseException | None = None
         self.limits_met: Final = set[bytes]()
         """The errors that this run got for limits. In Lua they are strings, without fields."""
+        self.refusals: Final[dict[RefusedCommand, str]] = {}
+
+    def _note(self, words: Sequence[bytes], problem: Problem) -> None:
+        if len(self.refusals) < REFUSALS_MAX and (refusal := refusal_of(words, problem)):
+            self.refusals.setdefault(refusal, problem)
+
+    def note_limit(self, error: bytes) -> None:
+        """Note that the script has met a limit of its own work or memory."""
+        self.limits_met.add(error)
+        self._note(_EVAL, Problem(error.decode()))
+
+    def note_if_too_deep(self, error: Exception) -> None:
+        """Note an error if it is the limit on tables within each other."""
+        if isinstance(error, TooDeepError):
+            self._note(_EVAL, Problem(error))
+
+    def note_missing(self, arguments: Sequence[Any]) -> list[Any]:
+        """Note that the script has asked for a function of Redis that the sandbox lacks."""
+        self._note(_EVAL, Problem(f"scripts have no {_words(arguments[0])} here"))
+        return []
 
     @property
     def too_large(self) -> Problem:
@@ -203,7 +240,8 @@ class _Host:
             return False, f"bad argument #{error.at + 1} to '{name.decode()}' ({error})".encode()
         except LibraryError as error:
             if isinstance(error, ScriptLimitError):
-                self.limits_met.add(str(error).encode())
+                self.note_limit(str(error).encode())
+            self.note_if_too_deep(error)
             return False, str(error).encode()
         except BaseException as error:  # noqa: BLE001 - `run_script` raises it
             self.fault = error
@@ -227,7 +265,10 @@ class _Host:
             problem = "Lua redis lib command arguments must be strings or integers"
         else:
             texts = [word if type(word) is bytes else number_text(float(word)) for word in words]
-            return self._told(self._execute(texts))
+            answer = self._execute(texts)
+            if isinstance(answer, Problem):
+                self._note(texts, answer)
+            return self._told(answer)
         return self._told(Problem(f"ERR {problem}"))
 
     def setresp(self, arguments: Sequence[Any]) -> list[Any]:
@@ -282,6 +323,7 @@ class _Host:
 _OWN: Final[Mapping[bytes, Callable[[_Host, Sequence[Any]], Sequence[Any]]]] = {
     b"call": _Host.command,
     b"error_reply": _Host.error_reply,
+    b"missing": _Host.note_missing,
     b"names": _Host.names,
     b"random": _Host.random,
     b"randomseed": _Host.randomseed,

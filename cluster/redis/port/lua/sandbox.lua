@@ -69,6 +69,21 @@ local function call(library, name, ...)
   return results(pcall(python, library, name, ...))
 end
 
+-- These names exist in Redis, and not here. A script that asks for one counts as refused.
+local lacking = ' load loadstring coroutine collectgarbage gcinfo getfenv setfenv os'
+  .. ' redis.set_repl redis.acl_check_cmd redis.breakpoint redis.debug cjson.new'
+  .. ' cjson.encode_sparse_array cjson.encode_max_depth cjson.decode_max_depth'
+  .. ' cjson.encode_number_precision cjson.encode_keep_buffer cjson.encode_invalid_numbers'
+  .. ' cjson.decode_invalid_numbers '
+local function note_missing(name)
+  if find(lacking, ' ' .. name .. ' ', 1, true) then call('sandbox', 'missing', name) end
+end
+local function noting_missing(library, functions)
+  return setmetatable(functions, {
+    __index = function(_, name) note_missing(library .. '.' .. tostring(name)) end,
+  })
+end
+
 local null = newproxy(false)
 local function library_of(library)
   local functions = {}
@@ -76,7 +91,7 @@ local function library_of(library)
     functions[name] = function(...) return call(library, name, ...) end
   end
   if library == 'cjson' then functions.null = null end
-  return functions
+  return noting_missing(library, functions)
 end
 
 -- Functions of Lua that could run for long, since nothing interrupts them --------------------------
@@ -151,7 +166,7 @@ local function raised(answer)
   return answer
 end
 
-local redis = {
+local redis = noting_missing('redis', {
   pcall = function(...) return call('redis', 'call', ...) end,
   call = function(...) return raised(call('redis', 'call', ...)) end,
   setresp = function(...) raised(call('redis', 'setresp', ...)) end,
@@ -162,7 +177,7 @@ local redis = {
   log = function() end,
   LOG_DEBUG = 0, LOG_VERBOSE = 1, LOG_NOTICE = 2, LOG_WARNING = 3,
   REDIS_VERSION = '7.2.0', REDIS_VERSION_NUM = 0x070200,
-}
+})
 
 local function caught(is_done, ...)
   local problem = ...
@@ -189,6 +204,7 @@ local libraries = {bit = true, cjson = true, cmsgpack = true, struct = true}
 setmetatable(seen, {
   __index = function(_, name)
     if not libraries[name] then
+      note_missing(tostring(name))
       fail("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'")
     end
     rawset(seen, name, library_of(name))

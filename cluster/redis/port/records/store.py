@@ -27,6 +27,8 @@ from cluster.errors import (
     ClusterError,
     Draining,
     Forbidden,
+    InvalidKey,
+    InvalidValue,
     Overloaded,
     StoreFull,
     Timeout,
@@ -36,7 +38,7 @@ from cluster.errors import (
     reason_of,
 )
 from cluster.gateway.own_client import ClientStore
-from cluster.redis.core.commands.answers import Problem
+from cluster.redis.core.commands.answers import ErrorSource, Problem
 from cluster.redis.core.commands.calls import Call, answers_in, body_of_calls
 from cluster.redis.core.ordered.runtime.host import WAIT_MIN_S
 from cluster.redis.port.command_log import RUNNING, add_steps
@@ -74,7 +76,9 @@ def problem_of(error: ClusterError) -> Problem:
     if isinstance(error, Timeout | Unavailable | Overloaded) and call is not None:
         chain = call.fail(type(error).__name__.lower(), reason_of(error))
         text += f" (chain {chain:x})"
-    return Problem(text, error.effect)
+    is_refusal = isinstance(error, InvalidKey | InvalidValue)
+    source = ErrorSource.COMMAND if is_refusal else ErrorSource.CLUSTER
+    return Problem(text, error.effect, source=source)
 
 
 class RecordStore(ClientStore):
@@ -98,7 +102,7 @@ class RecordStore(ClientStore):
     ) -> None:
         super().__init__(driver, timeout_s, members)
         self._read_level: Final = read_level
-        self._write_level: Final = write_level
+        self.write_level: Final = write_level
         self.local: Final = local
         self._has_steps: Final = read_level is not Consistency.ONE
         """A read at ONE sees only the writes that the session of the client knows."""
@@ -130,12 +134,12 @@ class RecordStore(ClientStore):
 
     def begin_write(self, values: Mapping[bytes, bytes], ttl_ms: int) -> LocalCall:
         """Begin to store the values of one request; the outcomes are stamps."""
-        call = LocalCall(Write, self._write_level, [*values], [*values.values()], ttl_ms)
+        call = LocalCall(Write, self.write_level, [*values], [*values.values()], ttl_ms)
         return self.local.begin(call)
 
     def begin_delete(self, keys: Sequence[bytes]) -> LocalCall:
         """Begin to delete the keys of one request; the outcomes are stamps."""
-        return self.local.begin_alone(LocalCall(Delete, self._write_level, keys))
+        return self.local.begin_alone(LocalCall(Delete, self.write_level, keys))
 
     async def finish(self, call: LocalCall, *, leaves_out: bool = False) -> Sequence[Any]:
         """Wait for the outcomes of a call; the client does what this node could not.

@@ -1,4 +1,4 @@
-"""Counts and logs the commands that a wrong choice of address or limits makes a node refuse.
+"""Counts and logs all that Redis would have done and a node does not.
 
 Many programs hide such errors, and go on without their queue or rate limit.
 """
@@ -6,28 +6,36 @@ Many programs hide such errors, and go on without their queue or rate limit.
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import OTHER
-from cluster.net.throttled_log import ThrottledLog
-from cluster.redis.core.commands.answers import Answer, Problem
-from cluster.redis.core.commands.table import COMMANDS
-from cluster.redis.core.refused_commands import ADVICE, ERROR_CHARS_MAX, refusal_of
+from cluster.redis.core.commands.answers import Answer, ErrorSource, Problem
+from cluster.redis.core.commands.table import COMMANDS, SCRIPT, kind_of
+from cluster.redis.core.refused_commands import (
+    ADVICE,
+    ERROR_CHARS_MAX,
+    RefusalReason,
+    RefusedCommand,
+    refusal_of,
+)
 from cluster.redis.port.client import RespClient
 from cluster.services.node_context import NodeContext
 
 UNKNOWN_NAMES_MAX: Final = 50
 """Further unknown commands are counted as `OTHER`."""
+LOGGED_CHARS_MAX: Final = 200
+"""How much of an error the log shows."""
 
 
 class RefusalLog:
     """The refused commands of one node."""
 
     def __init__(self, node: NodeContext) -> None:
-        self._wall_ms: Final = node.environment.machine_ms
-        self._log: Final = ThrottledLog()
+        self._node: Final = node
+        self._lines: Final = LogThrottle()
         self._unknown_names: Final = set[str]()
         self._counts: Final = node.registry.counter(
             "hypercache_dist_resp_refused_total",
-            "Redis commands that were refused as unknown, too large or in the wrong database.",
+            "Redis commands that were refused or ignored, although Redis would have executed them.",
             ("command", "reason"),
         )
         self._times: Final = node.registry.gauge(
@@ -37,22 +45,15 @@ class RefusalLog:
         )
 
     def note(self, client: RespClient, words: Sequence[bytes], answer: Answer) -> None:
-        """Look at the answer to a command. Clients that have not authenticated do not count."""
+        """Look at the answer to a command. Clients that have not authenticated do not count.
+
+        For a command that is accepted and ignored, pass a `Problem` that says so.
+        """
         if not isinstance(answer, Problem) or client.principal is None:
             return
-        refusal = refusal_of(words, answer)
-        if refusal is None:
-            return
-        reason, name, option = refusal
-        name = self._label_of(name)
-        self._counts.labels(name, reason).add()
-        self._times.labels(name, reason).set(self._wall_ms() / 1000)
-        advice = f"raise {option} on all nodes" if option else ADVICE[reason]
-        text = (
-            f"resp: a command was refused ({reason}): {name.upper()} of {client.remote} in "
-            f"database {client.selected} of {client.port.flag}; {advice}"
-        )
-        self._log.say(f"{name} {reason}", text, peer=client.remote)
+        if refusal := refusal_of(words, answer):
+            sender = f"{client.remote} in database {client.selected} of {client.port.flag}"
+            self._record(refusal, answer, sender, client.remote)
 
     def note_written(
         self, client: RespClient, commands: Iterable[Sequence[bytes]], answers: Iterable[bytes]
@@ -60,7 +61,29 @@ class RefusalLog:
         """Do the same for the written answers to the first of some commands."""
         for words, answer in zip(commands, answers, strict=False):
             if answer[:1] == b"-":
-                self.note(client, words, Problem(answer[1:ERROR_CHARS_MAX].decode("latin-1")))
+                is_script = kind_of(words[0].lower()) is SCRIPT
+                source = ErrorSource.SCRIPT if is_script else ErrorSource.COMMAND
+                text = answer[1:ERROR_CHARS_MAX].decode("latin-1").rstrip()
+                self.note(client, words, Problem(text, source=source))
+
+    def note_in_script(self, refusal: RefusedCommand, error: str, script_name: str) -> None:
+        """Count a refusal that a script has met at this node, whether or not it has caught it."""
+        self._record(refusal, error, f"the script {script_name}", "")
+
+    def _record(self, refusal: RefusedCommand, error: str, sender: str, peer: str) -> None:
+        name, reason = self._label_of(refusal.name), refusal.reason
+        environment = self._node.environment
+        self._counts.labels(name, reason).add()
+        self._times.labels(name, reason).set(environment.machine_ms() / 1000)
+        repeats = self._lines.suffix(f"{name} {reason}", environment.now())
+        if repeats is None:
+            return
+        if reason is RefusalReason.UNSUPPORTED:
+            detail = repr(error[:LOGGED_CHARS_MAX])
+        else:
+            detail = f"raise {refusal.option} on all nodes" if refusal.option else ADVICE[reason]
+        text = f"resp: a command was refused ({reason}): {name.upper()} of {sender}; {detail}"
+        self._node.log("warning", text + repeats, peer=peer)
 
     def _label_of(self, name: str) -> str:
         if name in COMMANDS:

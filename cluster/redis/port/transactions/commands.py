@@ -37,6 +37,8 @@ from cluster.redis.port.transactions.execution import (
 from cluster.redis.port.transactions.plan import (
     FLUSHES,
     LISTINGS,
+    OBJECT,
+    USAGE,
     Answered,
     Entry,
     Keyless,
@@ -163,7 +165,9 @@ class TransactionCommands:
     @property
     def may_write(self) -> bool:
         """Whether a command since MULTI may change a key or publish a message."""
-        return any(each.is_write or each.name == "publish" for each, _ in self._queued.commands)
+        return any(
+            each.is_write or Trait.PUBLISHES in each.traits for each, _ in self._queued.commands
+        )
 
     def refuse(self, name: str, problem: Problem) -> Problem:
         """Take note of a command that was refused; returns its answer."""
@@ -272,6 +276,7 @@ class TransactionCommands:
             problem = discarded(OTHER_DATABASE)
         else:
             return None
+        self._services.reports.refusals.note(self._client, [b"exec"], problem)
         self.abort()
         return problem
 
@@ -281,7 +286,9 @@ class TransactionCommands:
             return problem
 
         async def handle(name: str, arguments: Sequence[bytes]) -> Answer:
-            return _after_execution(await self._handle(name, arguments, self._services))
+            answer = await self._handle(name, arguments, _without_waits(self._services, name))
+            self._services.reports.refusals.note(self._client, [name.encode(), *arguments], answer)
+            return _after_execution(answer)
 
         try:
             if self._watch.until == -inf:
@@ -374,17 +381,19 @@ class TransactionCommands:
         keys, others = keys_of_script(words[2:])
         if len(keys) > 1:
             raise CommandError(not_one_key(f"not {len(keys)}"))
-        publish = self._services.publisher.publish
-        return Script(source, keys, others, self._refusal, publish, command.is_write)
+        publisher = self._services.publisher
+        return Script(source, keys, others, self._refusal, publisher, command.is_write)
 
     async def _plan_other(
         self, plan: TransactionPlan, name: str, arguments: Sequence[bytes]
     ) -> None:
         if name == "memory":
             try:
-                plan.add_usage(measured_key(arguments), self._client.database)
+                plan.add_inspection(measured_key(arguments), USAGE, self._client.database)
             except CommandError:  # the answer is that error, or the help
                 plan.add_answer(await self._handle(name, arguments, self._services))
+        elif name == "object" and arguments[1:]:
+            plan.add_inspection(arguments[1], (OBJECT, arguments[0]), self._client.database)
         elif name in _AT_ONCE:
             plan.add_answer(await self._handle(name, arguments, self._services))
         elif name == "unwatch":
@@ -432,10 +441,17 @@ class TransactionCommands:
 
     async def _answer(self, entry: Keyless, services: Services, room: AnswerRoom) -> Answer:
         self._client.database = entry.database
-        answer = await self._handle(entry.name, entry.arguments, services)
+        answer = await self._handle(
+            entry.name, entry.arguments, _without_waits(services, entry.name)
+        )
         room.add(answer)
         is_short = isinstance(answer, int | str)  # as are those of all commands with an effect
         return answer if is_short or room.problem is None else room.problem
+
+
+def _without_waits(services: Services, name: str) -> Services:
+    """The services for a command within a transaction, where nothing blocks."""
+    return attrs.evolve(services, may_block=False) if name in ("wait", "waitaof") else services
 
 
 def _after_execution(answer: Answer) -> Answer:

@@ -27,7 +27,7 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import ClusterError, Effect, StoreFull
 from cluster.net.throttled_log import ThrottledLog
-from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, Problem
+from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, ErrorSource, Problem
 from cluster.redis.core.commands.calls import (
     CALLS_MAX,
     DISCARDED,
@@ -53,10 +53,11 @@ from cluster.redis.port.batches import (
     read_with,
     replaced,
 )
-from cluster.redis.port.handlers import Services, usage_of
+from cluster.redis.port.handlers import Services, inspected, usage_of
 from cluster.redis.port.records.store import problem_of
 from cluster.redis.port.scripts import call_on
 from cluster.redis.port.transactions.plan import (
+    OBJECT,
     USAGE,
     Part,
     Scripted,
@@ -269,7 +270,8 @@ class Execution:
         self._services.store.local.own.saw(keys, records)
         for record in records:
             if isinstance(record, ClusterError):
-                raise self._stop(Problem(problem_of(record), Effect.NONE))
+                problem = problem_of(record)
+                raise self._stop(Problem(problem, Effect.NONE, source=problem.source))
         for key, record in zip(keys, records, strict=True):
             version = self._watched.get(key)
             if version and not has_version(record, version, self._services.wall_ms()):
@@ -325,6 +327,8 @@ class Execution:
         """Execute the call at a position; returns as `call_on`."""
         if step.calls[at] is USAGE:
             return usage_of(step.key, cell), []
+        if step.calls[at][0] == OBJECT:
+            return inspected(cell, step.calls[at][1]), []
         if at not in step.scripts:
             return call_on(cell, step.calls[at])
         run = step.runs[at] = self._services.scripts.run_on(cell, step.scripts[at])
@@ -370,7 +374,7 @@ class Execution:
         until = trio.current_time() + self._services.store.timeout_s
         while overtaken := await self._attempt(steps):
             if trio.current_time() > until:
-                raise self._stop(Problem(self._contended))
+                raise self._stop(Problem(self._contended, source=ErrorSource.CLUSTER))
             await trio.sleep(delays.next_delay())
             for step in overtaken:
                 (record,), is_counted = await self._records([step.key]), bool(step.answers)

@@ -31,6 +31,8 @@ LISTINGS: Final = names_with(Trait.LISTS_KEYS)
 
 USAGE: Final = (b"memory",)
 """Stands for MEMORY USAGE among the calls of a step."""
+OBJECT: Final = b"object"
+"""Begins a call of OBJECT, which goes on with the subcommand."""
 
 _TYPE: Final = (b"type",)
 _SCRIPT: Final = (b"eval",)
@@ -173,9 +175,9 @@ class TransactionPlan:
         part.entries.append(entry := Scripted(step, at))
         return entry
 
-    def add_usage(self, name: bytes, database: int) -> None:
-        """Add MEMORY USAGE of a key."""
-        step, at = self.parts[-1].place(database, name, USAGE, is_write=False)
+    def add_inspection(self, name: bytes, call: Call, database: int) -> None:
+        """Add MEMORY USAGE or OBJECT for a key. Only the client's own node executes these."""
+        step, at = self.parts[-1].place(database, name, call, is_write=False)
         step.is_local = True
         self.parts[-1].entries.append((step, at))
 

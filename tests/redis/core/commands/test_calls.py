@@ -141,7 +141,7 @@ def test_the_table_is_consistent():
         if command.needs_order:
             assert command.function is None, command.name
             assert command.flags & {"readonly", "write"}, command.name
-            assert (command.find_keys is None) == (command.first == 1), command.name
+            assert (command.find_keys is None) == (command.first > 0), command.name
             continue
         assert (command.function is None) == (command.first != 1), command.name
         if command.function is not None:

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from cluster.redis.channels import Channels
+from cluster.redis.core.channel_names import full_name
 from cluster.redis.core.commands.answers import encoded
 from cluster.redis.core.commands.patterns import PATTERN_BYTES_MAX
 from cluster.redis.port.connection.subscriptions import CHANNEL_BYTES, LEFT, ClientSubscriptions
@@ -14,7 +15,9 @@ from tests.redis.port.connection.kit import Wire
 
 def subscriptions_on(wire, start=list, bytes_max=1 << 20):
     publisher = SimpleNamespace(
-        channels=Channels(trio.current_time, 0), prepare_to_listen=trio.lowlevel.checkpoint
+        channels=Channels(trio.current_time, 0),
+        prepare_to_listen=trio.lowlevel.checkpoint,
+        name_of=full_name,
     )
     return ClientSubscriptions(
         wire.client, wire.writer, start, publisher=publisher, kept=wire.kept, bytes_max=bytes_max
@@ -40,7 +43,7 @@ async def test_names_before_a_refused_one_are_confirmed_before_the_error():
     subscriptions = subscriptions_on(wire, bytes_max=CHANNEL_BYTES + 1)
     assert "subscriptions" in await subscriptions.execute([b"SUBSCRIBE", b"a", b"b"])
     assert wire.sent == [encoded([b"subscribe", b"a", 1])]
-    assert subscriptions.counts() == (1, 0)
+    assert subscriptions.counts() == (1, 0, 0)
 
 
 async def test_no_answer_takes_the_place_of_a_confirmation():

@@ -3,9 +3,14 @@
 import itertools
 import string
 
+import pytest
+
 from actors.testing import virtual
-from cluster.redis.core.commands.calls import TOO_MUCH
-from cluster.redis.core.refused_commands import refusal_of
+from cluster.errors import StoreFull, Timeout, Unavailable
+from cluster.redis.core.commands.answers import Problem
+from cluster.redis.core.commands.calls import TOO_MUCH, discarded
+from cluster.redis.core.refused_commands import RefusedCommand, refusal_of
+from cluster.redis.port.records.store import problem_of
 from cluster.redis.port.reports.refusals import UNKNOWN_NAMES_MAX
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.gateway.kit.identities import rules
@@ -16,8 +21,18 @@ APPEND = f"APPEND half {HALF}"
 EVERYWHERE = {
     "GEOADD k 1 2 m": ("geoadd", "unknown"),
     "CLIENT TRACKING on": ("client|tracking", "unknown"),
-    "EVAL return(redis.call('nope')) 0": ("eval", "unknown"),
-    "EVAL return(redis.call('select',1)) 0": ("eval", "unknown"),
+    "CONFIG SET maxmemory 1": ("config|set", "unsupported"),
+    "MULTI; CONFIG SET maxmemory 1; EXEC": ("config|set", "unsupported"),
+    "CLIENT NO-EVICT on": ("client|no-evict", "unsupported"),
+    "CLIENT KILL LADDR here:1": ("client|kill", "unsupported"),
+    "COMMAND LIST FILTERBY PATTERN *": ("command|list", "unsupported"),
+    "OBJECT IDLETIME half": ("object|idletime", "unsupported"),
+    "ZADD z 0x10 a": ("zadd", "unsupported"),
+    "INCRBYFLOAT f 1e300": ("incrbyfloat", "unsupported"),
+    f"KEYS {HALF}": ("keys", "unsupported"),
+    "SETBIT k 99999 1": ("setbit", "too_large"),
+    "SET k v EX 9 EX 9; SET k v EX 9 PX 9; LPOP k; GET; EXEC; EVALSHA 0 0; ZADD z x a": None,
+    "EVAL error('mine') 0; MULTI; EVAL return{err='MINE'} 0; EXEC; EVAL return(nil+1) 0": None,
     "MULTI; SELECT 17; EXEC": ("select", "unknown"),
     "MULTI; SUBSCRIBE news; EXEC": ("subscribe", "unknown"),
     "s3cr3t --value-max": ("other", "unknown"),
@@ -32,9 +47,13 @@ BY_DATABASE = {
         "BRPOP jobs 1": ("brpop", "wrong_database"),
         "MULTI; RENAME a b; EXEC": ("rename", "wrong_database"),
         "EVAL return(1) 2 a b": ("eval", "wrong_database"),
-        "EVAL return(redis.call('get','b')) 1 a": ("eval", "wrong_database"),
+        "EVAL redis.pcall('get','b') 1 a": ("get", "wrong_database"),
+        f"SET {HALF} v": ("set", "unsupported"),
+        f"GET {HALF}": ("get", "unsupported"),
+        f"INCR {HALF}": ("incr", "unsupported"),
+        f"MULTI; INCR {HALF}; EXEC": ("exec", "unsupported"),
         "MULTI; EVAL return(1) 2 a b; EXEC": ("exec", "wrong_database"),
-        "MULTI; EVAL return(redis.call('xlen','a')) 1 a; EXEC": ("eval", "wrong_database"),
+        "MULTI; EVAL redis.pcall('xlen','a') 1 a; EXEC": ("xlen", "wrong_database"),
         f"MULTI; {APPEND}; EXEC": ("exec", "too_large"),
     },
     16: {
@@ -66,8 +85,64 @@ async def test_each_refusal_counts_once():
         assert not cluster.logged("S3CR3T")
 
 
+IN_SCRIPTS = {
+    "redis.call('geoadd', 'k')": {("geoadd", "unknown"): 1, ("eval", "unknown"): 1},
+    "redis.pcall('geoadd', 'k') redis.pcall('geoadd', 'k')": {("geoadd", "unknown"): 1},
+    "pcall(redis.call, 'select', 1) error('mine')": {("select", "unknown"): 1},
+    "pcall(string.rep, 'x', 1e9)": {("eval", "too_large"): 1},
+    "pcall(function() return loadstring end)": {("eval", "unsupported"): 1},
+    "return redis.acl_check_cmd('get', 'k')": {("eval", "unsupported"): 1},
+    "pcall(cjson.decode, string.rep('[', 200))": {("eval", "unsupported"): 1},
+    "redis.pcall('get') pcall(cjson.decode, '[') return redis.nothing, nothing": {},
+}
+
+
+@pytest.mark.parametrize("database", [0])
+@virtual()
+async def test_a_script_cannot_hide_a_refusal(database):
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
+        await say(f"SELECT {database}")
+        for source, counts in IN_SCRIPTS.items():
+            await say("EVAL", source.encode(), b"0")
+            assert taken_counts(cluster) == counts, source
+
+
+def test_an_error_in_new_words_is_a_refusal_unless_it_reports_an_outage():
+    new = Problem("ERR a limit of tomorrow")
+    assert refusal_of([b"GET", b"k"], new) == RefusedCommand("unsupported", "get")
+    assert refusal_of([b"EXEC"], discarded(new)) == RefusedCommand("unsupported", "exec")
+    for error in Timeout("no answer"), Unavailable("no quorum"), StoreFull("no room"):
+        assert refusal_of([b"GET", b"k"], problem_of(error)) is None
+        assert refusal_of([b"EXEC"], discarded(problem_of(error))) is None
+
+
+@virtual()
+async def test_a_leader_of_an_earlier_release_refuses_a_new_command(monkeypatch):
+    monkeypatch.setattr("cluster.redis.core.ordered.leading.calls.command_of", lambda _: None)
+    async with redis_cluster(1) as cluster:
+        say = await talker(cluster)
+        await say("SELECT 16")
+        assert "does not know the command" in await say("SETBIT k 1 1")
+        assert taken_counts(cluster) == {("setbit", "unsupported"): 1}
+        assert cluster.logged("SETBIT of talker1", "does not know the command")
+
+
+@virtual()
+async def test_outages_do_not_count():
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
+        cluster.kill("n2")
+        cluster.kill("n3")
+        for line in "SET k v", "INCR n", "GET k", "EVAL return(1) 1 k", "FLUSHDB", "PUBLISH a b":
+            assert (await say(line)).startswith("-")
+        await say("SELECT 16")
+        assert (await say("INCR n")).startswith("-")
+        assert not taken_counts(cluster)
+
+
 def test_too_much_work_on_one_key_needs_an_ordered_database():
-    assert refusal_of([b"EXEC"], TOO_MUCH) == ("wrong_database", "exec", "")
+    assert refusal_of([b"EXEC"], TOO_MUCH) == RefusedCommand("wrong_database", "exec")
 
 
 @virtual()

@@ -1,0 +1,152 @@
+"""SETBIT, GETBIT, BITCOUNT, BITPOS, and the operations of BITOP."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from operator import and_, or_, xor
+from typing import Final
+
+from cluster.redis.core.commands.answers import Answer
+from cluster.redis.core.commands.cell import SYNTAX, TOO_LONG, CommandError, integer, integer_from
+from cluster.redis.core.commands.interface import Value
+
+BYTE_BITS: Final = 8
+OFFSET_MAX: Final = (1 << 32) - 1
+"""The last bit of the longest text of Redis. Nodes refuse to write beyond `--value-max`."""
+
+_NO_OFFSET: Final = "ERR bit offset is not an integer or out of range"
+_UNIT_BITS: Final = {b"BIT": 1, b"BYTE": BYTE_BITS}
+_OPERATIONS: Final[Mapping[bytes, Callable[[int, int], int]]] = {
+    b"AND": and_,
+    b"OR": or_,
+    b"XOR": xor,
+}
+_INVERTED: Final = bytes(reversed(range(256)))
+
+
+def offset_in(text: bytes, unit_bits: int = 1) -> int:
+    """Read the place of a bit, given in units of so many bits; raises `CommandError`."""
+    offset = integer_from(0, text, _NO_OFFSET) * unit_bits
+    if offset > OFFSET_MAX:
+        raise CommandError(_NO_OFFSET)
+    return offset
+
+
+def _bytes_around(bits: range) -> slice:
+    return slice(bits.start // BYTE_BITS, -(-bits.stop // BYTE_BITS))
+
+
+def read_bits(text: bytes | bytearray, bits: range) -> int:
+    """Return some bits of a text as a number without a sign."""
+    around = _bytes_around(bits)
+    whole = int.from_bytes(text[around].ljust(around.stop - around.start, b"\0"))
+    return (whole >> (-bits.stop % BYTE_BITS)) & ((1 << len(bits)) - 1)
+
+
+def write_bits(text: bytearray, bits: range, number: int) -> None:
+    """Replace some bits within a text by the lowest bits of a number."""
+    around = _bytes_around(bits)
+    flipped = (read_bits(text, bits) ^ number) & ((1 << len(bits)) - 1)
+    whole = int.from_bytes(text[around]) ^ (flipped << (-bits.stop % BYTE_BITS))
+    text[around] = whole.to_bytes(around.stop - around.start)
+
+
+def padded(text: bytes, bit_count: int, value_max: int) -> bytearray:
+    """Return a copy of a text that has at least so many bits.
+
+    Raises:
+        CommandError: it would be too long. No memory was taken for it.
+    """
+    size_bytes = -(-bit_count // BYTE_BITS)
+    if size_bytes > value_max:
+        raise CommandError(TOO_LONG)
+    return bytearray(text.ljust(size_bytes, b"\0"))
+
+
+def setbit(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """SETBIT key offset bit."""
+    offset, bit = offset_in(arguments[0]), arguments[1]
+    if bit not in (b"0", b"1"):
+        raise CommandError("ERR bit is not an integer or out of range")
+    bits = range(offset, offset + 1)
+    before = cell.text() or b""
+    after = padded(before, bits.stop, cell.value_max)
+    write_bits(after, bits, int(bit))
+    if after != before:
+        cell.put(bytes(after))
+    return read_bits(before, bits)
+
+
+def getbit(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """GETBIT key offset."""
+    offset = offset_in(arguments[0])
+    return read_bits(cell.text() or b"", range(offset, offset + 1))
+
+
+def _unit_in(words: Sequence[bytes]) -> int:
+    """Read the optional word BIT or BYTE; returns the bits of that unit."""
+    unit = words[0].upper() if words else b"BYTE"
+    if unit not in _UNIT_BITS:
+        raise CommandError(SYNTAX)
+    return _UNIT_BITS[unit]
+
+
+def _bits_between(text: bytes, first: int, last: int, unit_bits: int) -> range:
+    """The bits of a text from one unit to another; negative ones count from the end."""
+    length = len(text) * BYTE_BITS // unit_bits
+    first, last = (max(0, at + length) if at < 0 else at for at in (first, last))
+    return range(first * unit_bits, min(last + 1, length) * unit_bits)
+
+
+def bitcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """BITCOUNT key [start end [BYTE | BIT]]."""
+    text = cell.text()
+    if text is None:
+        return 0
+    if len(arguments) == 1 or arguments[3:]:
+        raise CommandError(SYNTAX)
+    first, last = map(integer, arguments[:2] or (b"0", b"-1"))
+    if last < first < 0:
+        return 0
+    bits = _bits_between(text, first, last, _unit_in(arguments[2:]))
+    return read_bits(text, bits).bit_count() if bits else 0
+
+
+def bitpos(cell: Value, arguments: Sequence[bytes]) -> Answer:
+    """BITPOS key bit [start [end [BYTE | BIT]]]."""
+    wanted, bounds = integer(arguments[0]), arguments[1:]
+    if wanted not in (0, 1):
+        raise CommandError("ERR The bit argument must be 1 or 0.")
+    text = cell.text()
+    if text is None:
+        return -1 if wanted else 0
+    if bounds[3:]:
+        raise CommandError(SYNTAX)
+    first = integer(bounds[0]) if bounds else 0
+    unit_bits = _unit_in(bounds[2:])
+    has_end = len(bounds) > 1
+    bits = _bits_between(text, first, integer(bounds[1]) if has_end else -1, unit_bits)
+    if not bits:
+        return -1
+    matches = read_bits(text if wanted else text.translate(_INVERTED), bits)
+    if not matches and (wanted or has_end):
+        return -1
+    return bits.stop - matches.bit_length()  # without an end, the 0 behind the text counts
+
+
+def combined(operation: bytes, texts: Iterable[bytes], count: int) -> bytes:
+    """Return the result of BITOP for so many texts. It holds only one of them at a time.
+
+    Raises:
+        CommandError: the operation is unknown, or takes another number of texts.
+    """
+    if operation.upper() == b"NOT":
+        if count != 1:
+            raise CommandError("ERR BITOP NOT must be called with a single source key.")
+        return b"".join(texts).translate(_INVERTED)
+    join = _OPERATIONS.get(operation.upper())
+    if join is None:
+        raise CommandError(SYNTAX)
+    result, size_bytes = -1 if join is and_ else 0, 0
+    for text in texts:  # with the first byte as the lowest, short texts end in zeros
+        result = join(result, int.from_bytes(text, "little"))
+        size_bytes = max(size_bytes, len(text))
+    return result.to_bytes(size_bytes, "little")
