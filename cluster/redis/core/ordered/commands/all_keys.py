@@ -1,4 +1,4 @@
-"""Commands about all keys of the database, and MEMORY USAGE."""
+"""Commands about all keys of the database, MEMORY USAGE and OBJECT."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
@@ -8,7 +8,8 @@ from cluster.redis.core.commands.answers import OK, Answer
 from cluster.redis.core.commands.cell import integer
 from cluster.redis.core.commands.patterns import fixed_prefix, glob
 from cluster.redis.core.commands.scans import cursor_in, scan_options
-from cluster.redis.core.commands.syntax import check_flush, help_of, measured_key
+from cluster.redis.core.commands.syntax import check_flush, help_of, measured_key, misuse_of
+from cluster.redis.core.object_command import inspect
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows, RowCell, key_in
 from cluster.redis.core.ordered.commands.members import SPARE_CANDIDATES
@@ -85,3 +86,10 @@ def _memory(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     cell = keys.cell(measured_key(arguments))
     samples = integer(arguments[-1]) if arguments[2:] else SAMPLES
     return None if cell.is_absent else cell.size_bytes(samples)
+
+
+@ON_ROWS.executes("object")
+def _object(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    if (answer := help_of("object", arguments) or misuse_of("object", arguments)) is not None:
+        return answer
+    return inspect(keys.cell(arguments[1]), arguments[0])
