@@ -118,6 +118,7 @@ class RespConnection:
             bytes_max=services.request_max,
         )
         client.subscriptions = self.subscriptions.counts
+        client.is_connected = stream.is_open
         self.ordered: Final = OrderedCommands(
             services.ordered,
             self.call,
@@ -359,10 +360,8 @@ class RespConnection:
                 await self._add_to_ordered(command, words)
         elif command.function is not None:
             await self._add_to_batch(command, words)
-        elif command.name == "publish":
-            if len(self._batch) or self.ordered.waiting:  # the message would overtake them
-                await self._execute_waiting()
-            self._to_publish.append(words[1:])
+        elif Trait.PUBLISHES in command.traits:
+            await self._add_to_publish(command, words)
         elif Trait.SUBSCRIBES in command.traits:
             await self._execute_subscribing(words)
         else:
@@ -397,6 +396,18 @@ class RespConnection:
                 await self._execute_waiting()
         except CommandError as error:
             self._batch.refuse(error.problem)
+
+    async def _add_to_publish(self, command: RedisCommand, words: Sequence[bytes]) -> None:
+        """Add a message to those that are published together."""
+        if len(self._batch) or self.ordered.waiting:  # the message would overtake them
+            await self._execute_waiting()
+        is_sharded = Trait.SHARDED in command.traits
+        try:
+            channel = self._services.publisher.name_of(words[1], is_sharded=is_sharded)
+        except CommandError as error:
+            self._refuse(command.name, words, error.problem)
+        else:
+            self._to_publish.append((channel, words[2]))
 
     async def _execute_waiting(self, *, answer_follows: bool = True) -> None:
         """Execute all commands that wait, and write their answers.
@@ -509,6 +520,9 @@ class RespConnection:
                 self._reply(words, await self._transaction.unwatch(words))
             case "exec":
                 await self._exec(words)
+            case "waitaof":
+                await self.writer.flush()  # the earlier answers do not wait for disks
+                await self.writer.write(await self._answer_to(command, words))
             case _:
                 await self.writer.write(await self._answer_to(command, words))
         await self.writer.flush_after_failure()
