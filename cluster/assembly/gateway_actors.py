@@ -44,6 +44,7 @@ from cluster.redis.port.publisher import Publisher
 from cluster.redis.port.records.local_requests import LocalRequests
 from cluster.redis.port.records.own_copy import LocalReads
 from cluster.redis.port.records.store import RecordStore
+from cluster.redis.port.reports.refusals import RefusalLog
 from cluster.redis.port.reports.server import Reports, settings_of
 from cluster.redis.port.scripts import Scripts
 from cluster.redis.port.transactions.execution import Transactions
@@ -200,7 +201,11 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
         local.own.expect()
     places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
     publisher = Publisher(wiring.node, channels, store)
-    lua = ScriptLimits(config.script_steps_max, on_no_lua=lua_refusals(wiring))
+    lua = ScriptLimits(
+        config.script_steps_max,
+        on_no_lua=lua_refusals(wiring),
+        on_refusal=RefusalLog(wiring.node).note_in_script,
+    )
     scripts = Scripts(store, rng, lua)
     bound = {kind: port.address for kind, port in gateway.resp_ports.items()}
     services = Services(
