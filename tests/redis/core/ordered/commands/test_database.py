@@ -101,7 +101,7 @@ def test_a_command_uses_only_its_keys_and_changes_nothing_if_it_fails(seed, monk
 
 
 def test_all_commands_on_the_keys_of_one_database_run():
-    others = {"keys", "scan", "randomkey", "dbsize", "flushdb", "memory"}
+    others = {"keys", "scan", "randomkey", "dbsize", "flushdb", "memory", "object"}
     assert {name for name, each in COMMANDS.items() if runs(each)} == {
         *ON_KEYS,
         *NEED_ORDER,
