@@ -6,7 +6,7 @@ import pytest
 
 UNSUPPORTED = re.compile(
     r"unknown (sub)?command '|uses one key here|connecting to .*:(6379|6380)|"
-    "needs an ordered database|Redis Cluster cannot be connected"
+    "needs an ordered database|nodes do not track|Redis Cluster cannot be connected"
 )
 """Errors that name an unsupported feature, or a missing second server."""
 

@@ -28,10 +28,12 @@ set ::skiptests {/fuzz {/(?i)stress} {/issue #4906} {/sanitize dump} {ZRANGESTOR
 lappend ::skiptests {/very long nested loops} {/does not affect WATCH while still blocked}
 # The first two send ten thousands of commands, too. PFCOUNT writes no cached count into the value.
 lappend ::skiptests {/^Fuzzing dense} {/^PFCOUNT multiple-keys merge} {/PFCOUNT cache invalidation}
+# INFO has no count of changes.
+lappend ::skiptests {/increase dirty}
 # It turns answers off by CLIENT REPLY, and would wait for ever behind the error.
 lappend ::skiptests {/^PubSubShard with CLIENT REPLY}
 set ::test_server_fd none
-set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|options of a node are set}
+set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|options of a node are set|nodes do not track}
 
 # Options that choose how values are kept in memory have no counterpart, and change no answer.
 rename r command_of_test
@@ -81,8 +83,8 @@ if {$server_place ne "ordinary"} {
     # the libraries, since each run has its own.
     lappend ::skiptests {/Return _G} {/^Try trick} {/Binary code loading} {/JSON smoke} \
         {/(?i)shebang} {/SELECT inside Lua}
-    # INFO has no statistics of scripts, errors, commands, changes and awaited keys.
-    lappend ::skiptests {/FLUSH ASYNC} {/redis.error_reply API} {/commandstats} {/increase dirty} \
+    # INFO has no statistics of scripts, errors, commands and awaited keys.
+    lappend ::skiptests {/FLUSH ASYNC} {/redis.error_reply API} {/commandstats} \
         {/^XGROUP DESTROY should unblock} {/has clients blocked on list}
     # BLOCK is ignored in scripts, as in transactions; programs for 0.2.0 may rely on that.
     lappend ::skiptests {/Scripts can't run XREAD}
