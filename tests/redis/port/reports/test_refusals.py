@@ -27,6 +27,7 @@ EVERYWHERE = {
     "CLIENT KILL LADDR here:1": ("client|kill", "unsupported"),
     "COMMAND LIST FILTERBY PATTERN *": ("command|list", "unsupported"),
     "OBJECT IDLETIME half": ("object|idletime", "unsupported"),
+    "SCAN -1": ("scan", "unsupported"),
     "ZADD z 0x10 a": ("zadd", "unsupported"),
     "INCRBYFLOAT f 1e300": ("incrbyfloat", "unsupported"),
     f"KEYS {HALF}": ("keys", "unsupported"),
