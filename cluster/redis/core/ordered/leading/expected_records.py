@@ -31,11 +31,11 @@ def note_pop(rows: Rows, worker: int, *, has_returned: bool, is_transient: bool)
     is_recording = state is not None and state < _NO_RECORD
     if is_recording and not has_returned:
         return TaskRecords.REQUIRED
-    is_first = bool(worker) and state is None and not has_returned
-    if is_recording or (is_first and not is_transient):
-        _set_state(rows, worker, _NO_RECORD)
-        return TaskRecords.LIKELY
-    return TaskRecords.UNKNOWN
+    is_first = bool(worker) and state is None and not is_transient
+    if not (is_recording or is_first):
+        return TaskRecords.UNKNOWN
+    _set_state(rows, worker, _NO_RECORD)
+    return TaskRecords.UNKNOWN if is_first and has_returned else TaskRecords.LIKELY
 
 
 def note_record(rows: Rows, queue: int, worker: int) -> None:
