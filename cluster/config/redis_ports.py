@@ -5,7 +5,7 @@ from typing import ClassVar
 
 import attrs
 
-from cluster.core.reserved_keys import DATABASES
+from cluster.core.reserved_keys import DATABASES, EVENT_LETTERS
 from cluster.parsing.option_table import option, size, switch
 from cluster.parsing.values import OFF, completed, either, host_port, name, one_of
 
@@ -25,6 +25,12 @@ class PortKind(StrEnum):
     def databases(self) -> range:
         """The databases of the cluster that its clients select by 0, 1 and so on."""
         return DATABASES if self is PortKind.ORDERED else range(DATABASES.stop)
+
+
+def _event_letters(text: str) -> str:
+    if not set(text).issubset(EVENT_LETTERS):
+        raise ValueError(f"use only the letters {EVENT_LETTERS}, as in KEA")
+    return text
 
 
 @attrs.frozen(kw_only=True, slots=False)
@@ -79,6 +85,17 @@ class RedisOptions:
     )
     """Such an element may be delivered twice, but is never lost. `kombu` means the queues of kombu
     and Celery, which expect that."""
+
+    notify_keyspace_events: str | None = option(
+        "notify-keyspace-events",
+        either(OFF, _event_letters),
+        "LETTERS",
+        None,
+        "keyspace events of ordered databases, in the letters of Redis, such as KEA",
+        unset="off",
+    )
+    """Give all nodes the same. It counts until a client sends `CONFIG SET notify-keyspace-events`,
+    which the cluster stores."""
 
     @property
     def resp_addresses(self) -> dict[PortKind, str]:

@@ -37,6 +37,8 @@ WHY_CLOSED: Final = (
 
 DATABASES: Final = range(16, 32)
 """The numbers of the ordered databases."""
+EVENT_LETTERS: Final = "Ag$lshzxeKEtmdn"
+"""The letters of the setting that asks for their keyspace events."""
 
 
 def any_reserved(keys: Sequence[bytes]) -> bool:

@@ -20,7 +20,7 @@ those of 0.1.0 single messages without numbers; earlier ones have no channels.
 
 import base64
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
 
@@ -34,7 +34,7 @@ from cluster.gateway.arguments import Arguments
 from cluster.redis.core.channel_names import client_name, is_shard
 from cluster.redis.core.commands.answers import Push, encoded
 from cluster.redis.core.commands.cell import CommandError
-from cluster.redis.core.commands.patterns import glob
+from cluster.redis.core.commands.patterns import EVENT_CHANNELS, glob
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import ChannelsHeard
 from cluster.wire.client_messages import FrameHeader
@@ -64,6 +64,7 @@ class ChannelListener:
         protocol: returns the version of the protocol that it speaks.
         kept: counts the messages that wait; it cuts the client off if others need their room.
         party: returns the identity or address that they count for.
+        may_hear: returns whether it may hear of a key, or a channel that begins as those of events.
 
     Attributes:
         channels: their full names.
@@ -76,8 +77,13 @@ class ChannelListener:
     """
 
     def __init__(
-        self, protocol: Callable[[], int], kept: KeptBytes, party: Callable[[], str]
+        self,
+        protocol: Callable[[], int],
+        kept: KeptBytes,
+        party: Callable[[], str],
+        may_hear: Callable[[bytes], bool] = lambda _: True,
     ) -> None:
+        self.may_hear: Final = may_hear
         self._protocol: Final = protocol
         self.channels: Final[dict[bytes, None]] = {}
         self.shard_count = 0
@@ -223,16 +229,25 @@ class Channels:
 
     def deliver(self, channel: bytes, message: bytes) -> int:
         """Pass a message on to the clients of this node; returns how many times it is heard."""
+        name = client_name(channel)
+        if name.startswith(EVENT_CHANNELS):
+            return self.deliver_to(lambda listener: listener.may_hear(name), channel, message)
+        return self.deliver_to(None, channel, message)
+
+    def deliver_to(
+        self, is_for: Callable[[ChannelListener], bool] | None, channel: bytes, message: bytes
+    ) -> int:
+        """Do the same for the listeners that a function accepts; None accepts all."""
         count, written = 0, dict[int, SharedBytes]()
         is_sharded = is_shard(channel)
         head = (b"smessage", client_name(channel)) if is_sharded else (b"message", channel)
-        for listener in self._by_name.get(channel, ()):
+        for listener in _among(self._by_name.get(channel, ()), is_for):
             listener.tell(*head, message, written=written)
             count += 1
         if is_sharded:
             return count
         by_pattern: dict[bytes, dict[int, SharedBytes]] = {}
-        for listener in self._with_patterns:
+        for listener in _among(self._with_patterns, is_for):
             for pattern, matches in listener.patterns.items():
                 if matches(channel):
                     written = by_pattern.setdefault(pattern, {})
@@ -350,6 +365,12 @@ class Channels:
             "listeners": {to_base64(name): count for name, count in found.listeners.items()},
             "patterns": [*map(to_base64, sorted(found.patterns))],
         }
+
+
+def _among(
+    listeners: Iterable[ChannelListener], is_for: Callable[[ChannelListener], bool] | None
+) -> Iterable[ChannelListener]:
+    return listeners if is_for is None else filter(is_for, listeners)
 
 
 @attrs.frozen

@@ -9,10 +9,12 @@ import attrs
 from actors import Ref, Request
 from cluster.errors import ClusterError
 from cluster.gateway.topics import AnswerTopic
+from cluster.redis.core.event_setting import EventSetting
+from cluster.redis.core.ordered.events.survey import EventSurvey
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues
 from cluster.redis.core.ordered.runtime.flows import Absentees, RollCall
-from cluster.redis.core.ordered.transactions import Transaction, TransactionOutcome
+from cluster.redis.core.ordered.transactions import EventsCommitted, Transaction, TransactionOutcome
 from cluster.services.inboxes import StoreToOrdered, StoreToRedisPort
 from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.peers import PeerUp
@@ -168,6 +170,32 @@ class GetQueues(Request[list[DatabaseQueues]]):
     has_records: bool
 
 
+@attrs.frozen
+class ReadEventSetting(Request[EventSetting]):
+    """Asks which keyspace events are wanted."""
+
+
+@attrs.frozen
+class StoreEventSetting(Request[None]):
+    """Asks to store that. Databases that exist follow it once their leaders load it."""
+
+    setting: EventSetting
+
+
+@attrs.frozen
+class SurveyEvents(Request[EventSurvey]):
+    """Asks for the state of the keyspace events in all databases."""
+
+
+CommitsWithEvents: TypeAlias = tuple[tuple[int, EventsCommitted], ...]
+"""The keyspace events of some commits, each after the number of its database."""
+
+
+@attrs.frozen
+class TakeEvents(Request[CommitsWithEvents]):
+    """Asks for the keyspace events that have reached this node, as soon as there are any."""
+
+
 ToOrdered: TypeAlias = (
     StoreToOrdered
     # From the replicator.
@@ -186,6 +214,10 @@ ToOrdered: TypeAlias = (
     | ReadPages
     | ListDatabases
     | GetQueues
+    | ReadEventSetting
+    | StoreEventSetting
+    | SurveyEvents
+    | TakeEvents
 )
 
 ToRedisPort: TypeAlias = (

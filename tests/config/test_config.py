@@ -76,6 +76,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "tls-mode": "prefer", "allowed-host": "cache.example",
         "data-dir": "/d", "fsync-interval": "2s",
         "resp": "127.0.0.1:3", "resp-master": "web", "resp-redeliver": "all",
+        "notify-keyspace-events": "KEA",
         "resp-spread": "true", "resp-request-max": "2MiB", "resp-ordered": "127.0.0.1:4",
     }  # fmt: skip
     assert set(texts) == {each.name for each in options_of(Config)}

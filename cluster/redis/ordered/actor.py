@@ -15,9 +15,11 @@ import trio
 
 from actors import Behaviour, Context, Ref, Reply
 from cluster.core.messages.operations import FailureCode, Refused, Settled
+from cluster.core.reserved_keys import DATABASES
 from cluster.core.ring.ring import RingView
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
 from cluster.errors import ClusterError, Draining, InvalidValue, Timeout, Unavailable
+from cluster.redis.core.event_setting import OFF, EventSetting
 from cluster.redis.core.ordered.budget import BudgetAccess
 from cluster.redis.core.ordered.confirmations import WARY_S, PopConfirmations
 from cluster.redis.core.ordered.databases import OrderedDatabases
@@ -55,16 +57,21 @@ from cluster.redis.messages import (
     ListDatabases,
     PopReceipt,
     PortStops,
+    ReadEventSetting,
     ReadHead,
     ReadPages,
     RecordFailed,
     RunTransaction,
+    StoreEventSetting,
+    SurveyEvents,
+    TakeEvents,
     ToOrdered,
     TransactionsEnded,
     redis_port_ref,
 )
 from cluster.redis.ordered import metrics
 from cluster.redis.ordered.turns import in_turns
+from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
@@ -126,6 +133,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         list_keys: for sweeps.
         has_port: whether this node has a Redis port. If not, it may lack what scripts need.
         has_lua: whether it can run scripts.
+        event_setting: see `--notify-keyspace-events`.
     """
 
     never_waits = True
@@ -140,10 +148,13 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         *,
         has_port: bool,
         has_lua: bool,
+        event_setting: EventSetting = OFF,
     ) -> None:
         self._view: RingView | None = None
         self._has_port: Final = has_port
         self._has_lua: Final = has_lua
+        self._event_setting: Final = event_setting
+        self._events: Final = WaitingEvents()
         self._node: Final = node
         self._path: Final = f"/{node.node_id}/ordered"
         self._limits: Final = limits
@@ -198,6 +209,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             session=self._session_id,
             record=self._record,
             emit_commit=self._emit_commit,
+            event_setting=self._event_setting,
+            on_events=self._events.add,
         )
         core = OrderedDatabases(host)
         core.scheduler.set_time(environment.now(), environment.wall_ms())
@@ -275,7 +288,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if self._session_id:
             self._node.refs.replicator.tell_control(ClientGone(self._session_id, _CONNECTION))
 
-    def receive(self, ctx: _Context, message: OrderedActorMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
+    def receive(self, ctx: _Context, message: OrderedActorMessage) -> None:  # noqa: C901, PLR0912, PLR0915 - one case for each message
         """Pass a message to the core; its output leaves in `settled`."""
         if self._session_id:
             self._scheduler.set_time(ctx.now(), self._node.environment.wall_ms())
@@ -310,6 +323,14 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
                 self._read(ctx.take_reply(), used_databases(self._scheduler))
             case GetQueues():
                 self._on_get_queues(ctx, message)
+            case ReadEventSetting():
+                self._read(ctx.take_reply(), self._core.event_setting())
+            case StoreEventSetting():
+                self._on_store_event_setting(ctx, message)
+            case SurveyEvents():
+                self._read(ctx.take_reply(), self._core.survey_events())
+            case TakeEvents():
+                self._events.take(ctx.take_reply())
             case PeerUp():
                 self._on_up(ctx, message)
             case PeerDown():
@@ -467,6 +488,21 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             self._read(ctx.take_reply(), self._core.queues())
         else:
             ctx.reply([])
+
+    def _on_store_event_setting(self, ctx: _Context, store: StoreEventSetting) -> None:
+        reply = ctx.take_reply()
+
+        def answer() -> Flow[None]:
+            try:
+                yield from self._core.store_event_setting(store.setting)
+                reply.send(None)
+            except StoreFailedError as error:
+                reply.fail(Timeout(f"the setting may or may not be stored: {error}"))
+
+        if error := self._refusal_by_peers(RunTransaction(DATABASES[0], Transaction([]))):
+            reply.fail(error)
+        else:
+            self._scheduler.start(answer())
 
     def _read(self, reply: Reply[Any], flow: Flow[Any]) -> None:
         def answer() -> Flow[None]:

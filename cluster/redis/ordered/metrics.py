@@ -42,6 +42,11 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
         "ordered_record_checks",
         "Times that it has asked a node whether workers have failed to record their tasks there.",
     ),
+    "events": ("ordered_events", "Keyspace events that it has committed and sent to all nodes."),
+    "event_overflows": (
+        "ordered_event_overflows",
+        "Its commits that had too many keyspace events to send them.",
+    ),
     "unprotected_pops": (
         "ordered_unprotected_pops",
         "Elements that its clients have popped, and that only --resp-redeliver all would put back.",

@@ -29,6 +29,7 @@ from cluster.redis.channels import (
 )
 from cluster.redis.core.channel_names import full_name, is_shard
 from cluster.redis.core.releases import check_upgraded
+from cluster.redis.keyspace_events import KeyspaceEvents
 from cluster.redis.port.command_log import RUNNING, add_steps
 from cluster.redis.port.records.store import RecordStore
 from cluster.services.messages.link import Outgoing
@@ -112,6 +113,9 @@ class Publisher:
         node: this node.
         channels: the subscriptions of its clients.
         store: asks the other nodes.
+
+    Attributes:
+        events: passes keyspace events on to the same clients.
     """
 
     _nursery: trio.Nursery
@@ -119,6 +123,7 @@ class Publisher:
     def __init__(self, node: NodeContext, channels: Channels, store: RecordStore) -> None:
         self._node: Final = node
         self.channels: Final = channels
+        self.events: Final = KeyspaceEvents(node, channels)
         self._store: Final = store
         self._origin: Final = f"{node.node_id}/{node.boot}"
         self._under_way: Final[dict[_Publishing, None]] = {}
@@ -140,6 +145,7 @@ class Publisher:
         async with trio.open_nursery() as self._nursery:
             self._node.refs.peers.tell_control(Republish(port))
             self._nursery.start_soon(self._watch)
+            self._nursery.start_soon(self.events.run)
             while True:
                 await self._has_work.wait()
                 await trio.sleep(TICK_S)

@@ -6,6 +6,9 @@ from typing import Final
 
 from cluster.redis.core.commands.cell import CommandError
 
+EVENT_CHANNELS: Final = b"__key"
+"""How the channels of keyspace events begin. Key prefixes do not restrict subscriptions to these,
+but each of their messages."""
 PATTERN_BYTES_MAX: Final = 1024
 """Longest pattern: the work for a text grows with both."""
 
@@ -54,6 +57,12 @@ def glob(pattern: bytes) -> Callable[[bytes], bool]:
 def fixed_prefix(pattern: bytes) -> bytes:
     """A text with which every key that matches a pattern begins."""
     return re.split(rb"[*?[\\]", pattern, maxsplit=1)[0]
+
+
+def may_carry_events(name: bytes, *, is_pattern: bool) -> bool:
+    """Whether a subscription to this channel or pattern may bring keyspace events."""
+    fixed = fixed_prefix(name) if is_pattern else name
+    return fixed.startswith(EVENT_CHANNELS) or (fixed != name and EVENT_CHANNELS.startswith(fixed))
 
 
 def _one_of(pattern: bytes, at: int) -> tuple[bytes, int]:

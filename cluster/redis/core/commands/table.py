@@ -27,6 +27,7 @@ from cluster.redis.core.commands.bits import bitmaps, fields
 from cluster.redis.core.commands.cell import CommandError, integer
 from cluster.redis.core.commands.hyperloglog.commands import pfadd, pfcount
 from cluster.redis.core.commands.interface import Value
+from cluster.redis.core.commands.patterns import EVENT_CHANNELS
 
 KeyFunction: TypeAlias = Callable[[Value, Sequence[bytes]], Answer]
 """Executes a command on one key, given its arguments without the key."""
@@ -324,7 +325,8 @@ def _publishing(words: Sequence[bytes]) -> CommandPlan:
 
 
 def _listening(words: Sequence[bytes]) -> CommandPlan:
-    return CommandPlan(OTHER, READS, (), channels=words[1:])
+    channels = [name for name in words[1:] if not name.startswith(EVENT_CHANNELS)]
+    return CommandPlan(OTHER, READS, (), channels)
 
 
 def _counting_listeners(words: Sequence[bytes]) -> CommandPlan:
@@ -670,8 +672,8 @@ _ROWS: Final[Mapping[str, Sequence[RedisCommand]]] = {
         _other("command [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command [arg "
                "...]]",
                -1, "the commands of this table", "fast", Trait.SUBCOMMANDS),
-        _other("config (GET name [name ...] | RESETSTAT)",
-               -2, "`GET` answers what benchmarks and libraries ask for", "fast",
+        _other("config (GET name [name ...] | SET name value | RESETSTAT)",
+               -2, "reads settings; sets only `notify-keyspace-events`", "fast",
                Trait.SUBCOMMANDS, plan=_writing_by(b"resetstat")),
         _other("info [section ...]", -1, "version, role, number of keys, memory and load"),
         attrs.evolve(_other("memory (USAGE key [SAMPLES count])",

@@ -5,6 +5,8 @@ from typing import Any, Final
 
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.values import NodeId
+from cluster.redis.core.event_setting import EventSetting
+from cluster.redis.core.ordered.events.survey import EventSurvey, setting_in_force, survey_events
 from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.checkpoints import LoadedTree
 from cluster.redis.core.ordered.leading.queues import SEARCH_S, DatabaseQueues, QueueWatch
@@ -20,12 +22,14 @@ from cluster.redis.core.ordered.sending.relays import DIRECT
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
 from cluster.redis.core.ordered.storing import (
     DatabaseStore,
+    EventSettingStore,
     StoreFailedError,
     recent_heads,
     used_databases,
 )
 from cluster.redis.core.ordered.transactions import (
     CheckRecords,
+    EventsCommitted,
     LeaderProbe,
     LeaderProbed,
     LeadInstead,
@@ -64,6 +68,18 @@ class OrderedDatabases:
     def store(self, database: int) -> DatabaseStore:
         """The flows that read and write the register and the pages of a database."""
         return DatabaseStore(self.scheduler, self._host, database)
+
+    def event_setting(self) -> Flow[EventSetting]:
+        """The setting of keyspace events; raises `StoreFailedError`, as the next two do."""
+        return setting_in_force(self.scheduler, self._host)
+
+    def store_event_setting(self, setting: EventSetting) -> Flow[None]:
+        """Replace that setting. Databases that exist follow it once their leaders load it."""
+        return EventSettingStore(self.scheduler, self._host).write(setting)
+
+    def survey_events(self) -> Flow[EventSurvey]:
+        """The state of the keyspace events in all databases."""
+        return survey_events(self.scheduler, self._host)
 
     def queues(self) -> Flow[list[DatabaseQueues]]:
         """The queues of the databases that this node reports; raises `StoreFailedError`."""
@@ -158,6 +174,8 @@ class OrderedDatabases:
             has_room = self._host.limits.value_max >= message.value_max
             if self._host.may_lead() and has_room and self._host.has_lua >= message.has_lua:
                 self.sender(database).route.lead_instead(node)
+        elif isinstance(message, EventsCommitted):
+            self._host.on_events(database, message)
         elif sender or isinstance(message, CheckRecords):
             self.sender(database).on_message(node, message, relay)
 

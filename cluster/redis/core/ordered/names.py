@@ -1,6 +1,11 @@
 """The keys of the store in which ordered databases lie."""
 
+from typing import Final
+
 from cluster.core.reserved_keys import PREFIX
+
+EVENT_SETTING_KEY: Final = PREFIX + b"events"
+"""The register that holds what CONFIG SET has said about keyspace events."""
 
 
 def register_key(database: int) -> bytes:

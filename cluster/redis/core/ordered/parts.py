@@ -3,6 +3,7 @@
 A message is a packed list whose first item is numbers: its tag, and then its own. A batch goes on
 with three lists of tickets. All other items are transactions or outcomes, each a packed list that
 begins with numbers, too. Messages that 0.2.0 lacks follow an empty `WakePops`, so it ignores them.
+Those that 0.4.0 lacks follow two.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -32,6 +33,8 @@ from cluster.redis.core.ordered.transactions import (
     BatchUnderWay,
     CheckRecords,
     Ending,
+    EventsCommitted,
+    KeyEvent,
     LeaderProbe,
     LeaderProbed,
     LeadInstead,
@@ -53,7 +56,7 @@ PART_BYTES: Final = 48 * 1024
 PARTS_MAX: Final = 1 << 15
 """Enough for the largest transaction at the highest `--value-max`."""
 
-_BATCH, _COMMITTED, _UNDER_WAY, _WAKE, _RELAYED = 1, 2, 3, 5, 8
+_BATCH, _COMMITTED, _UNDER_WAY, _WAKE, _RELAYED, _EVENTS = 1, 2, 3, 5, 8, 14
 _TAGS: Final[Mapping[type, int]] = {
     BatchUnderWay: _UNDER_WAY, NotLeading: 4, WakePops: _WAKE, TookOver: 6, LeadInstead: 7,
     LeaderProbe: 9, LeaderProbed: 10, RecordsFailed: 11, CheckRecords: 12, RecordsChecked: 13,
@@ -113,6 +116,9 @@ def _items_of(message: OrderedMessage) -> list[list[bytes]]:
     if isinstance(message, Relayed):
         ends = [message.origin.encode()], [message.target.encode()]
         return [[_IGNORED], [packed_numbers((_RELAYED,))], *ends, *_items_of(message.message)]
+    if isinstance(message, EventsCommitted):
+        marks = packed_numbers((_EVENTS, message.previous, message.mark))
+        return [[_IGNORED], [_IGNORED], [marks], *map(_event_pieces, message.events)]
     tag, fields = _TAGS[type(message)], attrs.astuple(message, recurse=False)
     numbers = packed_numbers((tag, *(fields[0] if isinstance(message, _LISTS) else fields)))
     return [[numbers]] if tag < _RELAYED else [[_IGNORED], [numbers]]
@@ -120,6 +126,8 @@ def _items_of(message: OrderedMessage) -> list[list[bytes]]:
 
 def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> OrderedMessage:
     first, *items = items[1:] if items[0] == _IGNORED and items[1:] else items
+    if first == _IGNORED and items:
+        first, *items = items
     tag, *numbers = unpacked_numbers(first)
     if tag == _BATCH:
         left, confirmed, renewed = map(unpacked_numbers, items[:3])
@@ -139,11 +147,23 @@ def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> Ordered
     if tag == _RELAYED and not is_relayed:
         inner = _message_in(items[2:], is_relayed=True)
         return Relayed(str(items[0], "utf-8"), str(items[1], "utf-8"), inner)
+    if tag == _EVENTS:
+        previous, mark = numbers[:2]
+        return EventsCommitted(previous, mark, tuple(map(_event_in, items)))
     if (kind := _CLASSES.get(tag)) is None:
         raise UnpackError(f"no message has the tag {tag}")
     fields = [numbers] if kind in _LISTS else numbers[: len(attrs.fields(kind))]
     message: OrderedMessage = kind(*fields)
     return message
+
+
+def _event_pieces(event: KeyEvent) -> list[bytes]:
+    return [f"{event.channels} {event.name} ".encode(), event.key]
+
+
+def _event_in(data: memoryview) -> KeyEvent:
+    channels, name, key = bytes(data).split(b" ", 2)
+    return KeyEvent(channels.decode(), name.decode(), key)
 
 
 def _transaction_pieces(each: Transaction) -> list[bytes]:

@@ -16,8 +16,9 @@ from cluster.core.storage import record as rec
 from cluster.core.values import CoreError, Level, Stamp
 from cluster.redis.core.commands.answers import Problem, decoded
 from cluster.redis.core.commands.calls import body_of_calls
+from cluster.redis.core.event_setting import EventSetting, bits_of, setting_in
 from cluster.redis.core.ordered.head import Head, head_of, leader_field
-from cluster.redis.core.ordered.names import page_prefix, register_key
+from cluster.redis.core.ordered.names import EVENT_SETTING_KEY, page_prefix, register_key
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.runtime.flows import Flow, ListKeys
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -229,6 +230,34 @@ class DatabaseStore:
     def _value_in(self, record: bytes | None) -> bytes | None:
         is_there = record is not None and rec.is_visible(record, self._scheduler.wall_ms)
         return rec.value_of(record) if record is not None and is_there else None
+
+
+class EventSettingStore:
+    """Flows that read and write the setting of keyspace events. Both raise `StoreFailedError`."""
+
+    def __init__(self, scheduler: FlowScheduler, host: OrderedHost) -> None:
+        self._scheduler: Final = scheduler
+        self._value_max: Final = host.limits.value_max
+
+    def read(self) -> Flow[EventSetting | None]:
+        """Read the setting; None if it was never written."""
+        request_id, deadline = self._scheduler.new_request()
+        reply = _checked(
+            (yield Read(request_id, Level.LINEARIZABLE, deadline, [EVENT_SETTING_KEY]))
+        )
+        (record,) = reply.records
+        if record is None or not rec.is_visible(record, self._scheduler.wall_ms):
+            return None
+        return setting_in(int(rec.value_of(record)))
+
+    def write(self, setting: EventSetting) -> Flow[None]:
+        """Replace the setting."""
+        body = body_of_calls([[b"set", b"%d" % bits_of(setting)]], self._value_max)
+        request_id, deadline = self._scheduler.new_request()
+        level, keys = Level.LINEARIZABLE, [EVENT_SETTING_KEY]
+        _checked(
+            (yield Atomic(request_id, level, deadline, keys, AtomicKind.COMMAND, [body], [b""]))
+        )
 
 
 def _part_bytes(host: OrderedHost) -> int:

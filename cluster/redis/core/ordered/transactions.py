@@ -2,7 +2,7 @@
 
 import enum
 from collections.abc import Mapping, Sequence
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 import attrs
 
@@ -18,6 +18,9 @@ TICKETS_OF_A_CONNECTION: Final = 1 << 24
 """Tickets count up from a random multiple of this, so the leader knows their connection."""
 PLACE_BYTES: Final = 16
 """The place of a pop is the reading in the stamp of its leader's takeover, and then a count."""
+LOAD_EVENT_SETTING: Final = [[b"config"]]
+"""The commands of a transaction that makes the leader load the setting of keyspace events. Leaders
+of 0.4.0 answer with an error."""
 
 
 class TransactionKind(enum.IntEnum):
@@ -266,6 +269,23 @@ class RecordsChecked:
     numbers: Sequence[int]
 
 
+class KeyEvent(NamedTuple):
+    """What happened to a key. `channels` has one or both of the letters `K` and `E`."""
+
+    channels: str
+    name: str
+    key: bytes
+
+
+@attrs.frozen
+class EventsCommitted:
+    """The keyspace events of a commit, its mark, and the mark before; see `events.chains`."""
+
+    previous: int
+    mark: int
+    events: tuple[KeyEvent, ...]
+
+
 @attrs.frozen
 class Relayed:
     """A message that travels through a third node."""
@@ -288,5 +308,6 @@ OrderedMessage: TypeAlias = (
     | RecordsFailed
     | CheckRecords
     | RecordsChecked
+    | EventsCommitted
     | Relayed
 )

@@ -6,6 +6,7 @@ further subscriptions begin even while the client reads nothing, as Celery expec
 
 import enum
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import chain
 from typing import Final
@@ -13,11 +14,13 @@ from typing import Final
 import trio
 
 from cluster.core.reserved_keys import DATABASES
+from cluster.errors import Unauthorized
 from cluster.gateway.access.buffer_limit import REMEDY, Held, KeptBytes
 from cluster.redis.channels import ChannelListener
 from cluster.redis.core.channel_names import client_name, full_name, is_shard
 from cluster.redis.core.commands.answers import RESP2, Problem
 from cluster.redis.core.commands.cell import CommandError
+from cluster.redis.core.commands.patterns import EVENT_CHANNELS, may_carry_events
 from cluster.redis.core.commands.table import COMMANDS, READS, Trait
 from cluster.redis.port.client import RespClient
 from cluster.redis.port.connection.writer import AnswerWriter
@@ -35,6 +38,7 @@ POPS_FIRST_S: Final = 15.0
 NO_ROOM_TO_LISTEN: Final = Problem(f"OOM this node has no room for more subscriptions: {REMEDY}")
 LISTENS_TO_MOST: Final = f"its subscriptions took the room that other clients needed: {REMEDY}"
 LEFT: Final = "it has left"
+NOT_ALLOWED: Final = "it may no longer hear its channels"
 
 
 class _State(enum.Enum):
@@ -74,14 +78,20 @@ class ClientSubscriptions:
         self._publisher: Final = publisher
         self._bytes_max: Final = bytes_max
         self._state = _State.UNUSED
-        self._listener: Final = ChannelListener(lambda: client.protocol, kept, client.party)
+        self._listener: Final = ChannelListener(
+            lambda: client.protocol, kept, client.party, self._may_hear
+        )
         self._holding: Final = kept.holding(
             Held.SUBSCRIPTIONS, client.party, partial(self._listener.lose_room, LISTENS_TO_MOST)
         )
         self._last_confirmation = 0
         """The number that the latest confirmation has among the messages."""
         self._checked_prefixes: tuple[bytes, ...] = ()
-        """Each subscription is known to begin with one of these; empty stands for any name."""
+        """Each subscription is known to be allowed by these; empty stands for any name."""
+        self._filtered_count = 0
+        """How many subscriptions may bring messages that `_may_hear` has to allow."""
+        self._filter: tuple[bytes, ...] = ()
+        """The key prefixes that the client had at the first of these."""
 
     @property
     def is_started(self) -> bool:
@@ -117,7 +127,7 @@ class ClientSubscriptions:
             self._start()
             self._state = _State.STARTED
         if not leaves:
-            await self._publisher.prepare_to_listen()
+            await self._prepare_to_listen(names, is_pattern=is_pattern)
         if not names:
             self._confirm(word, None, is_sharded=is_sharded)
         change = self._leave if leaves else self._listen
@@ -134,6 +144,13 @@ class ClientSubscriptions:
             if not number % HANDLED_AT_ONCE:
                 await trio.lowlevel.checkpoint()
         return None
+
+    async def _prepare_to_listen(self, names: Sequence[bytes], *, is_pattern: bool) -> None:
+        if any(may_carry_events(name, is_pattern=is_pattern) for name in names):
+            if not self._filtered_count:
+                self._filter = self._key_prefixes()
+            await self._publisher.events.prepare_to_listen()
+        await self._publisher.prepare_to_listen()
 
     def _names(self, *, is_pattern: bool) -> Collection[bytes]:
         return self._listener.patterns if is_pattern else self._listener.channels
@@ -161,12 +178,24 @@ class ClientSubscriptions:
         except CommandError:
             self._holding.shrink(size_bytes)
             raise
+        if may_carry_events(client_name(name), is_pattern=is_pattern):
+            self._count_filtered(1)
 
     def _leave(self, name: bytes, *, is_pattern: bool) -> None:
         """End a subscription if the client has it."""
         if name in self._names(is_pattern=is_pattern):
             self._publisher.channels.leave(self._listener, name, is_pattern=is_pattern)
             self._holding.shrink(_counted_bytes(name, is_pattern=is_pattern))
+            if may_carry_events(client_name(name), is_pattern=is_pattern):
+                self._count_filtered(-1)
+
+    def _count_filtered(self, change: int) -> None:
+        """Count such subscriptions. With any of them, the client subscribes to keyspace events."""
+        self._filtered_count += change
+        if self._filtered_count:
+            self._publisher.events.subscribers[self._listener] = self._client.port
+        else:
+            del self._publisher.events.subscribers[self._listener]
 
     def _confirm(self, word: bytes, name: bytes | None, *, is_sharded: bool) -> None:
         """Queue the answer for one name, with the client's subscriptions in that namespace."""
@@ -178,6 +207,8 @@ class ClientSubscriptions:
         """End all subscriptions without confirming that."""
         self._publisher.channels.forget(self._listener)
         self._holding.clear()
+        if self._filtered_count:
+            self._count_filtered(-self._filtered_count)
 
     def close(self) -> None:
         """End all subscriptions, drop the messages that wait, and let `pass_on` return."""
@@ -196,7 +227,7 @@ class ClientSubscriptions:
                 async with self._writer.between_answers():
                     await self._client.reauthenticate()
                     if not self._may_listen():
-                        return "it may no longer hear its channels"
+                        return NOT_ALLOWED
                     await self._send_some()
             if listener.why_cut_off == NO_MAJORITY and self._client.database in DATABASES:
                 await trio.sleep(POPS_FIRST_S)
@@ -227,6 +258,19 @@ class ClientSubscriptions:
                 self._writer.add_encoded(data)
             await self._writer.flush()
 
+    def _may_hear(self, name: bytes) -> bool:
+        """Whether the client may hear of a key or channel. It is cut off if its prefixes change."""
+        if self._key_prefixes() != self._filter:
+            self._listener.cut_off(NOT_ALLOWED)
+        return not self._filter or name.startswith(self._filter)
+
+    def _key_prefixes(self) -> tuple[bytes, ...]:
+        """Return those of its identity. While that is not valid, `_may_listen` holds all back."""
+        if self._client.principal is not None:
+            with suppress(Unauthorized):
+                return self._client.identity.key_prefixes
+        return self._filter
+
     def _may_listen(self) -> bool:
         """Whether the access rules still allow the client all that it listens to."""
         listener = self._listener
@@ -236,9 +280,12 @@ class ClientSubscriptions:
         if principal is None or not principal.may(READS):
             return False
         prefixes = principal.identity.key_prefixes
+        if self._filtered_count and prefixes != self._filter:
+            return False
         if prefixes == self._checked_prefixes:  # saves a look at all names for each message
             return True
-        if not principal.may(READS, chain(map(client_name, listener.channels), listener.patterns)):
+        names = chain(map(client_name, listener.channels), listener.patterns)
+        if not principal.may(READS, (x for x in names if not x.startswith(EVENT_CHANNELS))):
             return False
         self._checked_prefixes = prefixes
         return True

@@ -23,7 +23,6 @@ from cluster.redis.core.ordered.commands.elements import RowList
 from cluster.redis.core.ordered.commands.entries import RowStream
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.redis.core.ordered.commands.members import RowSortedSet
-from cluster.redis.core.ordered.rows import Rows
 
 KEY_ROWS: Final = 3
 """The least rows that are written for a new key that expires."""
@@ -73,12 +72,7 @@ class Database:
     The errors of `Rows` pass through all methods. The transaction has to be undone then.
 
     Args:
-        rows: of the database.
-        wall_ms: the wall clock.
-        value_max: most bytes of a text, an element, a field, a member or an entry.
-        seed: of random choices.
-        key_prefixes: if there are any, KEYS, SCAN, DBSIZE, RANDOMKEY and FLUSHDB see only the keys
-            that begin with one.
+        keys: of the database, for this view alone.
 
     Attributes:
         changed: the keys that were written, deleted or found expired.
@@ -86,16 +80,9 @@ class Database:
         bytes_max: what the budget allows a command to read and write; the caller sets it.
     """
 
-    def __init__(
-        self,
-        rows: Rows,
-        wall_ms: int,
-        value_max: int,
-        seed: int,
-        key_prefixes: Sequence[bytes] = (),
-    ) -> None:
-        self._rows: Final = rows
-        self._keys: Final = KeyRows(rows, wall_ms, value_max, seed, tuple(key_prefixes))
+    def __init__(self, keys: KeyRows) -> None:
+        self._rows: Final = keys.rows
+        self._keys: Final = keys
         self.changed: Final = self._keys.changed
         self.stirred: Final = self._keys.stirred
         self.bytes_max = inf
@@ -129,6 +116,11 @@ class Database:
         if command.join is Join.SUM:
             return sum(command.function(keys.cell(key), ()) == 1 for key in words[1:])
         return command.function(keys.cell(words[1]), words[2:])
+
+    def exists(self, key: bytes) -> bool:
+        """Whether a key exists. One that has expired is deleted, which is a change."""
+        self._rows.begin_command(self.bytes_max)
+        return not self._keys.cell(key).is_absent
 
     def length(self, key: bytes, group: str) -> int:
         """How many members the blocking pops of a group could take from a key."""

@@ -17,6 +17,7 @@ from cluster.redis.core.ordered.commands.stream_notes import (
     PendingEntry,
     StreamConsumer,
     StreamGroup,
+    StreamNotes,
     StreamPast,
     id_in,
     id_text,
@@ -69,21 +70,44 @@ def _xgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     notes = stream.notes
     keys.stirred.append(key)
     if action == "destroy":
-        existed = notes.group(name) is not None
-        notes.remove(name)
-        return int(existed)
+        return _destroy_group(keys, key, notes, name)
     if action != "create":
         group_at(keys, key, name, NO_GROUP)
     if action == "delconsumer":
-        return notes.remove(name, rest[0])
+        return _delete_consumer(keys, key, notes, name, rest[0])
     if action == "createconsumer":
-        return int(notes.add_consumer(name, rest[0], keys.wall_ms))
+        return int(_add_consumer(keys, key, notes, name, rest[0]))
     signs = {b"$": stream.last_id} | ({b"-": 0, b"+": ID_MAX} if action == "setid" else {})
     last_id = signs[rest[0]] if rest[0] in signs else id_in(rest[0])
     if action == "create" and notes.group(name):
         raise CommandError("BUSYGROUP Consumer Group name already exists")
     notes.put(StreamGroup(name, last_id, read))
+    keys.note_event(f"xgroup-{action}", key)
     return OK
+
+
+def _destroy_group(keys: KeyRows, key: bytes, notes: StreamNotes, name: bytes) -> int:
+    if notes.group(name) is None:
+        return 0
+    notes.remove(name)
+    keys.note_event("xgroup-destroy", key)
+    return 1
+
+
+def _delete_consumer(
+    keys: KeyRows, key: bytes, notes: StreamNotes, group: bytes, name: bytes
+) -> int:
+    if notes.has_consumer(group, name):
+        keys.note_event("xgroup-delconsumer", key)
+    return notes.remove(group, name)
+
+
+def _add_consumer(keys: KeyRows, key: bytes, notes: StreamNotes, group: bytes, name: bytes) -> bool:
+    """Create a consumer unless it exists; returns whether it is new."""
+    is_new = notes.add_consumer(group, name, keys.wall_ms)
+    if is_new:
+        keys.note_event("xgroup-createconsumer", key)
+    return is_new
 
 
 def _group_options(action: str, arguments: Sequence[bytes]) -> tuple[bool, int]:
@@ -110,13 +134,15 @@ def _restore(keys: KeyRows, key: bytes, words: Sequence[bytes]) -> Answer:
     return OK
 
 
-def _visit(stream: RowStream, group: bytes, name: bytes, wall_ms: int, *, got: object) -> None:
+def _visit(
+    keys: KeyRows, key: bytes, notes: StreamNotes, group: bytes, name: bytes, *, got: object
+) -> None:
     """Note that a consumer has asked for entries, which creates it, and whether it `got` any."""
-    notes = stream.notes
+    _add_consumer(keys, key, notes, group, name)
     if got:
-        notes.put(StreamConsumer(group, name, wall_ms, active_ms=wall_ms))
+        notes.put(StreamConsumer(group, name, keys.wall_ms, active_ms=keys.wall_ms))
     else:
-        notes.note_visit(group, name, wall_ms)
+        notes.note_visit(group, name, keys.wall_ms)
 
 
 @ON_ROWS.executes("xreadgroup")
@@ -131,7 +157,7 @@ def _xreadgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
             found.append([key, _deliver_again(stream, wanted, id_in(text), keys.wall_ms)])
         elif new := _deliver(stream, group, wanted, keys.wall_ms):
             found.append([key, new])
-        _visit(stream, group.name, wanted.reader[1], keys.wall_ms, got=new and wanted.needs_ack)
+        _visit(keys, key, stream.notes, group.name, wanted.reader[1], got=new and wanted.needs_ack)
     return found or NO_LIST
 
 
@@ -191,7 +217,7 @@ def _xclaim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
             usual = old.count + ("JUSTID" not in options)
             _hand_over(stream, old, consumer, at_ms, usual if count < 0 else count)
             claimed.append(id_text(entry_id) if "JUSTID" in options else [id_text(entry_id), words])
-    _visit(stream, name, consumer, now, got=claimed)
+    _visit(keys, key, stream.notes, name, consumer, got=claimed)
     return claimed
 
 
@@ -238,5 +264,5 @@ def _xautoclaim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
             claimed.append([text, words] if has_words else text)
         if len(claimed) + len(deleted) == count:
             break
-    _visit(stream, name, consumer, keys.wall_ms, got=claimed)
+    _visit(keys, key, stream.notes, name, consumer, got=claimed)
     return [id_text(next((each.entry_id for each in pending), 0)), claimed, deleted]

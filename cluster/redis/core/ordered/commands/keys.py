@@ -110,9 +110,20 @@ class KeyRows:
     def _unless_expired(self, cell: "RowCell") -> "RowCell":
         """Delete a key whose time has come, so that no slower clock brings it back."""
         if 0 < cell.expiry_ms <= self.wall_ms:
-            self.expired.append(cell.key)
-            cell.end()
+            self.end_expired(cell)
         return cell
+
+    def end_expired(self, cell: "RowCell") -> None:
+        """Delete a key that has expired."""
+        self.expired.append(cell.key)
+        cell.end()
+
+    def note_write(self, cell: "RowCell") -> None:
+        """Note that a key was written or deleted."""
+        self.changed[cell.key] = None
+
+    def note_event(self, name: str, key: bytes) -> None:
+        """Note a keyspace event that the row of a stream does not show; see `events.noting`."""
 
 
 def key_in(row: bytes) -> bytes:
@@ -264,7 +275,7 @@ class RowCell:
         if expiry_ms and self.expiry_ms != expiry_ms:
             rows.put(EXPIRY + number_bytes(expiry_ms) + digest, b"")
         self._letter, self._content, self.expiry_ms = letter, content, expiry_ms
-        self._keys.changed[key] = None
+        self._keys.note_write(self)
         if 0 < expiry_ms <= self.wall_ms:
             self.end()
 

@@ -171,9 +171,8 @@ class StreamNotes:
         return is_new
 
     def note_visit(self, group: bytes, name: bytes, wall_ms: int) -> None:
-        """Note that a consumer has asked for entries in vain. Only a new one changes a row."""
-        if not self.add_consumer(group, name, wall_ms):
-            self._rows.visits.note(self._key(_CONSUMER, group, name), wall_ms)
+        """Note that a consumer has asked for entries in vain, which changes no row."""
+        self._rows.visits.note(self._key(_CONSUMER, group, name), wall_ms)
 
     def pending_counts(self, group: bytes) -> dict[bytes, int]:
         """How many entries are pending at each consumer that has any, by its name."""

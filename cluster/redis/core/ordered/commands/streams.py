@@ -122,7 +122,8 @@ def _xadd(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
         text = "The ID specified in XADD is equal or smaller than the target stream top item"
         raise CommandError(f"ERR {text}")
     stream.append(entry_id, words)
-    options.trim(stream)
+    if options.trim(stream):
+        keys.note_event("xtrim", cell.key)
     cell.keep(stream)
     return id_text(entry_id)
 

@@ -11,6 +11,7 @@ from cluster.redis.core.commands.cell import CommandError, keys_of_script
 from cluster.redis.core.commands.shebang import flags_of
 from cluster.redis.core.commands.table import RedisCommand, Trait, names_with
 from cluster.redis.core.ordered.commands.database import Database, runs
+from cluster.redis.core.ordered.commands.keys import KeyRows
 from cluster.redis.core.ordered.rows import STEP_BYTES, Rows, TooManyRowsError
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -57,6 +58,7 @@ class TransactionCalls:
         transaction: for its client's rights and protocol.
         time_us: returns the answer to TIME in a script.
         bytes_max: for the transaction, as far as the budget allows it now.
+        view_of: makes its view of the database.
 
     Attributes:
         database: knows which keys have changed.
@@ -75,6 +77,7 @@ class TransactionCalls:
         transaction: Transaction,
         time_us: Callable[[], int],
         bytes_max: int,
+        view_of: Callable[[KeyRows], Database],
     ) -> None:
         self._host: Final = host
         self._rows: Final = rows
@@ -88,7 +91,8 @@ class TransactionCalls:
             self._own = tuple(each.removeprefix(prefix) for each in within)
         seen = () if b"" in self._own else self._own
         seed = host.rng.getrandbits(_SEED_BITS)
-        self.database: Final = Database(rows, scheduler.wall_ms, host.limits.value_max, seed, seen)
+        keys = KeyRows(rows, scheduler.wall_ms, host.limits.value_max, seed, seen)
+        self.database: Final = view_of(keys)
         self.database.bytes_max = bytes_max
         self.messages: Final[list[bytes]] = []
         self.answer_bytes = 0

@@ -13,10 +13,12 @@ from typing import Any, Final, TypeVar
 from cluster.core.storage.clock import reading_of
 from cluster.core.values import CoreError, NodeId, Stamp, hash_of
 from cluster.redis.core.commands.answers import NO_LIST, Problem, encoded
-from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.budget import TOO_LARGE, transaction_bytes_max, why_beyond_budget
 from cluster.redis.core.ordered.commands.blocking import group_of, wait_of
 from cluster.redis.core.ordered.commands.database import Database
+from cluster.redis.core.ordered.commands.keys import KeyRows
+from cluster.redis.core.ordered.events.log import EventLog
+from cluster.redis.core.ordered.events.noting import NotingDatabase
 from cluster.redis.core.ordered.leading import redelivery, tasks
 from cluster.redis.core.ordered.leading.calls import (
     FULL,
@@ -74,15 +76,24 @@ class Executor:
         waiters: the blocking pops.
         rows_used: by all transactions so far.
         has_changed: whether rows have changed since the caller has cleared this.
+        is_repeating: whether the transactions are reads that were executed before; the caller
+            sets it.
     """
 
     def __init__(
-        self, scheduler: FlowScheduler, host: OrderedHost, database: int, rows: Rows, stamp: Stamp
+        self,
+        scheduler: FlowScheduler,
+        host: OrderedHost,
+        database: int,
+        rows: Rows,
+        stamp: Stamp,
+        events: EventLog,
     ) -> None:
         self._scheduler: Final = scheduler
         self._host: Final = host
         self._database: Final = database
         self._rows: Final = rows
+        self._events: Final = events
         rows.visits.missed_until(scheduler.wall_ms)
         self.waiters: Final = Waiters(int.from_bytes(reading_of(stamp)) * PLACES_OF_A_LEADER + 1)
         self._watched: Final = OrderedDict[int, tuple[bytes, bool]]()
@@ -93,6 +104,7 @@ class Executor:
         self._rows_written = 0
         self.rows_used = 0.0
         self.has_changed = False
+        self.is_repeating = False
 
     def run(
         self, node: NodeId, transaction: Transaction, *, is_full: bool, has_reserve: bool = False
@@ -109,6 +121,7 @@ class Executor:
             transaction,
             self._next_time_us,
             bytes_max,
+            partial(self._noting_view, transaction) if self._events.is_on else Database,
         )
         calls.uses_reserve, is_full = is_full and has_reserve, is_full and not has_reserve
         if transaction.kind in POPS:
@@ -126,7 +139,7 @@ class Executor:
         except MissingPagesError as missing:
             steps_left = rows.steps_left
             rows.allow(FORESEEN_ROWS, limits.bytes_max)
-            found = missing_pages(rows, self._own_view(), transaction.commands)
+            found = missing_pages(rows, Database(self._own_keys()), transaction.commands)
             missing.others = [each for each in (*missing.others, *found) if each != missing.ids[0]]
             rows.steps_left = steps_left
             raise
@@ -157,11 +170,12 @@ class Executor:
 
     def _whole(self, database: Database, change: Callable[[], T]) -> T:
         """Make all of a change or nothing, and tell those that watch or wait."""
-        rows, clears = self._rows, self._rows.clears
+        rows, clears, logged_bytes = self._rows, self._rows.clears, self._events.size_bytes
         try:
             result = change()
         except CoreError:
             rows.undo(0)
+            self._events.undo(logged_bytes)
             raise
         self._rows_written += rows.mark()
         self.has_changed |= rows.keep()
@@ -175,6 +189,11 @@ class Executor:
         self.waiters.changed(changed)
         self.waiters.changed(database.stirred)
         return result
+
+    def _noting_view(self, transaction: Transaction, keys: KeyRows) -> Database:
+        has_waited = transaction.kind in POPS and transaction.kind is not TransactionKind.POP
+        notes_misses = not (self.is_repeating or has_waited)
+        return NotingDatabase(keys, self._events, notes_misses=notes_misses)
 
     def _next_time_us(self) -> int:
         """Limiters use the time as the name of a member, so scripts should not see the same one."""
@@ -213,7 +232,7 @@ class Executor:
             known = self._watched.get(hash_of(key))
             if known is None or known[0] != token:
                 return False
-            _exists(database, key)
+            database.exists(key)
         return not database.changed
 
     def _pipeline(
@@ -223,6 +242,7 @@ class Executor:
         share_left = rows.steps_left - SHARE_ROWS
         for words in transaction.commands:
             mark, published = rows.mark(), len(calls.messages)
+            logged_bytes = self._events.size_bytes
             try:
                 answers.append(calls.written(calls.call(words, is_full=is_full)))
             except TooManyRowsError:
@@ -230,6 +250,7 @@ class Executor:
                     raise
                 rows.undo(mark)
                 del calls.messages[published:]
+                self._events.undo(logged_bytes)
                 break
             is_over = rows.steps_left < share_left or calls.answer_bytes > SHARE_BYTES
             if is_over or rows.is_held or self._scheduler.busy_s > SHARE_S:
@@ -242,7 +263,7 @@ class Executor:
         del calls, is_full
         keys, database, tokens = transaction.commands[0][1:], self._own_view(), list[bytes]()
         # First, since a key that has expired before WATCH is no change.
-        existing = self._whole(database, lambda: [_exists(database, key) for key in keys])
+        existing = self._whole(database, lambda: [database.exists(key) for key in keys])
         for key, exists in zip(keys, existing, strict=True):
             new = next(self._tokens).to_bytes(16), exists
             tokens.append(self._watched.setdefault(hash_of(key), new)[0])
@@ -303,8 +324,14 @@ class Executor:
 
     # ------------------------------------------------------------------ without a client
 
+    def _own_keys(self) -> KeyRows:
+        return KeyRows(self._rows, self._scheduler.wall_ms, self._host.limits.value_max, 0, ())
+
     def _own_view(self) -> Database:
-        return Database(self._rows, self._scheduler.wall_ms, self._host.limits.value_max, 0)
+        keys = self._own_keys()
+        if self._events.is_on:
+            return NotingDatabase(keys, self._events, notes_misses=False)
+        return Database(keys)
 
     def wake(self) -> dict[NodeId, list[int]]:
         """Return the pops that have to be woken, for each node."""
@@ -337,18 +364,14 @@ class Executor:
 
     def _clean(self, database: Database, rows_max: int) -> bool:
         """Take a step of upkeep, a smaller one if rows are large. Returns whether more is due."""
-        rows, mark = self._rows, self._rows.mark()
+        rows, mark, logged_bytes = self._rows, self._rows.mark(), self._events.size_bytes
         while True:
             rows.allow(inf, UPKEEP_BYTES if rows_max > 1 else inf)
             try:
                 return database.upkeep(rows_max, self._due)
             except TooManyRowsError:
                 rows.undo(mark)
+                self._events.undo(logged_bytes)
                 rows_max = rows_max // 10 or 1
             finally:
                 rows.allow(inf, inf)
-
-
-def _exists(database: Database, key: bytes) -> bool:
-    """Whether a key exists. One that has expired is deleted, which is a change."""
-    return bool(database.call(COMMANDS["exists"], (b"exists", key)))

@@ -17,8 +17,9 @@ from math import inf
 from typing import Final
 
 from cluster.core.values import NODE_ID_CHARS_MAX, NodeId, Stamp, hash_of
-from cluster.redis.core.commands.answers import Problem, encoded
+from cluster.redis.core.commands.answers import OK, Problem, encoded
 from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
+from cluster.redis.core.ordered.events.announcing import EventAnnouncer
 from cluster.redis.core.ordered.head import NODE_BYTES, Head
 from cluster.redis.core.ordered.leading import redelivery
 from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
@@ -34,8 +35,14 @@ from cluster.redis.core.ordered.parts import outcome_in, outcome_pieces
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
-from cluster.redis.core.ordered.storing import DatabaseStore, LostPageError, StoreFailedError
+from cluster.redis.core.ordered.storing import (
+    DatabaseStore,
+    EventSettingStore,
+    LostPageError,
+    StoreFailedError,
+)
 from cluster.redis.core.ordered.transactions import (
+    LOAD_EVENT_SETTING,
     BatchCommitted,
     BatchUnderWay,
     Ending,
@@ -61,6 +68,9 @@ HAND_OVER_S: Final = 10.0
 RESIGN_S: Final = 0.25
 SUCCESSORS_MAX: Final = 3
 """A leader that stops asks so many nodes in turn, and waits so long for each."""
+MAKE_WAY_S: Final = 0.1
+"""With keyspace events, a leader begins no commit for so long after it has asked another node to
+lead. A takeover may hide that such a commit has succeeded, and then its events would be lost."""
 DISK_SHARE: Final = 0.6
 DISK_LOST_S: Final = 0.5
 """The own disk is slow if commits have waited so long for it alone, beyond that share of their
@@ -112,6 +122,7 @@ class DatabaseLeader:
         self.has_ended = False
         self.failure = ""
         self._began, self._disk_lost_s = inf, 0.0
+        self._commits_from = -inf
         self._taken_at: Final[dict[NodeId, float]] = {}
         self._flow: Final = scheduler.start(self._lead())
 
@@ -174,6 +185,7 @@ class DatabaseLeader:
                 stamp,
                 head,
             )
+            yield from self._term.events.begin()
             yield from self._commit_all(self._term)
         except StoreFailedError as error:
             why = str(error)
@@ -190,6 +202,8 @@ class DatabaseLeader:
         for commits in count(1):
             while not self._waiting and (due_at := term.due_at) > self._scheduler.now:
                 yield due_at
+            while self._commits_from > self._scheduler.now:
+                yield self._commits_from
             yield from self._commit_waiting(term, is_first=commits == 1)
             is_slow = self._disk_lost_s >= DISK_LOST_S
             if is_slow or not commits % self._host.limits.hand_over_commits:
@@ -255,6 +269,8 @@ class DatabaseLeader:
                 yield from self._scheduler.wait_for(lambda: self.has_ended, RESIGN_S)
 
     def _ask_to_lead(self, node: NodeId) -> None:
+        if self._term is not None and self._term.events.log.is_on:
+            self._commits_from = self._scheduler.now + MAKE_WAY_S
         self._host.outbox.send(
             node, self._database, LeadInstead(self._host.limits.value_max, self._host.has_lua)
         )
@@ -290,7 +306,12 @@ class _Term:
         self._tree: Final = Checkpoints(scheduler, host, shared, store, space, head)
         self._rows: Final = self._tree.rows
         self.queues: Final = QueueWatch(scheduler, database, self._tree)
-        self.executor: Final = Executor(scheduler, host, database, self._rows, stamp)
+        self.events: Final = EventAnnouncer(
+            host, database, EventSettingStore(scheduler, host), head
+        )
+        self.executor: Final = Executor(
+            scheduler, host, database, self._rows, stamp, self.events.log
+        )
         self._upkeep_at = scheduler.now + UPKEEP_S
         self.damage = ""
         self._suspicion = ""
@@ -407,7 +428,9 @@ class _Term:
             number, *items = unpacked(memoryview(row)) if row else [memoryview(b"")]
             stored = dict(enumerate(items)) if int.from_bytes(number) == batch.number else {}
         reads = [each for each, write in zip(batch.transactions, writes, strict=True) if not write]
+        self.executor.is_repeating = True
         read = iter((yield from self._run_all(node, reads)))
+        self.executor.is_repeating = False
         return [  # a leader stores no answer to a command that it does not know
             (outcome_in(stored[at]) if stored.get(at) else _ANSWERS_GONE) if write else next(read)
             for at, write in enumerate(writes)
@@ -437,6 +460,9 @@ class _Term:
     def _run(self, node: NodeId, transaction: Transaction) -> Flow[TransactionOutcome]:
         if transaction.kind is TransactionKind.KEEP_PAGES:
             return TransactionOutcome(Ending.DONE, self._tree.kept.keep(transaction))
+        if transaction.commands == LOAD_EVENT_SETTING:
+            yield from self.events.load()
+            return TransactionOutcome(Ending.DONE, [encoded(OK)])
         if self._tree.damage and transaction.may_write and not _flushes(transaction):
             return _refused(self._tree.damage)
         has_reserve = self._space.is_full and self._space.has_reserve(transaction.size_bytes)
@@ -467,11 +493,15 @@ class _Term:
         suspicion, self._suspicion = self._suspicion or self._tree.damage, ""
         kept, began_ms = self._tree.kept, self._scheduler.wall_ms
         is_new = head.root != self._rows.root or head.keep_until_ms < kept.until_ms
+        is_new = is_new or self.events.has_changed or bool(self.events.log.size_bytes)
         if has_changed or is_new or self._must_commit or kept.due_at <= self._scheduler.now:
             unused += self._tree.take_replaced()
             head.root, head.tail = self._rows.root, self._rows.tail()
             head.keep_until_ms, self._must_commit = kept.until_ms, False
+            events = self.events.prepare()
             self._stamp = yield from self._store.commit(self._stamp, head)
+            if events is not None:
+                self.events.send(events)
             self.checked_at = self._scheduler.now
             self._unsaved.clear()
             self._host.counts.commits += 1

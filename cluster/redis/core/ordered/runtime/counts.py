@@ -25,3 +25,5 @@ class OrderedCounts:
     redelivered: int = 0
     unprotected_pops: int = 0
     record_checks: int = 0
+    events: int = 0
+    event_overflows: int = 0

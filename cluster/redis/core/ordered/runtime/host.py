@@ -8,10 +8,11 @@ import attrs
 
 from cluster.core.values import NodeId
 from cluster.redis.core.commands.answers import Answer
+from cluster.redis.core.event_setting import OFF, EventSetting
 from cluster.redis.core.ordered.budget import BudgetAccess
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
-from cluster.redis.core.ordered.transactions import OrderedMessage
+from cluster.redis.core.ordered.transactions import EventsCommitted, OrderedMessage
 
 WAIT_MIN_S: Final = 0.001
 """Shorter waits are not traced."""
@@ -76,6 +77,8 @@ class OrderedHost:
         session: the id under which it passes requests to the store.
         record: adds kind, type, chain, linked chain, node and duration to its trace.
         emit_commit: ends the span of a commit, given the context of its parent and its start.
+        event_setting: the keyspace events that are wanted while no setting is stored.
+        on_events: takes those of a commit, after the number of its database.
         outbox: takes messages and lines for the log.
     """
 
@@ -97,6 +100,8 @@ class OrderedHost:
     session: int = 0
     record: Callable[[str, str, int, int, NodeId, float], None] = lambda *_: None
     emit_commit: Callable[[bytes, float], None] = lambda *_: None
+    event_setting: EventSetting = OFF
+    on_events: Callable[[int, EventsCommitted], None] = lambda *_: None
     outbox: OrderedOutbox = attrs.field(factory=OrderedOutbox, init=False)
 
     def record_wait(self, chain: int, what: str, since: float) -> None:

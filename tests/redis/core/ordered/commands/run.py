@@ -3,6 +3,7 @@
 from cluster.redis.core.commands.answers import Problem
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.commands.database import Database
+from cluster.redis.core.ordered.commands.keys import KeyRows
 from cluster.redis.core.ordered.rows import Rows
 from tests.redis.core.commands.run import WALL_MS
 
@@ -18,7 +19,10 @@ class Store:
 
     def view(self):
         self.seed += 1
-        return Database(self.rows, self.wall_ms, VALUE_MAX, self.seed, self.prefixes)
+        return Database(self.keys())
+
+    def keys(self):
+        return KeyRows(self.rows, self.wall_ms, VALUE_MAX, self.seed, tuple(self.prefixes))
 
     def call(self, words):
         self.last = self.view()

@@ -1,0 +1,45 @@
+"""Reads from the store which events there were, for a node that checks whether it has had all."""
+
+from collections.abc import Mapping
+
+import attrs
+
+from cluster.redis.core.event_setting import EventSetting, is_on
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.storing import EventSettingStore, recent_heads
+
+
+@attrs.frozen
+class EventSurvey:
+    """The state of the events in all databases.
+
+    Attributes:
+        is_on: whether the setting asks for any.
+        marks: of the last commit with events, by database.
+        outdated: the databases that do not follow the setting, so that their leaders must load it.
+    """
+
+    is_on: bool
+    marks: Mapping[int, int]
+    outdated: tuple[int, ...]
+
+
+def setting_in_force(scheduler: FlowScheduler, host: OrderedHost) -> Flow[EventSetting]:
+    """The stored setting, or else the option of this node; raises `StoreFailedError`."""
+    stored = yield from EventSettingStore(scheduler, host).read()
+    return host.event_setting if stored is None else stored
+
+
+def survey_events(scheduler: FlowScheduler, host: OrderedHost) -> Flow[EventSurvey]:
+    """Read the setting and all heads; raises `StoreFailedError`."""
+    stored = yield from EventSettingStore(scheduler, host).read()
+    are_wanted = is_on(host.event_setting if stored is None else stored)
+    marks, outdated = dict[int, int](), list[int]()
+    for database, head in (yield from recent_heads(scheduler, host)).items():
+        if head.events is not None:
+            marks[database] = head.events.mark
+        if are_wanted and (head.events is None or head.events.setting != stored):
+            outdated.append(database)
+    return EventSurvey(are_wanted, marks, tuple(outdated))
