@@ -13,6 +13,7 @@ from cluster.environment import Environment
 from cluster.errors import ClusterError
 from cluster.gateway.own_client import ClientStore, OwnDriver
 from cluster.redis.core.commands.answers import Answer
+from cluster.redis.core.event_setting import setting_of
 from cluster.redis.core.ordered.budget import TRANSACTION_VALUES
 from cluster.redis.core.ordered.runtime.host import ScriptCall
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
@@ -102,6 +103,7 @@ def ordered_spec(
             partial(list_keys, wiring.node),
             has_port=bool(config.resp_addresses),
             has_lua=find_spec("lupa") is not None,
+            event_setting=setting_of(config.notify_keyspace_events or ""),
         ),
         mailbox=MailboxSpec(capacity=MESSAGES_MAX, overflow=Overflow.REJECT),
     )

@@ -98,6 +98,7 @@ _STARTS: Final = (
     "Unknown client type",
     "client-id should be greater",
     "Invalid client ID",
+    "CONFIG SET failed",
     "No such client",
     "No such master",
     "Invalid command specified",

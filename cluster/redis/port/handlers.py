@@ -37,6 +37,7 @@ from cluster.redis.port.lua.runner import run_script
 from cluster.redis.port.ordered import FLUSH_OTHERS, OrderedAccess
 from cluster.redis.port.publisher import Publisher
 from cluster.redis.port.records.store import RecordStore
+from cluster.redis.port.reports.config import ConfigCommand
 from cluster.redis.port.reports.durability import Durability
 from cluster.redis.port.reports.info import VERSION, InfoCommand
 from cluster.redis.port.reports.server import Reports
@@ -485,7 +486,8 @@ async def _command(services: Services, _: RespClient, arguments: Sequence[bytes]
 
 @HANDLERS.executes("config")
 async def _config(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    return services.reports.config(arguments, client)
+    command = ConfigCommand(services.reports, services.publisher.events, client)
+    return await command.answer(arguments)
 
 
 @HANDLERS.executes("info")

@@ -42,6 +42,7 @@ from cluster.redis.port.parsing import Parsed, RequestParser, TooLarge
 from cluster.redis.port.pipelines import PipelineStream
 from cluster.redis.port.records.repeats import AFTER_REFUSAL, REPEATED_STARTS, RepeatGuard
 from cluster.redis.port.records.store import problem_of
+from cluster.redis.port.reports.config import note_subscription
 from cluster.redis.port.transactions.commands import HANDLED_AT_ONCE, TransactionCommands
 from cluster.redis.port.transactions.execution import Transactions
 
@@ -502,6 +503,7 @@ class RespConnection:
     async def _execute_subscribing(self, words: Sequence[bytes]) -> None:
         """Begin or end subscriptions. Their confirmations leave with the messages of channels."""
         await self._execute_waiting(answer_follows=False)
+        note_subscription(self._services.reports.refusals, self._client, words)
         if problem := await self.subscriptions.execute(words):
             self._reply(words, problem)
         await self.writer.flush_after_failure()
