@@ -41,6 +41,8 @@ QUEUES: Final = "queues"
 """Each element of a queue is popped once and in order, and wakes a pop that blocks."""
 PAGES_REMOVED: Final = "pages removed"
 """No page of an ordered database stays that nothing refers to."""
+KEYSPACE_EVENTS: Final = "keyspace events"
+"""A subscriber hears the events of all commits in their order, or loses its connection."""
 CHANNELS: Final = "channels"
 """A subscriber gets every message in order, or loses its connection."""
 COUNTS: Final = "counts"
@@ -96,6 +98,7 @@ PROPERTIES: Final = (
     SERIALIZABLE,
     QUEUES,
     CHANNELS,
+    KEYSPACE_EVENTS,
     COUNTS,
     REDIS_ANSWERS,
     CONVERGENCE,

@@ -12,7 +12,7 @@ OPTIONS = {"resp": "0.0.0.0:6379"}
 async def scenario(world: World) -> None:
     """Break one node at a time."""
     async with (
-        world.transactions(database=16, rate=35, padding=3000, sleepers=2),
+        world.transactions(database=16, rate=35, padding=3000, sleepers=2, subscribers=3),
         world.transactions(database=17, rate=10, clients=2),
     ):
         for node in world.nodes:

@@ -6,7 +6,8 @@
 2. Each client that has blocked through all faults wakes when its queue gets elements.
 3. Clients that block at several nodes are served in order, except one that has left.
 4. All keys are read, also by a backup, and all queues emptied, until no element has to come back.
-5. After a sweep, nodes hold exactly the pages of the last commit.
+5. A subscriber at each node hears that a key is set and expires, if the load had subscribers.
+6. After a sweep, nodes hold exactly the pages of the last commit.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -18,10 +19,11 @@ from typing import Any, Final
 import attrs
 import trio
 
-from chaos.checkers.ordered import queues, serializable
+from chaos.checkers.ordered import events, queues, serializable
 from chaos.checkers.phrases import contradiction, counted
 from chaos.clients.ordered import at_rest, backups
 from chaos.clients.ordered.client import LOST, OrderedClient, Sending
+from chaos.clients.ordered.events import EventSubscriber, StampWriter
 from chaos.clients.ordered.keys import TASKS, TEXT, OrderedKeys
 from chaos.clients.ordered.load import (
     BALLAST,
@@ -32,7 +34,14 @@ from chaos.clients.ordered.load import (
     work_slowly,
 )
 from chaos.errors import ScenarioError
-from chaos.history.violation import DURABILITY, LIVENESS, PAGES_REMOVED, QUEUES, Violation
+from chaos.history.violation import (
+    DURABILITY,
+    KEYSPACE_EVENTS,
+    LIVENESS,
+    PAGES_REMOVED,
+    QUEUES,
+    Violation,
+)
 from chaos.world.base import CRASHED
 from chaos.world.faults import Faults
 from cluster.environment import random_stream
@@ -46,6 +55,10 @@ AGAIN_S: Final = 0.2
 APART: Final = 3
 IN_ORDER: Final = 4
 """The clients of step 3: one leaves, two wait, one pushes."""
+HEARD_S: Final = 5.0
+"""Seconds within which the subscribers of a healthy cluster hear that a new stamp has expired."""
+HEARD_ATTEMPTS: Final = 4
+"""Misbehaving sites still close links, which cuts subscribers off."""
 SWEPT_S: Final = 40.0
 """Seconds within which pages that nothing refers to have to be removed."""
 SWEEP_S: Final = 3.0
@@ -57,10 +70,21 @@ node may learn only by keep-alive that a worker has gone."""
 
 @attrs.define
 class _Used:
-    """A database, and the queues of its sleepers, each with the event of its waking."""
+    """A database.
+
+    Attributes:
+        keys: of its clients.
+        sleepers: their queues, each with the event of its waking.
+        stamps: what its subscribers are compared with.
+        has_events: set when CONFIG SET has succeeded.
+        is_settled: set when its subscribers are to leave.
+    """
 
     keys: OrderedKeys
     sleepers: dict[str, trio.Event] = attrs.field(factory=dict)
+    stamps: events.EventHistory = attrs.field(factory=events.EventHistory)
+    has_events: trio.Event = attrs.field(factory=trio.Event)
+    is_settled: trio.Event = attrs.field(factory=trio.Event)
 
 
 class Transacting(Faults):
@@ -106,6 +130,10 @@ class Transacting(Faults):
         for _ in range(plan.sleepers):
             queue = f"asleep-{len(self.clients)}"
             used.sleepers[queue] = start(partial(sleep_on, queue=queue))
+        if plan.subscribers:
+            ended.append(start(lambda c: self._writer(used, c).work(used.has_events, stopping)))
+        for _ in range(plan.subscribers):
+            self.spawn(self._subscribe, used, self.new_client())
         if plan.sweep_s:
             self.spawn(self._sweep, plan.sweep_s, stopping)
         if plan.backup_s:
@@ -122,6 +150,20 @@ class Transacting(Faults):
         """Return the keys and sleepers of a database, which is checked from now on."""
         keys = OrderedKeys(database, may_lose=self.may_lose_commits)
         return self._used.setdefault(database, _Used(keys))
+
+    def _writer(self, used: _Used, client: OrderedClient) -> StampWriter:
+        return StampWriter(client, used.stamps, self.now_s)
+
+    @asynccontextmanager
+    async def _subscriber(self, used: _Used, name: str) -> AsyncIterator[EventSubscriber]:
+        async with self.redis_link(name) as link:
+            rng = random_stream(self.seed, f"events/{name}")
+            yield EventSubscriber(name, link, used.keys.database, used.stamps, self.now_s, rng)
+
+    async def _subscribe(self, used: _Used, name: str) -> None:
+        await used.has_events.wait()
+        async with self._subscriber(used, name) as subscriber:
+            await subscriber.listen(used.is_settled)
 
     async def _sweep(self, every_s: float, stopping: trio.Event) -> None:
         while not stopping.is_set():
@@ -242,7 +284,8 @@ class Transacting(Faults):
             return
         began_s = self.now_s()
         # Backups come last: they keep unused pages, which may fill the room of another database.
-        for step, used in product((self._try_at_rest, self._back_up), self._used.values()):
+        steps = self._try_at_rest, self._hear_events, self._back_up
+        for step, used in product(steps, self._used.values()):
             try:
                 await step(used)
             except ClusterError as error:
@@ -265,6 +308,52 @@ class Transacting(Faults):
             if wrong := await at_rest.serve_in_order(clients, f"in-order-{len(self.clients)}"):
                 self.found([Violation(QUEUES, f"{wrong}.", at_s=self.now_s())])
             await at_rest.read_everything(clients[-1])
+
+    async def _hear_events(self, used: _Used) -> None:
+        """Demand events at each node, by the setting from before the faults. Read the history."""
+        try:
+            if used.has_events.is_set() and not self.may_lose_commits:
+                async with self._ordered_client(used.keys) as client:
+                    await self._hear_events_of(used, self._writer(used, client))
+        finally:
+            used.is_settled.set()
+
+    async def _hear_events_of(self, used: _Used, writer: StampWriter) -> None:
+        async with AsyncExitStack() as stack:
+            deaf = {
+                node: await stack.enter_async_context(self._subscriber(used, self.new_client()))
+                for node in await self._ready()
+            }
+            async with trio.open_nursery() as nursery:
+                for node, subscriber in deaf.items():
+                    nursery.start_soon(subscriber.listen, used.is_settled, node)
+                for _ in range(HEARD_ATTEMPTS):
+                    deaf = await self._still_deaf(writer, deaf) if deaf else deaf
+                nursery.cancel_scope.cancel()
+        if deaf:
+            text = f"a subscriber at {min(deaf)} does not hear that a key is set and expires."
+            self.found([Violation(KEYSPACE_EVENTS, text, at_s=self.now_s())])
+            return
+        await writer.read_history()
+        await trio.sleep(AGAIN_S)
+
+    async def _still_deaf(
+        self, writer: StampWriter, subscribers: dict[str, EventSubscriber]
+    ) -> dict[str, EventSubscriber]:
+        """Set a stamp, and return the subscribers that do not hear its events, by their nodes."""
+        await trio.sleep(AGAIN_S)
+        try:
+            stamp = await writer.stamp()
+        except ClusterError:  # a node may still be full
+            await trio.sleep(HEARD_S)
+            return subscribers
+        until_s = self.now_s() + HEARD_S
+        while subscribers and self.now_s() < until_s:
+            await trio.sleep(AGAIN_S)
+            subscribers = {
+                node: each for node, each in subscribers.items() if not each.has_heard_all_of(stamp)
+            }
+        return subscribers
 
     async def _back_up(self, used: _Used) -> None:
         ready = await self._ready()
@@ -320,6 +409,8 @@ class Transacting(Faults):
         if not self.may_lose_commits:
             healthy = (0.0, self.now_s()) if is_undisturbed else self._healthy
             self.found(queues.check(transactions, healthy, self._clocks_s))
+            for used in self._used.values():
+                self.found(events.check(used.stamps, is_undisturbed=is_undisturbed))
             lost = LOST.removeprefix("ERR ")  # EXEC reports it behind EXECABORT
             refused = [one for one in transactions if lost in one.error][:1]
             self.found([contradiction(DURABILITY, "a page is lost", one) for one in refused])

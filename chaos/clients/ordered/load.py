@@ -71,6 +71,7 @@ class OrderedPlan:
         ballast: bytes of the elements with which a further client fills memory; 0: there is none.
         sweep_s: how often leaders are made to look for unused pages; 0: they decide.
         backup_s: the pause between two backups; 0: there are none.
+        subscribers: how many further clients listen to keyspace events, until `settle`.
     """
 
     database: int = DATABASES[0]
@@ -85,6 +86,7 @@ class OrderedPlan:
     ballast: int = 0
     sweep_s: float = 0.0
     backup_s: float = 0.0
+    subscribers: int = 0
 
     def __attrs_post_init__(self) -> None:
         if self.database not in DATABASES:
