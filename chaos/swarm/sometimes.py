@@ -59,7 +59,7 @@ RARE_PATHS: Final[Mapping[str, str]] = {
     "hypercache_dist_ordered_checkpoints_total": "a leader writes its commits into pages",
     "hypercache_dist_ordered_refused_full_total": "an ordered database has no room",
     "hypercache_dist_ordered_events_total": "a leader sends keyspace events",
-    "hypercache_dist_resp_event_subscribers_cut_off_total": "a node may have missed keyspace events",
+    "hypercache_dist_resp_event_subscribers_cut_off_total": "keyspace events may be missing",
 }
 """Counters, with what has happened if they are above 0."""
 

@@ -11,7 +11,7 @@ from chaos.simulated.watch import behaviour_of
 from cluster.redis.core.event_setting import OFF
 from cluster.redis.core.ordered.events.announcing import EventAnnouncer
 from cluster.redis.core.ordered.events.chains import ChainLink, EventChain
-from cluster.redis.core.ordered.events.log import EventLog
+from cluster.redis.core.ordered.events.log import KeyEventLog
 from cluster.redis.keyspace_events import KeyspaceEvents
 from cluster.redis.ordered.actor import OrderedActor
 from tests.chaos.kit.search import search_runs
@@ -46,15 +46,15 @@ def events_precede_their_commit():
 
 
 def events_are_not_undone():
-    return patch.object(EventLog, "undo", lambda *_: None)
+    return patch.object(KeyEventLog, "undo", lambda *_: None)
 
 
 def expiry_has_no_event():
-    def add(self, letter, *event, add=EventLog.add):
+    def add(self, letter, *event, add=KeyEventLog.add):
         if letter != "x":
             add(self, letter, *event)
 
-    return patch.object(EventLog, "add", add)
+    return patch.object(KeyEventLog, "add", add)
 
 
 def new_leaders_forget_the_setting():
@@ -108,6 +108,13 @@ async def failing_commits(world):
             await world.sleep(3)
 
 
+async def power_cut(world):
+    """The disks keep the setting."""
+    async with world.transactions(**LOAD):
+        await world.sleep(1)
+        await world.outage()
+
+
 async def handovers(world):
     """Nothing is broken, but the leader asks one node after the other to lead instead."""
     async with world.transactions(**LOAD | {"rate": 60}):
@@ -143,7 +150,9 @@ def test_the_checker_finds(bug, faults, seeds):
     search_runs(bug, (play(faults, seed) for seed in seeds), KEYSPACE_EVENTS)
 
 
-@pytest.mark.parametrize("faults", [lost_events, lost_last_events, failing_commits, handovers])
+@pytest.mark.parametrize(
+    "faults", [lost_events, lost_last_events, failing_commits, power_cut, handovers]
+)
 def test_without_a_bug_the_same_faults_do_no_harm(faults):
     run = play(faults, 0)
     assert run.verdict is Verdict.HELD, (run.error, run.violations)

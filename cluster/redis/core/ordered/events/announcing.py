@@ -3,7 +3,7 @@
 from typing import Final
 
 from cluster.redis.core.event_setting import EventSetting
-from cluster.redis.core.ordered.events.log import EventLog
+from cluster.redis.core.ordered.events.log import KeyEventLog
 from cluster.redis.core.ordered.head import FIRST_MARK, MARK_BYTES, Head, HeadEvents
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -26,7 +26,7 @@ class EventAnnouncer:
         self._database: Final = database
         self._store: Final = store
         self._head: Final = head
-        self.log: Final = EventLog()
+        self.log: Final = KeyEventLog()
         self.has_changed = False
 
     def begin(self) -> Flow[None]:

@@ -11,7 +11,7 @@ EVENT_BYTES: Final = 64
 """What an event counts beside its key."""
 
 
-class EventLog:
+class KeyEventLog:
     """Keeps the events that the setting asks for.
 
     Attributes:

@@ -21,7 +21,7 @@ class NamedEvent(NamedTuple):
     key: bytes
 
 
-class KeyState(NamedTuple):
+class KeyPresence(NamedTuple):
     """Whether a key exists, and whether it expires."""
 
     exists: bool
@@ -29,7 +29,7 @@ class KeyState(NamedTuple):
 
 
 @attrs.frozen
-class Effects:
+class CommandEffects:
     """What a command has done that has succeeded.
 
     Attributes:
@@ -41,8 +41,8 @@ class Effects:
 
     command: RedisCommand
     words: Sequence[bytes]
-    before: Mapping[bytes, KeyState]
-    after: Mapping[bytes, KeyState]
+    before: Mapping[bytes, KeyPresence]
+    after: Mapping[bytes, KeyPresence]
 
 
 Events: TypeAlias = Iterator[NamedEvent]
@@ -97,7 +97,7 @@ def read_keys(command: RedisCommand, words: Sequence[bytes]) -> Sequence[bytes]:
     return keys if is_read else ()
 
 
-def events_of(done: Effects) -> Events:
+def events_of(done: CommandEffects) -> Events:
     """The events of a command, except `keymiss`, `expired` and those that streams note."""
     name = done.command.name
     if name in _SPECIAL:
@@ -105,38 +105,38 @@ def events_of(done: Effects) -> Events:
     return _usual(done, _NAMES.get(name, name))
 
 
-def _usual(done: Effects, name: str) -> Events:
+def _usual(done: CommandEffects, name: str) -> Events:
     for key in done.after:
         yield from _changed(done, name, key)
 
 
-def _changed(done: Effects, name: str, key: bytes) -> Events:
+def _changed(done: CommandEffects, name: str, key: bytes) -> Events:
     yield from _if_new(done, key)
     yield NamedEvent(_LETTERS[done.command.group], name, key)
     if not done.after.get(key, done.before[key]).exists:
         yield NamedEvent("g", "del", key)
 
 
-def _if_new(done: Effects, key: bytes) -> Events:
+def _if_new(done: CommandEffects, key: bytes) -> Events:
     if not done.before[key].exists:
         yield NamedEvent("n", "new", key)
 
 
-def _nothing(_: Effects) -> Events:
+def _nothing(_: CommandEffects) -> Events:
     yield from ()
 
 
-def _only_new(done: Effects) -> Events:
+def _only_new(done: CommandEffects) -> Events:
     for key in done.after:
         yield from _if_new(done, key)
 
 
-def _deleted(done: Effects) -> Events:
+def _deleted(done: CommandEffects) -> Events:
     for key in done.after:
         yield NamedEvent("g", "del", key)
 
 
-def _expiry_changed(done: Effects) -> Events:
+def _expiry_changed(done: CommandEffects) -> Events:
     for key, after in done.after.items():
         if not after.exists:
             yield NamedEvent("g", "del", key)
@@ -146,7 +146,7 @@ def _expiry_changed(done: Effects) -> Events:
             yield NamedEvent("g", "persist", key)
 
 
-def _set(done: Effects) -> Events:
+def _set(done: CommandEffects) -> Events:
     options = map(bytes.upper, done.words[3:])
     has_time = done.command.name != "set" or any(map(expiry_option, options))
     for key, after in done.after.items():
@@ -158,7 +158,7 @@ def _set(done: Effects) -> Events:
             yield NamedEvent("x", "expired", key)
 
 
-def _set_many(done: Effects) -> Events:
+def _set_many(done: CommandEffects) -> Events:
     earlier = set[bytes]()
     for key in done.words[1::2] if done.after else ():
         if key not in earlier:
@@ -167,7 +167,7 @@ def _set_many(done: Effects) -> Events:
         yield NamedEvent("$", "set", key)
 
 
-def _stored(done: Effects) -> Events:
+def _stored(done: CommandEffects) -> Events:
     name = "set" if done.command.name == "bitop" else done.command.name
     for key, after in done.after.items():
         if after.exists:
@@ -176,7 +176,7 @@ def _stored(done: Effects) -> Events:
             yield NamedEvent("g", "del", key)
 
 
-def _renamed(done: Effects) -> Events:
+def _renamed(done: CommandEffects) -> Events:
     """The target is `new` even if it has replaced a key."""
     _, source, target = done.words
     if done.after:
@@ -185,20 +185,20 @@ def _renamed(done: Effects) -> Events:
         yield NamedEvent("g", "rename_to", target)
 
 
-def _copied(done: Effects) -> Events:
+def _copied(done: CommandEffects) -> Events:
     for key in done.after:
         yield NamedEvent("n", "new", key)
         yield NamedEvent("g", "copy_to", key)
 
 
-def _trimmed(done: Effects) -> Events:
+def _trimmed(done: CommandEffects) -> Events:
     """LTRIM has its event even if it removes nothing."""
     key = done.words[1]
     if done.before[key].exists:
         yield from _changed(done, "ltrim", key)
 
 
-def _element_moved(done: Effects) -> Events:
+def _element_moved(done: CommandEffects) -> Events:
     _, source, target, *options = done.words
     has_sides = done.command.name in ("lmove", "blmove")
     from_left, to_left = [x.upper() == b"LEFT" for x in options[:2]] if has_sides else (False, True)
@@ -207,13 +207,13 @@ def _element_moved(done: Effects) -> Events:
         yield from _changed(done, "lpop" if from_left else "rpop", source)
 
 
-def _member_moved(done: Effects) -> Events:
+def _member_moved(done: CommandEffects) -> Events:
     source = done.words[1]
     for key in done.after:
         yield from _changed(done, "srem" if key == source else "sadd", key)
 
 
-def _popped_many(done: Effects) -> Events:
+def _popped_many(done: CommandEffects) -> Events:
     """The end follows the keys. Only COUNT and its number may come after it."""
     has_count = done.words[-2].upper() == b"COUNT" and done.words[-1].isdigit()
     end = done.words[-3 if has_count else -1].upper()
@@ -221,12 +221,12 @@ def _popped_many(done: Effects) -> Events:
     return _usual(done, names[end])
 
 
-def _scored(done: Effects) -> Events:
+def _scored(done: CommandEffects) -> Events:
     options = (word for word in map(bytes.upper, done.words[2:]) if word not in _ZADD_OPTIONS)
     return _usual(done, "zincr" if next(options) == b"INCR" else "zadd")
 
 
-_EXCEPTIONS: Final[Mapping[Callable[[Effects], Events], str]] = {
+_EXCEPTIONS: Final[Mapping[Callable[[CommandEffects], Events], str]] = {
     _nothing: "flushdb",
     _only_new: "xgroup",
     _deleted: "del unlink getdel",

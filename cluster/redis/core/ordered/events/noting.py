@@ -10,8 +10,13 @@ from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.table import RedisCommand
 from cluster.redis.core.ordered.commands.database import Database
 from cluster.redis.core.ordered.commands.keys import KeyRows, RowCell
-from cluster.redis.core.ordered.events.log import EventLog
-from cluster.redis.core.ordered.events.naming import Effects, KeyState, events_of, read_keys
+from cluster.redis.core.ordered.events.log import KeyEventLog
+from cluster.redis.core.ordered.events.naming import (
+    CommandEffects,
+    KeyPresence,
+    events_of,
+    read_keys,
+)
 
 
 @attrs.define(slots=False)
@@ -25,8 +30,8 @@ class _NotingKeys(KeyRows):
         of_streams: the events that it has noted by `note_event`.
     """
 
-    log: EventLog = attrs.field(kw_only=True)
-    before: dict[bytes, KeyState] = attrs.Factory(dict)
+    log: KeyEventLog = attrs.field(kw_only=True)
+    before: dict[bytes, KeyPresence] = attrs.Factory(dict)
     written: dict[bytes, RowCell] = attrs.Factory(dict)
     of_streams: list[tuple[str, bytes]] = attrs.Factory(list)
 
@@ -60,7 +65,7 @@ class NotingDatabase(Database):
         notes_misses: False for commands that were executed before.
     """
 
-    def __init__(self, keys: KeyRows, log: EventLog, *, notes_misses: bool) -> None:
+    def __init__(self, keys: KeyRows, log: KeyEventLog, *, notes_misses: bool) -> None:
         self._noted: Final = _NotingKeys(**attrs.asdict(keys, recurse=False), log=log)
         self._log: Final = log
         self._notes_misses: Final = notes_misses
@@ -78,7 +83,7 @@ class NotingDatabase(Database):
                 log.add("m", "keymiss", key)
         if command.is_write:
             after = {key: _state_of(cell) for key, cell in keys.written.items()}
-            for event in events_of(Effects(command, words, keys.before, after)):
+            for event in events_of(CommandEffects(command, words, keys.before, after)):
                 log.add(*event)
             for name, key in keys.of_streams:
                 log.add("t", name, key)
@@ -93,5 +98,5 @@ class NotingDatabase(Database):
             raise
 
 
-def _state_of(cell: RowCell) -> KeyState:
-    return KeyState(not cell.is_absent, bool(cell.expiry_ms))
+def _state_of(cell: RowCell) -> KeyPresence:
+    return KeyPresence(not cell.is_absent, bool(cell.expiry_ms))

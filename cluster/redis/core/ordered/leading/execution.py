@@ -17,7 +17,7 @@ from cluster.redis.core.ordered.budget import TOO_LARGE, transaction_bytes_max, 
 from cluster.redis.core.ordered.commands.blocking import group_of, wait_of
 from cluster.redis.core.ordered.commands.database import Database
 from cluster.redis.core.ordered.commands.keys import KeyRows
-from cluster.redis.core.ordered.events.log import EventLog
+from cluster.redis.core.ordered.events.log import KeyEventLog
 from cluster.redis.core.ordered.events.noting import NotingDatabase
 from cluster.redis.core.ordered.leading import redelivery, tasks
 from cluster.redis.core.ordered.leading.calls import (
@@ -87,7 +87,7 @@ class Executor:
         database: int,
         rows: Rows,
         stamp: Stamp,
-        events: EventLog,
+        events: KeyEventLog,
     ) -> None:
         self._scheduler: Final = scheduler
         self._host: Final = host

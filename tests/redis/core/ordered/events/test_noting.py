@@ -4,14 +4,14 @@ import pytest
 
 from cluster.redis.core.event_setting import setting_of
 from cluster.redis.core.ordered.events import log
-from cluster.redis.core.ordered.events.log import EventLog
+from cluster.redis.core.ordered.events.log import KeyEventLog
 from cluster.redis.core.ordered.events.noting import NotingDatabase
 from tests.redis.core.ordered.commands.run import Store
 
 
 class NotingStore(Store):
     def __init__(self, letters="KAnm"):
-        self.log = EventLog()
+        self.log = KeyEventLog()
         self.log.follow(setting_of(letters))
         super().__init__()
 
