@@ -8,6 +8,7 @@ import shutil
 import socket
 import subprocess
 import sys
+import urllib.request
 from contextlib import ExitStack
 from pathlib import Path
 from subprocess import PIPE
@@ -122,6 +123,12 @@ def node_of(client):
     return client.info("server")["hypercache_node"]
 
 
+def databases_led_by(node):
+    with urllib.request.urlopen(f"http://{node.http}/metrics", timeout=PATIENCE_S) as page:
+        [count] = re.findall(rb"(?m)^hypercache_dist_ordered_led (\S+)", page.read())
+    return float(count)
+
+
 def cut_off(node, nodes):
     def by_clients():
         return sorted(nodes, key=lambda each: each is node)
@@ -160,6 +167,7 @@ async def test_all_connections_meet_at_one_node_after_a_failover_and_a_return(tr
             assert {*map(node_of, during + after)} == {"n2"}
             assert [each["name"] for each in after[0].client_list()] == ["worker"] * 6
             assert after[0].incr("count") == 2
+            wait_for(lambda: after[0].incr("count") and databases_led_by(nodes[1]) == 1)
 
     await beside_three_nodes(play, "--chaos")
 

@@ -171,8 +171,9 @@ class OrderedDatabases:
             if leader:
                 leader.renew(node, message.tickets)
         elif isinstance(message, LeadInstead):
+            is_willing = self._host.may_lead() and self._shared.declines_until <= self.scheduler.now
             has_room = self._host.limits.value_max >= message.value_max
-            if self._host.may_lead() and has_room and self._host.has_lua >= message.has_lua:
+            if is_willing and has_room and self._host.has_lua >= message.has_lua:
                 self.sender(database).route.lead_instead(node)
         elif isinstance(message, EventsCommitted):
             self._host.on_events(database, message)

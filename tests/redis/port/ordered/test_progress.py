@@ -1,5 +1,8 @@
 """An ordered database goes on through cut links, stops, slow disks and long commands."""
 
+from math import inf
+
+import attrs
 import pytest
 import trio
 
@@ -66,6 +69,25 @@ async def test_a_leader_that_stops_hands_over():
         nursery.start_soon(cluster.stop, "n1")
         await trio.sleep(0.1)
         assert len(leaders(cluster, "n2", "n3")) == 1
+
+
+@pytest.mark.parametrize(
+    ("senders", "was_slow", "leader"),
+    [(["n2"], False, "n2"), (["n2"], True, "n1"), (["n2", "n3"], False, "n1")],
+)
+@virtual()
+async def test_the_lead_follows_the_clients_if_all_are_at_one_node(senders, was_slow, leader):
+    async with ordered() as (cluster, connect):
+        links = [await connect(node) for node in senders]
+        for name in cluster.names:
+            actor = cluster[name].node.system.cell("ordered").current._behaviour
+            actor._limits = attrs.evolve(actor._limits, hand_over_commits=4)
+            actor._core._shared.declines_until = inf if was_slow else -inf
+        await say(await connect("n1"), "INCR n")
+        for link in links * 10:
+            await say(link, "INCR n")
+        assert [*leaders(cluster)] == [leader]
+        assert await say(links[0], "GET n") == str(1 + 10 * len(links))
 
 
 @pytest.mark.parametrize("is_alone", [True, False])

@@ -75,6 +75,8 @@ DISK_SHARE: Final = 0.6
 DISK_LOST_S: Final = 0.5
 """The own disk is slow if commits have waited so long for it alone, beyond that share of their
 time. One commit counts for at most a quarter of this."""
+DECLINE_S: Final = 300.0
+"""For so long after that, the node declines to lead. Its clients would draw the lead back to it."""
 UNCHECKED_S: Final = 0.5
 """For so long after a commit or a check of the stamp, readers of streams are told to wait without
 a further one: their clients learn nothing by that. A worker's pop has to fail soon if there is no
@@ -124,6 +126,8 @@ class DatabaseLeader:
         self._began, self._disk_lost_s = inf, 0.0
         self._commits_from = -inf
         self._taken_at: Final[dict[NodeId, float]] = {}
+        self._senders: Final = set[NodeId]()
+        """The nodes that have sent transactions since `_hand_over` was last called."""
         self._flow: Final = scheduler.start(self._lead())
 
     @property
@@ -216,6 +220,8 @@ class DatabaseLeader:
         began = self._began = self._trace_start(is_first=is_first)
         for node, batch in self._under_way.items():
             outcomes[node] = yield from term.execute(node, batch)
+            if batch.transactions:
+                self._senders.add(node)
         for node, batch in self._under_way.items():
             if self._is_long():  # it may have answered no repeat meanwhile
                 self.take(node, batch)
@@ -249,15 +255,28 @@ class DatabaseLeader:
         return self._host.clock()
 
     def _hand_over(self, *, is_slow: bool) -> None:
-        """Commits wait for the leader's disk. They take two rounds if it is no owner."""
+        """Ask another node to lead if that would be faster, unless one was asked a while ago."""
         if is_slow:
             self._disk_lost_s = 0.0
+            self._shared.declines_until = self._scheduler.now + DECLINE_S
+        better = self._better_leaders(is_slow=is_slow)
+        self._senders.clear()
+        is_due = self._shared.hand_over_at.get(self._database, -inf) <= self._scheduler.now
+        if better and is_due:
+            self._shared.hand_over_at[self._database] = self._scheduler.now + HAND_OVER_S
+            self._ask_to_lead(self._host.rng.choice(better))
+
+    def _better_leaders(self, *, is_slow: bool) -> list[NodeId]:
+        """Return the owners of the register that would answer sooner than this node.
+
+        Commits wait for the leader's disk, and take two rounds if it is no owner. Transactions take
+        a further round unless they come from its own clients.
+        """
         owners = self._host.owners_of(register_key(self._database))
         reachable = [each for each in owners if each in self._host.reachable]
-        is_due = self._shared.hand_over_at.get(self._database, -inf) <= self._scheduler.now
-        if reachable and (is_slow or self._host.node not in owners) and is_due:
-            self._shared.hand_over_at[self._database] = self._scheduler.now + HAND_OVER_S
-            self._ask_to_lead(self._host.rng.choice(reachable))
+        if is_slow or self._host.node not in owners:
+            return reachable
+        return [each for each in reachable if self._senders == {each}]
 
     def resign(self) -> Flow[None]:
         """Ask other nodes to lead, owners first. It serves until one of them does."""
