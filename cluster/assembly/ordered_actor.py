@@ -1,7 +1,7 @@
 """The actor of the ordered databases, and the parts of the gateway that it borrows."""
 
 from collections.abc import Callable, Sequence
-from functools import partial
+from functools import cache, partial
 from importlib.util import find_spec
 from typing import Final
 
@@ -21,6 +21,7 @@ from cluster.redis.ordered.actor import OrderedActor
 from cluster.redis.port.keyspace import StoredKeys
 from cluster.redis.port.lua.bridge import ScriptLimits
 from cluster.redis.port.lua.runner import run_script
+from cluster.redis.port.reports.refusals import RefusalLog
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers
 from cluster.services.node_context import NodeContext
@@ -55,7 +56,8 @@ def ordered_spec(
         bytes_max=max(config.ordered_bytes_max, TRANSACTION_VALUES * config.value_max_bytes),
     )
     most = limits.steps_max, "--ordered-steps-max", limits.bytes_max, "--ordered-bytes-max"
-    lua = ScriptLimits(*most, lua_refusals(wiring))
+    refusals = cache(lambda: RefusalLog(wiring.node))  # the node does not exist yet
+    lua = ScriptLimits(*most, lua_refusals(wiring), lambda *met: refusals().note_in_script(*met))
 
     def run_lua(
         source: bytes,

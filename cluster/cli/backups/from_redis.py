@@ -21,6 +21,7 @@ from cluster.core.values import KEY_BYTES_MAX, WALL_MS_MAX
 from cluster.errors import ConfigError, Forbidden, Unauthorized, Unavailable
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
 from cluster.redis.core.commands.cell import MEMBERS_MAX
+from cluster.redis.core.ordered.commands.layout import LONG_KEY_BYTES_MAX
 from cluster.redis.port.keyspace import database_of, prefix_of
 
 _TYPES: Final = {
@@ -151,8 +152,9 @@ class RedisCopy:
         is_ordered = self._target in ORDERED
         if not is_ordered and key.startswith(_OF_QUEUES):
             self.advice.add(f"the task queue in database {self._database} {_NEEDS_ORDER}")
-        if (size := len(key if is_ordered else name)) > KEY_BYTES_MAX or not name:
-            self._leave_out(key, f"a key has 1 to {KEY_BYTES_MAX} bytes, not {size}")
+        bytes_max = LONG_KEY_BYTES_MAX if is_ordered else KEY_BYTES_MAX
+        if (size := len(key if is_ordered else name)) > bytes_max or not name:
+            self._leave_out(key, f"a key has 1 to {bytes_max} bytes, not {size}")
         elif not is_ordered and database_of(name) != self._target:
             self._leave_out(key, "nodes keep such names for other databases and for scripts")
         else:

@@ -166,6 +166,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         """Reachable nodes that would take the data of the databases for ordinary keys."""
         self._without_groups: Final = set[str]()
         """Reachable nodes of 0.2.0. They may lead at any moment, so no consumer group is made."""
+        self._outdated: Final = set[str]()
+        """Reachable nodes up to 0.4.0, which know neither long keys nor shard channels."""
         self._counts: Final = OrderedCounts()
         self._session_id = 0
         """0 until the databases are used for the first time."""
@@ -197,6 +199,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             rng=rng,
             clock=environment.now,
             reachable=self._links,
+            outdated=self._outdated,
             members=self._members,
             owners_of=self._owners_of,
             wary_until=self._wary_until,
@@ -528,6 +531,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if up.node_id not in self._links:  # it may have forgotten the records that it has failed
             self._wary_until[up.node_id] = ctx.now()
         (self._without_groups.discard if up.tag_max else self._without_groups.add)(up.node_id)
+        (self._outdated.discard if up.knows_void else self._outdated.add)(up.node_id)
         if up.has_ordered:
             self._earlier.pop(up.node_id, None)
             self._links[up.node_id] = up.link
@@ -539,6 +543,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._links.pop(node, None)
         self._earlier.pop(node, None)
         self._without_groups.discard(node)
+        self._outdated.discard(node)
         now = self._node.environment.now()
         for each in [key for key, until in self._wary_until.items() if until < now]:
             del self._wary_until[each]

@@ -22,7 +22,6 @@ from cluster.core.identity.identity import Identity
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.telemetry.calls import Step
 from cluster.core.telemetry.metrics import Counter
-from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Effect, Overloaded, Timeout, Unavailable
 from cluster.redis.core.commands.answers import (
     NO_LIST,
@@ -35,10 +34,11 @@ from cluster.redis.core.commands.answers import (
     encoded,
 )
 from cluster.redis.core.commands.calls import discarded
-from cluster.redis.core.commands.cell import CommandError
+from cluster.redis.core.commands.cell import UNUSUAL_FLOAT, CommandError
 from cluster.redis.core.commands.table import SCRIPT, RedisCommand, Trait, kind_of, words_with
 from cluster.redis.core.ordered.commands.blocking import wait_of
 from cluster.redis.core.ordered.commands.database import runs
+from cluster.redis.core.ordered.commands.layout import LONG_KEY_BYTES_MAX
 from cluster.redis.core.ordered.commands.streams import read_in
 from cluster.redis.core.ordered.leading.redelivery import PUSHES
 from cluster.redis.core.ordered.leading.tasks import recorded_by
@@ -103,6 +103,7 @@ _STOPS: Final = Problem("ERR this node shuts down: the command has taken nothing
 _WHOLE_READS: Final = words_with(Trait.SHOWS_MISS)
 _MISSES: Final = (b"$-1", b"_", b":0", b"*0", b"%0", b"~0")
 """Commands whose answers tell whether their keys exist, and how those for absent keys begin."""
+_PUBLISHING: Final = words_with(Trait.PUBLISHES)
 _MULTI: Final = [b"MULTI"], [b"multi"]
 _EXEC: Final = [b"EXEC"], [b"exec"]
 _SUCCEEDED: Final = Ending.DONE, Ending.HELD
@@ -430,7 +431,9 @@ class OrderedCommands:
             return outcome
         assert outcome is not None, "the call is done"
         self.note_failed_record(recorded_by(transaction))  # it may not have reached the database
-        raise CommandError(self._failure_of(call.request, outcome))
+        problem = self._failure_of(call.request, outcome)
+        self._refusals.note(self._client, (transaction.commands or [[b"exec"]])[0], problem)
+        raise CommandError(problem)
 
     def _failure_of(self, request: RunTransaction, error: ClusterError) -> Problem:
         """Return the answer to a transaction that has failed; raises as `_outcome_of`."""
@@ -484,9 +487,9 @@ class OrderedCommands:
         error = next((each for each in counts if isinstance(each, ClusterError)), None)
         for at, (words, answer) in enumerate(zip(commands, outcome.answers, strict=False)):
             name = words[0].lower()
-            if error and name in (b"eval", b"publish"):
+            if error and (name == b"eval" or name in _PUBLISHING):
                 answers[at] = encoded(Problem(f"{_MESSAGES_LOST}: {error}"))
-            elif name == b"publish" and isinstance(place := decoded(answer), int):
+            elif name in _PUBLISHING and isinstance(place := decoded(answer), int):
                 answers[at] = encoded(counts[place])
         return answers
 
@@ -630,6 +633,8 @@ class OrderedCommands:
                 waited_s = self._running.blocked_s - before_s
                 outcome = await self._run(self._new_pop, command, words, waited_s)
         except CommandError as error:
+            if error.problem == UNUSUAL_FLOAT:  # its timeout; the leader was not asked
+                self._refusals.note(self._client, words, error.problem)
             is_unknown = error.problem.effect is Effect.UNKNOWN
             if is_unknown and may_hang_up and self._is_pop_of_kombu(words):
                 self._client.is_leaving = True
@@ -668,8 +673,8 @@ class OrderedCommands:
         keys = [key for key in dict.fromkeys(words[1:]) if key not in self.watched]
         if self.watched_in not in (None, self._client.database):
             return Problem(OTHER_DATABASE)
-        if max(map(len, words)) > KEY_BYTES_MAX:
-            return Problem(f"ERR a key has at most {KEY_BYTES_MAX} bytes here")
+        if max(map(len, words)) > LONG_KEY_BYTES_MAX:
+            return Problem(f"ERR a key has at most {LONG_KEY_BYTES_MAX} bytes here")
         try:
             outcome = await self._run(self._new_call, [[b"watch", *keys]], TransactionKind.WATCH)
         except CommandError as error:
@@ -698,7 +703,7 @@ class OrderedCommands:
         for at, (command, words) in enumerate(queue):
             if at in early:
                 answer = encoded(early[at], self._client.protocol)
-            elif self.takes(command) or (command.name == "publish" and has_scripts):
+            elif self.takes(command) or (command.word in _PUBLISHING and has_scripts):
                 answer = next(executed)
             elif command.name == "flushall":
                 answer = next(executed)
@@ -724,7 +729,7 @@ class OrderedCommands:
                     early[at] = error.problem
             elif command.name == "flushall":
                 commands.append([b"flushdb", *words[1:]])
-            elif command.name == "publish" and has_scripts:  # it keeps its place among theirs
+            elif command.word in _PUBLISHING and has_scripts:  # it keeps its place among theirs
                 commands.append(words)
             elif command.name == "script":  # those behind it may need the script
                 early[at] = await handle(command.name, words[1:])

@@ -115,6 +115,19 @@ async def test_keys_of_every_kind_come_back(tmp_path, name):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("name", ["backup.hc", "backup.jsonl"])
+@virtual()
+async def test_long_keys_come_back(tmp_path, name):
+    text, queue = "long" * 300, "long" * 301
+    async with memory_cluster(1, **SMALL) as cluster:
+        await call(cluster, ["set", text, "v" * 300], ["rpush", queue, *TASKS])
+        assert (await run(cluster, "export", tmp_path / name)).out == b"2 keys\n"
+        await call(cluster, ["flushdb"])
+        assert (await run(cluster, "import", tmp_path / name)).out == b"2 written\n"
+        assert await call(cluster, ["get", text], ["llen", queue]) == [b"v" * 300, len(TASKS)]
+
+
+@pytest.mark.slow
 @virtual()
 async def test_a_file_of_format_2_stays_readable():
     async with memory_cluster(1, **SMALL) as cluster:

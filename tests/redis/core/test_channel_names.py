@@ -29,6 +29,10 @@ async def test_messages_stay_in_their_namespace():
         assert [await say(line) for line in ("SPUBLISH news a", "PUBLISH news b")] == [1, 1]
         assert (await say.many([b"MULTI"], [b"SPUBLISH", b"news", b"c"], [b"EXEC"]))[-1] == [1]
         assert await say(IN_SCRIPT) == 1
+        await say("SELECT 16")
+        script = [b"EVAL", b"redis.call('spublish', 'news', 'y')", b"0"]
+        whole = await say.many([b"MULTI"], [b"SPUBLISH", b"news", b"x"], script, [b"EXEC"])
+        assert whole[-1] == [1, None]
         assert await say("SPUBLISH other e") == 0
         assert (await say("PUBLISH", SHARD_MARK + b"news", b"f")).startswith("-ERR names of")
         assert await heard(listener) == [
@@ -36,6 +40,8 @@ async def test_messages_stay_in_their_namespace():
             [b"pmessage", b"*", b"news", b"b"],
             [b"smessage", b"news", b"c"],
             [b"smessage", b"news", b"d"],
+            [b"smessage", b"news", b"x"],
+            [b"smessage", b"news", b"y"],
         ]
         assert await listener("UNSUBSCRIBE") == [b"unsubscribe", b"other", 1]
         assert await listener("SUNSUBSCRIBE") == [b"sunsubscribe", b"news", 0]
@@ -75,3 +81,7 @@ async def test_they_are_refused_beside_an_earlier_release():
             assert "need an upgrade of all nodes: n2" in await say(line)
             assert taken_counts(cluster)
         assert await say("PUBLISH news a") == 0
+        await say("SELECT 16")
+        for line in IN_SCRIPT, f"SET {'k' * 1025} v":
+            assert "need an upgrade of all nodes: n2" in await say(line)
+            assert taken_counts(cluster)

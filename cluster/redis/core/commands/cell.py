@@ -7,7 +7,7 @@ grows stays one for the SDK, and a text stays a text while it is valid UTF-8.
 
 import random
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Final, TypeAlias, TypeVar
 
@@ -47,6 +47,7 @@ MEMBERS_MAX: Final = 10_000
 TOO_MANY: Final = Problem(
     f"ERR a list, hash or set has at most {MEMBERS_MAX} members here", is_limit=True
 )
+PICKED_MAX: Final = 10_000
 
 _ITEM_BYTES_MAX: Final = 5 + 512
 """By how much one more argument makes a packed collection longer than the argument is, at most: the
@@ -58,6 +59,7 @@ _FLOAT_OF_C: Final = re.compile(
 )
 _BYTES: Final = bytes((BYTES,))
 _STR: Final = bytes((STR,))
+_T = TypeVar("_T")
 _M = TypeVar("_M", List, Hash, Set, SortedSet)
 CellState: TypeAlias = tuple[bytes | None, Collection | None, int, bool]
 """Body, or collection that is not packed; expiry, and whether it has changed."""
@@ -113,6 +115,15 @@ class KeyCell:
         if self._rng is None:
             self._rng = random.Random(f"{self.wall_ms} {self.seed!r}")  # noqa: S311 - no secret
         return self._rng
+
+    @property
+    def picks_max(self) -> int:
+        """Most members that a command may pick with repeats."""
+        return PICKED_MAX
+
+    def counted(self, items: Iterable[_T]) -> Iterable[_T]:
+        """Pass on some items. The limits of a request keep their number small."""
+        return items
 
     def copy(self) -> "KeyCell":
         """Return a cell with the present value and expiry."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from itertools import repeat
-from typing import Any, Final, cast
+from typing import Any, cast
 
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 from cluster.redis.core.commands.answers import OK, Answer, Pairs, SetMembers
@@ -10,9 +10,6 @@ from cluster.redis.core.commands.cell import SYNTAX, UNUSUAL_FLOAT, CommandError
 from cluster.redis.core.commands.interface import Named, Value
 from cluster.redis.core.commands.packed import Hash, Set
 from cluster.redis.core.commands.strings import added
-
-PICKED_MAX: Final = 10_000
-"""Most members that one command picks at random: it may pick the same one several times."""
 
 
 def pairs_of(arguments: Sequence[bytes], command: str) -> Sequence[tuple[bytes, bytes]]:
@@ -30,14 +27,15 @@ def chosen(cell: Value, members: Named[Any], count: int) -> list[bytes]:
     """Choose members at random: distinct ones, or any if the number is negative.
 
     Raises:
-        CommandError: that would be more than `PICKED_MAX`.
+        CommandError: that would be more than the cell's `picks_max`.
     """
-    if count < -PICKED_MAX and members:
-        raise CommandError(f"ERR value is out of range: at most {PICKED_MAX} are picked here")
+    if -count > cell.picks_max and members:
+        raise CommandError(f"ERR value is out of range: at most {cell.picks_max} are picked here")
     among = members.candidates(cell.rng, abs(count))
     if count >= 0 or not among:
         return cell.rng.sample(among, min(abs(count), len(among)))
-    return cell.rng.choices(among, k=-count)
+    pick = cell.rng.choice
+    return [pick(among) for _ in cell.counted(range(-count))]
 
 
 def picks_in(text: bytes, *, has_pairs: bool = False) -> int:

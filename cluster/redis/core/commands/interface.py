@@ -14,6 +14,7 @@ from cluster.redis.core.commands.packed import Hash, List, Ranked, Set, SortedSe
 
 _V = TypeVar("_V")
 _D = TypeVar("_D")
+_T = TypeVar("_T")
 
 
 class Elements(Protocol):
@@ -112,6 +113,13 @@ class Value(Protocol):
     @property
     def is_absent(self) -> bool:
         """Whether there is no value."""
+
+    @property
+    def picks_max(self) -> float:
+        """Most members that a command may pick with repeats."""
+
+    def counted(self, items: Iterable[_T]) -> Iterable[_T]:
+        """Pass on some items, each as a step of work. An ordered database may pause in between."""
 
     def type_name(self) -> str:
         """The answer to TYPE."""

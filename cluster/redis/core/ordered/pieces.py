@@ -12,9 +12,10 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.values import KEY_BYTES_MAX, WALL_MS_MAX
+from cluster.core.values import WALL_MS_MAX
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.sorted_sets import score_in
+from cluster.redis.core.ordered.commands.layout import LONG_KEY_BYTES_MAX
 from cluster.redis.core.ordered.commands.stream_notes import KINDS, id_in, note_in
 from cluster.redis.core.ordered.packing import (
     UnpackError,
@@ -170,8 +171,8 @@ def checked(piece: KeyPiece) -> KeyPiece:
     kind, members = piece.type_name, piece.members
     if kind not in TYPES:
         raise UnpackError(f"the type {kind!r:.80} is none of {', '.join(TYPES)}")
-    if len(piece.key) > KEY_BYTES_MAX or piece.expiry_ms > WALL_MS_MAX:
-        raise UnpackError(f"a key has at most {KEY_BYTES_MAX} bytes, and a sane expiry")
+    if len(piece.key) > LONG_KEY_BYTES_MAX or piece.expiry_ms > WALL_MS_MAX:
+        raise UnpackError(f"a key has at most {LONG_KEY_BYTES_MAX} bytes, and a sane expiry")
     is_empty = not members and (kind != STREAM or piece.length > 0)
     if is_empty or not 0 <= piece.at <= piece.end <= (1 if kind == STRING else piece.length):
         raise UnpackError(f"a {kind} cannot have members {piece.at} to {piece.end}")

@@ -134,12 +134,12 @@ class Snapshot:
 
     def first_piece(self, key: bytes, weight_max: int) -> Loading[KeyPiece | None]:
         """The beginning of a key; None if it is absent."""
-        cursor = layout.digest_of(key)
+        cursor = layout.digest_of(layout.stand_in(key))
         row = yield from _loading(lambda: self._rows.get(layout.KEY + cursor))
         if row is None or self._has_expired(row):
             return None
         members, _ = yield from _loading(lambda: self._members(row, b"", weight_max))
-        return attrs.evolve(_piece_of(row), members=members)
+        return attrs.evolve(_piece_of(row), key=key, members=members)
 
     def pieces(
         self, cursor: bytes, is_wanted: Callable[[bytes], bool], weight_max: int
@@ -167,7 +167,10 @@ class Snapshot:
         """The digests and rows of the next keys, and the cursor after them."""
         start, stop = layout.KEY + cursor[: layout.DIGEST_BYTES], layout.after(layout.KEY)
         found = yield from _loading(lambda: [*islice(self._rows.scan(start, stop), KEYS_MAX + 1)])
-        rows = [(key[len(layout.KEY) :], row) for key, row in found]
+        rows = list[Row]()
+        for key, row in found:
+            whole = yield from _loading(partial(layout.with_whole_key, self._rows, row))
+            rows.append((key[len(layout.KEY) :], whole))
         after = rows.pop()[0] if len(rows) > KEYS_MAX else None
         return [x for x in rows if is_wanted(key_in(x[1])) and not self._has_expired(x[1])], after
 
@@ -208,7 +211,7 @@ class Snapshot:
         """Some members of a key, and where the next one is; empty if there is none."""
         kind = _TYPE_NAMES.get(row[:1])
         if kind is None:
-            long_key = layout.TEXT + layout.digest_of(key_in(row))
+            long_key = layout.TEXT + layout.digest_of(layout.stand_in(key_in(row)))
             text = self._rows.get(long_key) if row[:1] == layout.TEXT else _content_of(row)
             return [[text or b""]], b""
         members, left = list[Member](), weight_max

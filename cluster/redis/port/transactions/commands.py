@@ -10,6 +10,7 @@ import trio
 
 from cluster.core.identity.identity import Identity
 from cluster.core.reserved_keys import DATABASES
+from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.access.buffer_limit import REMEDY, Held
 from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, Problem
@@ -240,7 +241,8 @@ class TransactionCommands:
         before = self._count_watched()
         if (before + len(words) - 1) * WATCHED_BYTES > self._bytes_max:
             return self.refuse("watch", exceeds("the watched keys of a client", self._bytes_max))
-        if not self._holding.grow((len(words) - 1) * WATCHED_BYTES):
+        long_bytes = sum([len(key) for key in words if len(key) > KEY_BYTES_MAX])  # until EXEC
+        if not self._holding.grow((len(words) - 1) * WATCHED_BYTES + long_bytes):
             return self.refuse("watch", NO_ROOM_TO_WATCH)
         with self._holding.pinned():
             answer = await self._read_watched(words)

@@ -59,6 +59,8 @@ BY_DATABASE = {
     },
     16: {
         "EVAL return(1) 2 a b": None,
+        f"SET {HALF} v; WATCH {HALF}; UNWATCH; SADD s a; SRANDMEMBER s -10001": None,
+        "BLPOP jobs 0x1": ("blpop", "unsupported"),
         f"MULTI; {APPEND}; EXEC": ("exec", "too_large"),
         "COPY a b DB 1": ("copy", "unknown"),
     },
@@ -98,7 +100,7 @@ IN_SCRIPTS = {
 }
 
 
-@pytest.mark.parametrize("database", [0])
+@pytest.mark.parametrize("database", [0, 16])
 @virtual()
 async def test_a_script_cannot_hide_a_refusal(database):
     async with redis_cluster(1) as cluster:

@@ -1,8 +1,8 @@
 """BITFIELD and BITFIELD_RO: integers of any width within a text."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final, TypeAlias
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 import attrs
 
@@ -71,10 +71,6 @@ class _Operation:
         return lowest + (number - lowest) % (1 << len(self.bits))
 
 
-_Counter: TypeAlias = Callable[[Iterable[_Operation]], Iterable[_Operation]]
-"""Passes operations on. An ordered database counts them as work, and may pause between them."""
-
-
 def _field_in(kind: bytes, offset: bytes) -> tuple[range, range]:
     """Read a type and an offset; returns the bits of the field, and the numbers that it holds."""
     match = _TYPE.fullmatch(kind)
@@ -104,22 +100,22 @@ def _operations_in(words: Sequence[bytes]) -> Iterator[_Operation]:
             yield _Operation(name, bits, numbers, operand, overflow)
 
 
-def bitfield(cell: Value, arguments: Sequence[bytes], counted: _Counter = iter) -> Answer:
+def bitfield(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """BITFIELD key [GET type offset | SET type offset value | INCRBY ... | OVERFLOW ...] ...."""
-    operations = [*counted(_operations_in(arguments))]
+    operations = [*cell.counted(_operations_in(arguments))]
     before = cell.text() or b""
     bit_count = max((each.bits.stop for each in operations if each.name != b"GET"), default=0)
     after = padded(before, bit_count, cell.value_max)
-    answers: list[Answer] = [each.apply(after) for each in counted(operations)]
+    answers: list[Answer] = [each.apply(after) for each in cell.counted(operations)]
     if after != before:
         cell.put(bytes(after))
     return answers
 
 
-def bitfield_ro(cell: Value, arguments: Sequence[bytes], counted: _Counter = iter) -> Answer:
+def bitfield_ro(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """BITFIELD_RO key [GET type offset ...]."""
-    operations = [*counted(_operations_in(arguments))]
+    operations = [*cell.counted(_operations_in(arguments))]
     if any(each.name != b"GET" for each in operations):
         raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
     text = cell.text() or b""
-    return [each.read(text) for each in counted(operations)]
+    return [each.read(text) for each in cell.counted(operations)]

@@ -23,7 +23,8 @@ SAMPLES: Final = 5
 def _seen(keys: KeyRows, found: Iterable[bytes], pattern: bytes = b"*") -> Iterator[bytes]:
     """Those rows of keys that the client may see, and that match."""
     prefixes, matches = keys.prefixes or b"", glob(pattern)
-    return (row for row in found if (key := key_in(row)).startswith(prefixes) and matches(key))
+    whole = (layout.with_whole_key(keys.rows, row) for row in found)
+    return (row for row in whole if (key := key_in(row)).startswith(prefixes) and matches(key))
 
 
 def _living(keys: KeyRows, found: Iterable[bytes]) -> list[RowCell]:

@@ -1,21 +1,19 @@
 """Union, intersection and difference of sets and sorted sets, and the commands that store them.
 
 HyperLogLogs are sets that can only be counted and united. Their commands count their work here, so
-that long ones run in slices. So do those on bitmaps, which are sets of numbers.
+that long ones run in slices. Bitmaps are sets of numbers.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from itertools import islice
 from math import isnan
 from operator import add
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias
 
 import attrs
 
 from cluster.redis.core.commands.answers import OK, Answer, SetMembers
 from cluster.redis.core.commands.bits.bitmaps import combined
-from cluster.redis.core.commands.bits.fields import bitfield, bitfield_ro
 from cluster.redis.core.commands.cell import SYNTAX, CommandError, integer, integer_from
 from cluster.redis.core.commands.hyperloglog.commands import count_of, merged, pfadd
 from cluster.redis.core.commands.sorted_sets import range_to_store, score_in, told
@@ -27,7 +25,6 @@ SKETCH_STEPS: Final = 100
 HASHED_BYTES: Final = 64
 """An element is one step, and one more for so many of its bytes."""
 
-_T = TypeVar("_T")
 _Items: TypeAlias = Iterable[tuple[bytes, float]]
 _Join: TypeAlias = Callable[[float, float], float]
 _JOINS: Final[Mapping[bytes, _Join]] = {b"SUM": add, b"MIN": min, b"MAX": max}
@@ -311,19 +308,3 @@ def _bitop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     else:
         keys.cell(destination).end()
     return len(result)
-
-
-def _as_steps(keys: KeyRows, items: Iterable[_T]) -> Iterator[_T]:
-    for item in items:
-        keys.rows.spend(1)
-        yield item
-
-
-@ON_ROWS.executes("bitfield")
-def _bitfield(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return bitfield(keys.cell(arguments[0]), arguments[1:], partial(_as_steps, keys))
-
-
-@ON_ROWS.executes("bitfield_ro")
-def _bitfield_ro(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    return bitfield_ro(keys.cell(arguments[0]), arguments[1:], partial(_as_steps, keys))

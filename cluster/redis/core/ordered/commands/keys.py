@@ -1,9 +1,10 @@
 """The keys of a database, and one of them as the `Value` of `redis.core.commands.interface`."""
 
 import random
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import islice, takewhile
+from math import inf
 from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
@@ -21,11 +22,13 @@ from cluster.redis.core.ordered.commands.entries import RowStream
 from cluster.redis.core.ordered.commands.layout import EXPIRY, HEAD, KEY, TEXT, number_bytes
 from cluster.redis.core.ordered.commands.members import RowHash, RowSet, RowSortedSet
 from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.releases import check_upgraded
 
 NAMES_MIN: Final = 100
 NAMES_MAX: Final = 1_000_000
 """Databases with so many keys get an index of their names, once KEYS asks for a prefix."""
 
+_T = TypeVar("_T")
 _C = TypeVar("_C", bound=RowCollection)
 _IN_ROWS: Final[Mapping[type, type[RowCollection]]] = {
     List: RowList,
@@ -50,6 +53,7 @@ class KeyRows:
         value_max: most bytes of a text or a member.
         seed: of random choices.
         prefixes: if there are any, commands on all keys see only those that begin with one.
+        outdated: the reachable nodes that do not know long keys.
         changed: the keys that were written or deleted.
         expired: those that were deleted because their time had come.
         stirred: streams whose groups have changed. That concerns their readers, but not WATCH.
@@ -60,6 +64,7 @@ class KeyRows:
     value_max: int
     seed: int
     prefixes: tuple[bytes, ...]
+    outdated: Collection[str] = ()
     changed: dict[bytes, None] = attrs.Factory(dict)
     expired: list[bytes] = attrs.Factory(list)
     stirred: list[bytes] = attrs.Factory(list)
@@ -71,14 +76,16 @@ class KeyRows:
 
     def cell(self, key: bytes) -> "RowCell":
         """Read a key. Only the cell that was read last may change it."""
-        digest = layout.digest_of(key)
+        digest = layout.digest_of(key if len(key) <= KEY_BYTES_MAX else layout.stand_in(key))
         return self._unless_expired(RowCell(self, key, digest, self.rows.get(KEY + digest)))
 
     def cell_in(self, row: bytes) -> "RowCell":
         """The key that has this row. This may write, so a scan has to end first."""
+        row = layout.with_whole_key(self.rows, row)
         key = key_in(row)
         self.rows.spend(1)
-        return self._unless_expired(RowCell(self, key, layout.digest_of(key), row))
+        digest = layout.digest_of(layout.stand_in(key))
+        return self._unless_expired(RowCell(self, key, digest, row))
 
     def candidates(self, prefix: bytes) -> Iterable[bytes]:
         """The rows of all keys that begin with a prefix, and maybe of others.
@@ -90,10 +97,11 @@ class KeyRows:
         if not prefix or not NAMES_MIN <= layout.counter(rows, layout.KEY_COUNT) < NAMES_MAX:
             return every
         if rows.names is None:
-            names = SortedNames(self.changed)
+            names = SortedNames(map(layout.stand_in, self.changed))
             for row in every:
                 names.add(key_in(row))
             rows.names = names
+        prefix = prefix[: layout.KEPT_BYTES]
         found = takewhile(lambda name: name.startswith(prefix), rows.names.irange(prefix))
         return filter(None, rows.get_many(KEY + layout.digest_of(name) for name in found))
 
@@ -144,8 +152,8 @@ class RowCell:
         self._content, self.expiry_ms = b"", 0
         self._collection: RowCollection | None = None
         if row is not None:
-            self._letter, self.expiry_ms, _ = HEAD.unpack_from(row)
-            self._content = row[HEAD.size + len(key) :]
+            self._letter, self.expiry_ms, key_bytes = HEAD.unpack_from(row)
+            self._content = row[HEAD.size + key_bytes :]
             if kind := _BY_LETTER.get(self._letter):
                 self._collection = kind(self._rows, self.value_max, self._content)
 
@@ -158,6 +166,17 @@ class RowCell:
     def is_absent(self) -> bool:
         """Whether there is no value."""
         return self._letter == _ABSENT
+
+    @property
+    def picks_max(self) -> float:
+        """Only the steps of a transaction limit how many members it picks."""
+        return inf
+
+    def counted(self, items: Iterable[_T]) -> Iterator[_T]:
+        """Pass on some items, each as a step of work."""
+        for item in items:
+            self._rows.spend(1)
+            yield item
 
     def type_name(self) -> str:
         """The answer to TYPE."""
@@ -258,8 +277,8 @@ class RowCell:
         """Write the row of the key, and keep the number of keys and the index by expiry right."""
         rows, key, digest = self._rows, self.key, self._digest
         if len(key) > KEY_BYTES_MAX:
-            text = f"ERR a key has at most {KEY_BYTES_MAX} bytes here, not {len(key)}"
-            raise CommandError(Problem(text, is_limit=True))
+            self._write_long_key(is_deleted=letter == _ABSENT)
+            key = layout.stand_in(key)
         if letter == _ABSENT:
             rows.delete(KEY + digest)
         else:
@@ -278,6 +297,17 @@ class RowCell:
         self._keys.note_write(self)
         if 0 < expiry_ms <= self.wall_ms:
             self.end()
+
+    def _write_long_key(self, *, is_deleted: bool) -> None:
+        """Add or delete the row that has all of a long key."""
+        if is_deleted:
+            self._rows.delete(layout.LONG_KEY + self._digest)
+        elif self.is_absent:
+            if len(self.key) > layout.LONG_KEY_BYTES_MAX:
+                most = f"{layout.LONG_KEY_BYTES_MAX} bytes here, not {len(self.key)}"
+                raise CommandError(Problem(f"ERR a key has at most {most}", is_limit=True))
+            check_upgraded(f"keys of more than {KEY_BYTES_MAX} bytes", self._keys.outdated)
+            self._rows.put(layout.LONG_KEY + self._digest, self.key)
 
 
 KeysFunction: TypeAlias = Callable[[KeyRows, Sequence[bytes]], Answer]

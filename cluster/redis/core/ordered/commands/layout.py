@@ -7,11 +7,16 @@ BLAKE2b of 16 bytes. It keeps row keys short, and gives names the order in which
 |---|---|
 | `k`, digest of the key | type (1), expiry or 0, length of the key (2), key, content |
 | `t`, digest of the key | a text of more than `SHORT_BYTES` |
+| `f`, digest of the key | a long key |
 | `e`, expiry, digest of the key | empty |
 | `n` | number of keys; absent if there is none |
 | `i` | the id that the last new collection got |
 | `m`, id, member | see below |
 | `g`, id | empty: the collection was deleted, and the rows of its members are garbage |
+
+A **long** key has more than 1,024 bytes. Leaders up to release 0.4.0 cannot delete such a key when
+it expires. So everywhere but in its row `f`, also for its digest, it is replaced by a **stand-in**
+of 1,024 bytes: its beginning and the digest of all of it.
 
 The types are `s` (a text, which is the content), `t` (a long text, without content), and the
 collections `l` (list), `h` (hash), `u` (set), `z` (sorted set) and `x` (stream). The content of a
@@ -45,10 +50,12 @@ from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from typing import Final
 
+from cluster.core.values import KEY_BYTES_MAX
 from cluster.redis.core.ordered.rows import Rows
 
 KEY: Final = b"k"
 TEXT: Final = b"t"
+LONG_KEY: Final = b"f"
 EXPIRY: Final = b"e"
 KEY_COUNT: Final = b"n"
 LAST_ID: Final = b"i"
@@ -63,6 +70,10 @@ DIGEST_BYTES: Final = 16
 CURSOR_BYTES: Final = 6
 """A cursor is the beginning of a digest. Lua and JavaScript have exact integers up to 2^53."""
 HEAD: Final = struct.Struct(">cQH")
+LONG_KEY_BYTES_MAX: Final = (1 << 16) - 1
+"""The longest key whose length fits into `HEAD`."""
+KEPT_BYTES: Final = KEY_BYTES_MAX - DIGEST_BYTES
+"""How much of a long key its stand-in has."""
 CONTENT: Final = struct.Struct(">QQQQ")
 DOUBLE: Final = struct.Struct(">d")
 
@@ -74,6 +85,21 @@ _ALL_BITS: Final = (1 << 64) - 1
 def digest_of(name: bytes) -> bytes:
     """What stands for a name in a row key."""
     return blake2b(name, digest_size=DIGEST_BYTES).digest()
+
+
+def stand_in(key: bytes) -> bytes:
+    """The key as its row has it."""
+    return key if len(key) <= KEY_BYTES_MAX else key[:KEPT_BYTES] + digest_of(key)
+
+
+def with_whole_key(rows: Rows, row: bytes) -> bytes:
+    """The row of a key, with a long key in place of its stand-in."""
+    letter, expiry_ms, length = HEAD.unpack_from(row)
+    if length != KEY_BYTES_MAX:
+        return row
+    end = HEAD.size + length
+    key = rows.get(LONG_KEY + digest_of(row[HEAD.size : end]))
+    return row if key is None else HEAD.pack(letter, expiry_ms, len(key)) + key + row[end:]
 
 
 def number_bytes(number: int) -> bytes:

@@ -5,6 +5,7 @@ from functools import partial
 from typing import Final
 
 from cluster.core.identity.identity import ALL_SCOPES, Identity, shown
+from cluster.redis.core.channel_names import full_name
 from cluster.redis.core.commands.answers import Answer, Problem, pieces
 from cluster.redis.core.commands.calls import command_in_script, keyless_in_script
 from cluster.redis.core.commands.cell import CommandError, keys_of_script
@@ -16,6 +17,7 @@ from cluster.redis.core.ordered.rows import STEP_BYTES, Rows, TooManyRowsError
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.transactions import Transaction, TransactionKind, Words, command_of
+from cluster.redis.core.releases import check_upgraded
 
 FULL: Final = Problem(
     "OOM command not allowed when used memory > 'maxmemory': a node is at --memory-max or at "
@@ -27,6 +29,7 @@ PIECE_STEPS: Final = 200
 """The work of writing a full piece of an answer."""
 
 _SEED_BITS: Final = 48
+_WITHOUT_ROWS: Final = SCRIPTS | names_with(Trait.PUBLISHES)
 _NEW_IN_GROUP: Final = frozenset((b"create", b"createconsumer", b"restore"))
 
 
@@ -91,7 +94,7 @@ class TransactionCalls:
             self._own = tuple(each.removeprefix(prefix) for each in within)
         seen = () if b"" in self._own else self._own
         seed = host.rng.getrandbits(_SEED_BITS)
-        keys = KeyRows(rows, scheduler.wall_ms, host.limits.value_max, seed, seen)
+        keys = KeyRows(rows, scheduler.wall_ms, host.limits.value_max, seed, seen, host.outdated)
         self.database: Final = view_of(keys)
         self.database.bytes_max = bytes_max
         self.messages: Final[list[bytes]] = []
@@ -122,12 +125,12 @@ class TransactionCalls:
 
     def _answer_to(self, words: Words, *, is_full: bool) -> Answer:
         command = command_of(words)
-        if command is None or not (runs(command) or command.name in (*SCRIPTS, "publish")):
+        if command is None or not (runs(command) or command.name in _WITHOUT_ROWS):
             return Problem("ERR the node that leads this database does not know the command")
         if not command.takes(len(words)):
             return Problem(f"ERR wrong number of arguments for '{command.name}' command")
-        if command.name == "publish":  # among scripts; its answer is the place of its message
-            return self._publish(*words[1:]) or len(self.messages) // 2 - 1
+        if Trait.PUBLISHES in command.traits:  # its answer is the place of its message
+            return self._publish(command, *words[1:]) or len(self.messages) // 2 - 1
         if self.uses_reserve and self._transaction.kind is TransactionKind.PIPELINE:
             self._may_push = False
             is_full = Trait.PUSHES in command.traits
@@ -180,17 +183,23 @@ class TransactionCalls:
             return command
         if runs(command):
             return self._call_on_keys(command, words, is_full=self._rows.mark() == full_at)
-        if command.name == "publish":
-            return self._publish(*words[1:])
+        if Trait.PUBLISHES in command.traits:
+            return self._publish(command, *words[1:])
         return keyless_in_script(command.name, words, self._time_us)
 
-    def _publish(self, channel: bytes, message: bytes) -> Answer:
+    def _publish(self, command: RedisCommand, channel: bytes, message: bytes) -> Answer:
         """Note a message, which the client's node publishes after the commit."""
         prefixes, value_max = self._transaction.key_prefixes, self._host.limits.value_max
         if prefixes and not channel.startswith(prefixes):
             return self._forbidden()
         if max(len(channel), len(message)) > value_max:
             return Problem(f"ERR a message has at most {value_max} bytes here (--value-max)")
-        self._count(len(channel) + len(message))
-        self.messages.extend((channel, message))
+        is_sharded = Trait.SHARDED in command.traits
+        try:
+            check_upgraded("shard channels", self._host.outdated if is_sharded else ())
+            name = full_name(channel, is_sharded=is_sharded)
+        except CommandError as error:
+            return error.problem
+        self._count(len(name) + len(message))
+        self.messages.extend((name, message))
         return 0

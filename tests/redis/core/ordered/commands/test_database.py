@@ -185,7 +185,7 @@ def test_a_command_that_meets_a_limit_halfway_changes_nothing():
     assert store("MSET a 1 b", large) == f"-{TOO_LONG}"
     assert store("HSET h a 1 b", large) == store("SADD s a", large) == f"-{TOO_LARGE}"
     assert store("RPUSH l a", large) == store("XADD x * a", large) == f"-{TOO_LARGE}"
-    assert store("SADD", b"k" * 1025, b"a") == "-ERR a key has at most 1024 bytes here, not 1025"
+    assert store("SADD", b"k" * 65536, b"a") == "-ERR a key has at most 65535 bytes here, not 65536"
     assert store.dump() == {}
     assert store("ZADD z 1", large[1:]) == store("HSET h", large[1:], large[1:]) == 1
     assert max(map(len, store.dump())) < 300
