@@ -7,7 +7,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from cluster.bench.overload.plan import CALL_TIMEOUT_S, CallMix
-from cluster.bench.overload.redis_pools import PoolExhausted, RedisPools, RefusedCommand
+from cluster.bench.overload.redis_pools import PoolExhausted, RedisPools, RefusedRedisCall
 from cluster.client.asyncio import Cache, connect
 from cluster.client.machine.core import KEYS_BEFORE_DIRECT
 from cluster.errors import ClusterError
@@ -20,7 +20,7 @@ FILL_BATCH: Final = 50
 SETUP_TIMEOUT_S: Final = 30.0
 LOCK_TTL_S: Final = 10.0
 
-FAILURES: Final = (ClusterError, OSError, PoolExhausted, RefusedCommand)
+FAILURES: Final = (ClusterError, OSError, PoolExhausted, RefusedRedisCall)
 """The errors with which a call can end."""
 
 MakeCall: TypeAlias = Callable[[], Awaitable[None]]
@@ -28,7 +28,7 @@ MakeCall: TypeAlias = Callable[[], Awaitable[None]]
 
 def name_of(failure: Exception) -> str:
     """Return the word under which a failure is counted."""
-    return str(failure) if isinstance(failure, RefusedCommand) else type(failure).__name__
+    return str(failure) if isinstance(failure, RefusedRedisCall) else type(failure).__name__
 
 
 @asynccontextmanager

@@ -27,7 +27,7 @@ class PoolExhausted(Exception):
     """All connections to the chosen node wait for answers."""
 
 
-class RefusedCommand(Exception):
+class RefusedRedisCall(Exception):
     """A node answered with an error; the message is its first word."""
 
 
@@ -91,7 +91,7 @@ class RedisPools:
             TimeoutError: no answer came in time.
             OSError: the connection broke, or all nodes refuse connections.
             PoolExhausted: no connection was free.
-            RefusedCommand: the node refused the command.
+            RefusedRedisCall: the node refused the command.
         """
         now = asyncio.get_running_loop().time()
         pools = [each for each in self._pools if each.avoided_until <= now]
@@ -142,4 +142,4 @@ def _take_idle(pool: _Pool) -> _Link | None:
 
 def _check(answer: object) -> None:
     if isinstance(answer, Exception):
-        raise RefusedCommand(str(answer).partition(" ")[0])
+        raise RefusedRedisCall(str(answer).partition(" ")[0])
