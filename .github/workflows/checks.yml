@@ -74,6 +74,9 @@ jobs:
           echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
           sudo apt-get update
           sudo apt-get install -y haproxy
+      - name: Install Sidekiq
+        if: matrix.part == 'applications'
+        run: sudo apt-get install -y ruby-sidekiq
       - name: Get the tests of Redis 7.2
         if: matrix.part == 'suites'
         run: |

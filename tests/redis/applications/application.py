@@ -107,6 +107,10 @@ class Application(ExitStack, ABC):
         command = [uv, "pip", "install", "--quiet", "--system-certs", "--python", self.packages]
         subprocess.run([*command, *self.requirements], check=True)
 
+    def install_from_conda_forge(self):
+        command = ["micromamba", "create", "--quiet", "--yes", "--prefix", self.packages]
+        subprocess.run([*command, "--channel", "conda-forge", *self.requirements], check=True)
+
     @abstractmethod
     def settings(self):
         """Returns the variables of its processes."""
@@ -121,6 +125,12 @@ class Application(ExitStack, ABC):
     @abstractmethod
     def job(self, number):
         """Do a user's job, and check the result. No number comes twice."""
+
+    def check_without_outages(self):
+        """Check what has to hold for all jobs so far, since nothing has failed yet."""
+
+    def check_after_outage(self):
+        """Check what has to hold for all jobs so far, failed ones too. May return a report."""
 
     def run(self, *command):
         """Run one of its programs to the end."""

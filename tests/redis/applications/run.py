@@ -7,8 +7,9 @@ to succeed. Then each node in turn is killed under the application, and each is 
 every connection and every leader. Jobs may raise `JobFailed` then, which is counted. But no process
 may end, and the application has to work again while the node is still away.
 
-It needs `haproxy`, `redis-server`, for Vendure `npm`, and for Gitea `micromamba`. Packages,
-migrated databases and the logs of the last run stay in `build/redis-applications`.
+It needs `haproxy`, `redis-server`, `sidekiq`, for Vendure `npm`, and for Gitea and Traefik
+`micromamba`. Packages, migrated databases and the logs of the last run stay in
+`build/redis-applications`.
 """
 
 import argparse
@@ -34,12 +35,21 @@ from tests.redis.applications.with_gitea import Gitea
 from tests.redis.applications.with_litellm import LiteLLM
 from tests.redis.applications.with_prefect import Prefect
 from tests.redis.applications.with_pretix import Pretix
+from tests.redis.applications.with_sidekiq import Sidekiq
 from tests.redis.applications.with_superset import Superset
+from tests.redis.applications.with_traefik import Traefik
 from tests.redis.applications.with_vendure import Vendure
 from tests.redis.differential import free_port, redis_process
 
-APPLICATIONS = {each.name: each for each in (Pretix, Prefect, LiteLLM, Superset, Vendure, Gitea)}
-OPTIONS = ("--resp-ordered", "127.0.0.1:0", "--value-max", "16MiB", "--memory-max", "512MiB")
+APPLICATIONS = {
+    each.name: each
+    for each in (Pretix, Prefect, LiteLLM, Superset, Vendure, Gitea, Sidekiq, Traefik)
+}
+OPTIONS = (
+    *("--resp-ordered", "127.0.0.1:0", "--resp-redeliver", "all"),
+    *("--value-max", "16MiB", "--memory-max", "512MiB"),
+)
+"""As in the files of `docs/deploy`."""
 TROUBLE_S = 20
 """A node stays away at least this long, so that HAProxy and the other nodes give it up."""
 RECOVERY_S = 150
@@ -148,10 +158,14 @@ def play(kind, given, origin, nodes):
         ):
             ours = stack.enter_context(started("at-nodes", balancer))
             job_s = compare(ours, theirs, given.jobs)
+            theirs.check_without_outages()
+            ours.check_without_outages()
         for trouble, node in itertools.product((killed, frozen), nodes):
             strike(ours, node, trouble, job_s)
             wait_for_nodes(haproxy_folder, len(nodes))
             seconds_of_job(ours)
+            if report := ours.check_after_outage():
+                say("", report)
 
 
 async def at_nodes(kind, given, origin):

@@ -2,7 +2,6 @@
 
 import base64
 import os
-import subprocess
 
 from tests.redis.applications.application import Application, Visitor, wait_for
 
@@ -42,8 +41,7 @@ class Gitea(Application):
     user = "nobody" if os.geteuid() == 0 else None  # Gitea does not run as root
 
     def install(self):
-        command = ["micromamba", "create", "--quiet", "--yes", "--prefix", self.packages]
-        subprocess.run([*command, "--channel", "conda-forge", *self.requirements], check=True)
+        self.install_from_conda_forge()
 
     def settings(self):
         return {"GITEA_WORK_DIR": self.folder}
