@@ -162,7 +162,10 @@ class KeyspaceEvents:
     # ------------------------------------------------------------------ missed events
 
     async def prepare_to_listen(self) -> None:
-        """Learn which events are past, so that the first subscriber is not cut off for them."""
+        """Learn which events are past, so that the first subscriber is not cut off for them.
+
+        This waits for no events. Some clients rely on a subscription before it is confirmed.
+        """
         self._is_wanted.set()
         if self.subscribers or trio.current_time() <= self._checked_at + CHECK_S:
             return
@@ -171,7 +174,7 @@ class KeyspaceEvents:
             return
         for database, mark in survey.marks.items():
             self._chains.setdefault(database, EventChain(mark))
-        await self._catch_up(survey.marks)
+        self._give_up(survey.marks)
 
     async def _check(self) -> None:
         survey = await self._survey()
@@ -203,6 +206,10 @@ class KeyspaceEvents:
         with trio.move_on_after(LATE_S):
             while self._behind(marks):
                 await self._news.park()
+        self._give_up(marks)
+
+    def _give_up(self, marks: Mapping[int, int]) -> None:
+        """Go on from these marks. Subscribers are cut off if events up to them have not come."""
         for database in self._behind(marks):
             self._cut_off_all("missed")
             self._chains[database].skip_to(marks[database])

@@ -218,6 +218,23 @@ async def test_lost_events_cut_off_the_subscribers_of_events_only(is_last):
         assert await heard(other) == []
 
 
+@virtual()
+async def test_a_subscription_begins_at_once_at_a_node_that_has_missed_earlier_events(monkeypatch):
+    """Traefik does not wait for the confirmation: it reads its keys, and relies on events."""
+    async with watched(nodes=1) as (cluster, writer, earlier):
+        await earlier("PUNSUBSCRIBE")
+        monkeypatch.setattr(EventAnnouncer, "send", lambda *_: None)
+        await writer("SET a 1")
+        await trio.sleep(1.5)
+        monkeypatch.undo()
+        subscriber = await at(cluster, "n1")
+        await subscriber.stream.send_all(b"PSUBSCRIBE __key*\r\n")
+        await trio.sleep(0.1)
+        await writer("SET b 1")
+        assert (await subscriber.receive())[0] == b"psubscribe"
+        assert await heard(subscriber, 3.5) == ["__keyspace@0__:b set"]
+
+
 @pytest.mark.slow
 @virtual()
 async def test_a_leader_that_dies_between_commit_and_sending_cuts_subscribers_off(monkeypatch):
