@@ -3,9 +3,10 @@
     python tests/redis/applications/run.py [pretix gitea ...] [--redis PATH] [--jobs 10]
 
 Each application runs twice at the same time, and the two do their jobs in turn. All of these have
-to succeed. Then each node in turn is killed under the application, and each is frozen, which hits
-every connection and every leader. Jobs may raise `JobFailed` then, which is counted. But no process
-may end, and the application has to work again while the node is still away.
+to succeed. Then each node in turn is killed under the application, and each is frozen. Four of
+these outages hit the node that has all connections, and two hit one that stands by. Jobs may raise
+`JobFailed` then, which is counted. But no process may end, and the application has to work again
+while the node is still away.
 
 It needs `haproxy`, `redis-server`, `sidekiq`, for Vendure `npm`, and for Gitea and Traefik
 `micromamba`. Packages, migrated databases and the logs of the last run stay in
