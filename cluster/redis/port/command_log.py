@@ -183,15 +183,15 @@ class CommandLog:
             totals = self._spelled.get(word) or self._spelled.get(word.lower(), self._unknown)
             counts[totals] = counts.get(totals, 0) + len([*same])
 
-    def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> None:
-        """Do `add` and `end` for commands of one name, more cheaply if they were quick."""
+    def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> float:
+        """Do `add` and `end` for commands of one name, more cheaply. Returns how long they took."""
         now, times, trace = self.now(), len(commands), self._trace
         took_s = now - call.started  # type: ignore[operator]  # it has begun
         if call.outcome or (took_s >= SLOW_S and self._is_listed(now, took_s)):
             self.add(call, commands)
             call.steps += filter(None, [steps])
             self.end(call)
-            return
+            return took_s
         totals = self._spelled[commands[0][0]]
         totals.calls += times
         totals.seconds += took_s
@@ -202,6 +202,7 @@ class CommandLog:
             chain_of(call.session, call.received),
             totals.name if times == 1 else f"PIPELINE {totals.name}", 0, 0.0, took_s, OK, times,
         ))  # fmt: skip
+        return took_s
 
     def end(self, call: RunningCall) -> None:
         """Record a call whose answers are sent, or never will be."""

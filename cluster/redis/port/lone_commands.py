@@ -52,6 +52,7 @@ from cluster.redis.core.commands.table import (
     Trait,
     plan_of,
 )
+from cluster.redis.core.ordered.sending.pending import LATE_START_S
 from cluster.redis.core.ordered.transactions import Words
 from cluster.redis.port.batches import (
     FIRST_READS,
@@ -451,7 +452,9 @@ class LoneCommands:
         if call is None:
             self._log.end(served.call)
         else:
-            self._log.end_lone(served.call, parsed.commands, call.steps)
+            took_s = self._log.end_lone(served.call, parsed.commands, call.steps)
+            if took_s >= LATE_START_S and served.pipeline.has_more():
+                served.pipeline.is_held_up = True  # the task of the connection looks at it
         if not is_sent:
             self._give_back(served, Leftover(unsent=data))
             return

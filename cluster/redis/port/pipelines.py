@@ -99,6 +99,8 @@ class PipelineStream:
         is_reset: whether an answer has failed since the client has left. Its commands can still
             be received.
         is_input_ended: whether `end_input` was called.
+        is_held_up: whether a command has taken so long that the client may have timed out. The
+            owner sets it, and `has_left` clears it.
     """
 
     def __init__(
@@ -118,6 +120,7 @@ class PipelineStream:
         self.held_bytes = 0
         self.is_reset = False
         self.is_input_ended = False
+        self.is_held_up = False
         self._holding: Final = room.kept.holding(Held.PIPELINE, party, self.overrun)
         self._chunks: Final = deque[bytes]()
         self._ahead: tuple[trio.CancelScope, trio.Event] | None = None
@@ -219,6 +222,18 @@ class PipelineStream:
             self._error = error
         is_receiving = self._ahead is not None and not self._ahead[1].is_set()
         return is_receiving and self._error is None and not self.is_reset
+
+    async def has_left(self) -> bool:
+        """Whether the client has closed the connection.
+
+        After a slow command, the close may lie behind many bytes. So these are received first.
+        """
+        seen_bytes = 0
+        while self.is_open() and self.is_held_up and self.held_bytes >= seen_bytes + LONG_BYTES:
+            seen_bytes = self.held_bytes
+            await trio.sleep(LOOK_AGAIN_S)
+        self.is_held_up = False
+        return not (self.is_open() or isinstance(self._error, OverrunError))
 
     def has_more(self) -> bool:
         """Whether bytes have arrived that nobody has taken yet."""

@@ -109,6 +109,7 @@ class RespConnection:
             kept=kept,
             value_max=services.value_max,
             activity=services.reports.activity,
+            now=services.reports.log.now,
         )
         self.subscriptions: Final = ClientSubscriptions(
             client,

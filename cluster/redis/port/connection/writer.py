@@ -5,11 +5,13 @@ pieces, and count against the node's room for clients (`KeptBytes`) until the cl
 Two tasks may write: the one that executes commands, and the one that sends messages of channels.
 
 A client may send commands and close its connection without reading. Their answers are discarded,
-so that all of these commands are executed.
+so that all of these commands are executed. But if one of them fails by an outage or takes long, its
+client may have timed out, and written again on a new connection. Then the later ones are dropped.
 """
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
+from math import inf
 from typing import Final
 
 import trio
@@ -17,6 +19,7 @@ import trio
 from cluster.gateway.access.buffer_limit import Holding, KeptBytes
 from cluster.net.tcp.stream import UntakenError
 from cluster.redis.core.commands.answers import OK, Answer, bytes_in, encoded, pieces
+from cluster.redis.core.ordered.sending.pending import LATE_START_S
 from cluster.redis.port.batches import LARGE_BYTES
 from cluster.redis.port.command_log import RunningCall
 from cluster.redis.port.parsing import bytes_max
@@ -52,6 +55,7 @@ class AnswerWriter:
         kept: the node's room for clients.
         value_max: most bytes of a value.
         activity: counts the bytes that are sent.
+        now: the clock of `call`.
 
     Attributes:
         answer_bytes_max: most bytes that one answer takes of the node's room.
@@ -67,6 +71,7 @@ class AnswerWriter:
         kept: KeptBytes,
         value_max: int,
         activity: Activity,
+        now: Callable[[], float],
     ) -> None:
         self._stream: Final = stream
         self._call: Final = call
@@ -75,6 +80,9 @@ class AnswerWriter:
         self._kept: Final = kept
         self._value_max: Final = value_max
         self._activity: Final = activity
+        self._now: Final = now
+        self._checked_at = -inf
+        """When `_end_if_given_up` was last called."""
         self.answer_bytes_max: Final = bytes_max(value_max)
         self._buffer: list[bytes] = []
         self._buffer_bytes = 0
@@ -206,21 +214,34 @@ class AnswerWriter:
 
         The waits would add up to the client's timeout, after which it repeats the whole pipeline.
         An error whose code depends on the commands to come has to wait for them.
-
-        A client that has left cannot learn what an outage has left undone, so its commands end.
+        Raises as `_end_if_given_up` does.
         """
-        if not self._call.outcome:
-            return
-        if self._call.outcome in _OUTAGES and not self._stream.is_open():
-            self._call.client.is_leaving = True
-        if self._repeats.has_written or not has_repeated(self._buffer):
+        await self._end_if_given_up()
+        if self._call.outcome and (self._repeats.has_written or not has_repeated(self._buffer)):
             await self.flush()
+
+    async def _end_if_given_up(self) -> None:
+        """End the connection if its client has left during an outage or a slow command.
+
+        Raises:
+            trio.BrokenResourceError: it has. The answers are sent, since it may still read them.
+        """
+        call, stream, now = self._call, self._stream, self._now()
+        if call.started is not None and now >= max(call.started, self._checked_at) + LATE_START_S:
+            stream.is_held_up = True
+        self._checked_at = now
+        if not (stream.is_held_up or call.outcome in _OUTAGES) or call.client.is_leaving:
+            return
+        if await stream.has_left():
+            await self.flush()
+            raise trio.BrokenResourceError("the client has left while its commands waited")
 
     async def flush_last(self) -> None:
         """Send the answers up to the last command taken. The pipeline ends unless more has come."""
         await self.flush(is_answered=True)
         if self._stream.is_reset:
             self._call.fail("lost")
+        await self._end_if_given_up()
         goes_on = self._unfinished_bytes() or (self._was_followed and self._stream.held_bytes)
         if not goes_on:
             self._repeats.end_pipeline()
@@ -266,16 +287,21 @@ class AnswerWriter:
 
         Raises:
             UntakenError: the client is there, and takes no bytes.
+            trio.BrokenResourceError: it has left after it has taken none for a while.
         """
         self._activity.output_bytes += len(data)
         stream = self._stream
+        late_at = inf
         try:
             if data and not self._stream_lock.locked() and stream.send_now(data):
                 data = b""
             if data or stream.has_unsent:
+                late_at = self._now() + LATE_START_S
                 async with self._stream_lock:
                     await stream.send_all(data)
         except UntakenError:
             raise
         except trio.BrokenResourceError:
+            if self._now() >= late_at:
+                raise
             stream.is_reset = True

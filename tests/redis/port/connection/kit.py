@@ -17,6 +17,7 @@ class Wire:
     """A writer, and its stream. Each send lets other tasks run, and is noted in `sent`."""
 
     is_reset = False
+    is_held_up = False
     has_unsent = False
     held_bytes = 0
 
@@ -36,7 +37,11 @@ class Wire:
             kept=self.kept,
             value_max=VALUE_MAX,
             activity=SimpleNamespace(output_bytes=0),
+            now=trio.current_time,
         )
+
+    async def has_left(self):
+        return False
 
     def has_more(self):
         return False

@@ -159,3 +159,47 @@ async def test_the_commands_of_a_closed_client_end_at_an_outage(monkeypatch):
             client.stream.close()
             await trio.sleep(1)
         assert await other("GET n") == b"2"
+
+
+@pytest.mark.parametrize(
+    ("database", "writes"),
+    [
+        (0, [b"SET a 1\r\n", b"SET k old\r\n"]),
+        (16, [b"SET a 1\r\n", b"SET k old\r\n" * 4000]),
+        (0, [b"SET a 1\r\nEVAL \"redis.call('set', KEYS[1], 'old')\" 1 k\r\n"]),
+        (16, [b"SET a 1\r\nMULTI\r\nSET k old\r\nEXEC\r\n"]),
+    ],
+    ids=["later", "many later", "script", "transaction"],
+)
+@pytest.mark.slow
+@virtual()
+async def test_a_write_behind_a_slow_one_does_not_overtake_what_its_client_writes_next(
+    database, writes
+):
+    """The client times out, closes its connection, and writes again at another node."""
+    async with redis_cluster() as cluster:
+        client, again = await talker_in(database, cluster), await talker_in(database, cluster, "n2")
+        await again("SET k first")
+        await client("SET a 0")
+        delay = cluster.network.faults.delay("n1", ["n2", "n3"], 0.8, 0.8)
+        for data in writes:
+            await client.stream.send_all(data)
+            await trio.sleep(0.3)
+        client.stream.close()
+        delay.stop()
+        await again("SET k new")
+        await trio.sleep(2)
+        assert await again("MGET a k") == [b"1", b"new"]
+
+
+@virtual()
+async def test_a_write_behind_answers_that_a_client_has_given_up_is_dropped():
+    async with redis_cluster(1) as cluster:
+        client, again = await talker(cluster), await talker(cluster)
+        await client("SET large", bytes(500_000))
+        await client.stream.send_all(b"GET large\r\n" * 10 + b"PING\r\nSET k old\r\n")
+        await trio.sleep(1)
+        await again("SET k new")
+        client.stream.close()
+        await trio.sleep(1)
+        assert await again("GET k") == b"new"
