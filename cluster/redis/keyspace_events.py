@@ -79,8 +79,8 @@ class KeyspaceEvents:
         self._is_wanted: Final = trio.Event()
         """Set by the first subscriber. Until then, this node drops all events."""
         self._news: Final = trio.lowlevel.ParkingLot()
-        self._may_be_on = True
-        """False if the setting asked for no events when it was last read."""
+        self._were_on = False
+        """Whether the last survey has found events on. If it is outdated, the next one tells."""
         self._checked_at = -inf
         self._cut_off: Final = node.registry.counter(
             "hypercache_dist_resp_event_subscribers_cut_off_total",
@@ -182,7 +182,7 @@ class KeyspaceEvents:
             await trio.sleep(LATE_S)
             survey = await self._survey()
         if survey is None:
-            if self._may_be_on:
+            if self._were_on:
                 self._cut_off_all("unreadable")
             return
         await self._catch_up(survey.marks)
@@ -198,7 +198,7 @@ class KeyspaceEvents:
             survey = await ask(ordered_ref(self._node), SurveyEvents(), ANSWER_S)
         except ClusterError:
             return None
-        self._may_be_on = survey.is_on
+        self._were_on = survey.is_on
         return survey
 
     async def _catch_up(self, marks: Mapping[int, int]) -> None:

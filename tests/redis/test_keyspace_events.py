@@ -16,6 +16,7 @@ from cluster.redis.core.ordered.events.announcing import EventAnnouncer
 from cluster.redis.core.ordered.transactions import BatchCommitted
 from cluster.redis.ordered import waiting_events
 from cluster.redis.ordered.actor import OrderedActor
+from cluster.redis.port import publisher
 from tests.gateway.kit.identities import digest_of, rules
 from tests.redis.port.talk import ORDERED_PORT, redis_cluster, talker
 
@@ -143,6 +144,15 @@ async def test_an_identity_hears_only_of_its_keys_and_no_messages_of_other_chann
 
 
 @virtual()
+async def test_a_message_to_a_channel_of_events_cuts_off_no_other_subscriber():
+    identities = rules("all", more=TENANT.format(digest_of("tenant").hex(), "own"))
+    async with redis_cluster(1, identities, **ORDERED_PORT) as cluster:
+        tenant = await at(cluster, "n1", "AUTH tenant", "PSUBSCRIBE own*")
+        await at(cluster, "n1", "AUTH all", "PUBLISH __keyspace@0__:a set", "PUBLISH own news")
+        assert await heard(tenant) == ["own news"]
+
+
+@virtual()
 async def test_a_transaction_that_is_undone_or_runs_again_has_its_events_once_at_most():
     async with watched(nodes=1) as (_, writer, subscriber):
         too_large = b"redis.call('set', 'a', 1) redis.call('setrange', 'b', 1e8, 'x')"
@@ -252,6 +262,26 @@ async def test_a_node_that_cannot_read_the_heads_cuts_its_subscribers_off():
         cluster.network.faults.cut("n1", "n3")
         cluster.network.faults.cut("n2", "n3")
         assert await heard(subscriber, 25) == [CUT_OFF]
+
+
+@pytest.mark.slow
+@virtual()
+async def test_without_events_a_subscriber_of_all_channels_needs_no_heads():
+    async with redis_cluster(3, replication_factor=2, **ORDERED_PORT) as cluster:
+        cluster.kill("n1")
+        await trio.sleep(10)
+        subscriber = await at(cluster, "n3", "PSUBSCRIBE *")
+        assert await heard(subscriber, 15) == []
+
+
+@virtual()
+async def test_config_set_turns_no_events_on_beside_the_last_release(monkeypatch):
+    monkeypatch.setattr(publisher, "_lacks_shards", lambda _: True)
+    async with redis_cluster(2, **ORDERED_PORT) as cluster:
+        say = await at(cluster, "n1")
+        assert "need an upgrade of all nodes: n2" in await say(f"{SET} KEA")
+        assert await say(GET) == {NAME: b""}
+        assert await say(SET, b"") == "OK"
 
 
 @pytest.mark.parametrize(

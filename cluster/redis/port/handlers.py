@@ -486,7 +486,7 @@ async def _command(services: Services, _: RespClient, arguments: Sequence[bytes]
 
 @HANDLERS.executes("config")
 async def _config(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    command = ConfigCommand(services.reports, services.publisher.events, client)
+    command = ConfigCommand(services.reports, services.publisher, client)
     return await command.answer(arguments)
 
 

@@ -164,11 +164,14 @@ class Publisher:
         elif mail.message.boot == self._node.boot:
             self._on_answer(mail.sender, mail.message.first, mail.message.heard)
 
+    def check_upgraded(self, feature: str) -> None:
+        """Raise `CommandError` while this node reaches one of release 0.4.0 or an earlier one."""
+        check_upgraded(feature, [node for node, up in self._up.items() if _lacks_shards(up)])
+
     def name_of(self, name: bytes, *, is_sharded: bool) -> bytes:
         """Return the full name of a client's channel; raises `CommandError` if it is refused."""
         if is_sharded:
-            outdated = [node for node, up in self._up.items() if _lacks_shards(up)]
-            check_upgraded("shard channels", outdated)
+            self.check_upgraded("shard channels")
         return full_name(name, is_sharded=is_sharded)
 
     async def publish(self, channel: bytes, message: bytes) -> int:

@@ -34,9 +34,13 @@ def next_key(connection):
     return connection.read_response(push_request=True)[-1]
 
 
+def turn_events_on(node):
+    with redis_at(node, 16) as client:
+        client.config_set(SETTING, "E$")
+
+
 def watch(earlier, later):
     with redis_at(later, 16) as own, redis_at(earlier, 16) as following:
-        own.config_set(SETTING, "E$")
         own.set("led here", 1)
         connection = subscribed(own)
         following.set("through the last release", 1)
@@ -45,18 +49,21 @@ def watch(earlier, later):
             leading.set("led there", 1)
         with pytest.raises(redis.ConnectionError):
             next_key(connection)
-        with pytest.raises(redis.ResponseError, match="earlier release"):
+        with pytest.raises(redis.ResponseError, match="need an upgrade of all nodes: n1"):
             own.config_set(SETTING, "E$")
 
 
 async def test_a_node_of_the_last_release_ignores_events_and_cannot_hide_its_writes(tmp_path):
     lay_out(tmp_path, LAST_RELEASE)
-    for node_id in ("n2", "n3"):
+    for node_id in ("n1", "n2", "n3"):
         install(ROOT, tmp_path, node_id)
-    install(tmp_path / "earlier", tmp_path, "n1")
     command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
     options = (*UNHURRIED, "--resp", "127.0.0.1:0")
     logs = tmp_path / "logs"
     async with launch_cluster(3, options=options, command=command, log_dir=logs) as cluster:
+        await trio.to_thread.run_sync(turn_events_on, cluster.nodes[1])
+        await cluster.nodes[0].terminate()
+        install(tmp_path / "earlier", tmp_path, "n1")
+        await cluster.nodes[0].restart()
         await trio.to_thread.run_sync(watch, *cluster.nodes[:2])
     assert "has sent" not in cluster.nodes[0].log_path.read_text()

@@ -260,7 +260,7 @@ class ClientSubscriptions:
 
     def _may_hear(self, name: bytes) -> bool:
         """Whether the client may hear of a key or channel. It is cut off if its prefixes change."""
-        if self._key_prefixes() != self._filter:
+        if self._filtered_count and self._key_prefixes() != self._filter:
             self._listener.cut_off(NOT_ALLOWED)
         return not self._filter or name.startswith(self._filter)
 

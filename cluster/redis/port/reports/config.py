@@ -14,8 +14,8 @@ from cluster.redis.core.commands.answers import OK, Answer, Problem
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.table import NEEDS_ORDER
 from cluster.redis.core.event_setting import NAME, is_on, setting_of, text_of
-from cluster.redis.keyspace_events import KeyspaceEvents
 from cluster.redis.port.client import RespClient
+from cluster.redis.port.publisher import Publisher
 from cluster.redis.port.reports.refusals import RefusalLog
 from cluster.redis.port.reports.server import Reports
 
@@ -30,7 +30,7 @@ class ConfigCommand:
     """The CONFIG of one client. `reports` answers all that does not concern keyspace events."""
 
     reports: Reports
-    events: KeyspaceEvents
+    publisher: Publisher
     client: RespClient
 
     async def answer(self, arguments: Sequence[bytes]) -> Answer:
@@ -45,7 +45,7 @@ class ConfigCommand:
     async def _fill_in(self, settings: dict[bytes, Answer]) -> None:
         """Add the setting of the ordered databases. An outage does not hide other settings."""
         try:
-            settings[NAME] = text_of(await self.events.setting()).encode()
+            settings[NAME] = text_of(await self.publisher.events.setting()).encode()
         except ClusterError:
             del settings[NAME]
             if not settings:
@@ -62,7 +62,9 @@ class ConfigCommand:
         principal = self.client.principal
         if principal is None or not principal.may((Scope.WRITE,), (b"",)):
             raise CommandError(_FORBIDDEN)
-        await self.events.change_setting(setting)
+        if is_on(setting):  # subscribers would be cut off for as long as such a node leads
+            self.publisher.check_upgraded("keyspace events")
+        await self.publisher.events.change_setting(setting)
         return OK
 
 
