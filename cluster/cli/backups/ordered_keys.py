@@ -9,6 +9,7 @@ from cluster.cli.asking import bytes_argument
 from cluster.cli.backups.retrying import Retry
 from cluster.client.control.key_listing import Control
 from cluster.core.messages.operations import FailureDetail
+from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import InternalError, InvalidValue, Unavailable
 from cluster.management.diagnosis.answers import ALIVE
 from cluster.management.exports.export_file import ExportPart
@@ -56,9 +57,14 @@ def may_have(database: int, prefix: bytes) -> bool:
 
 def piece_parts(database: int, pieces: Iterable[KeyPiece]) -> Iterator[ExportPart]:
     """Yield whole keys together, and others piece by piece."""
-    for is_whole, same in groupby(pieces, lambda each: each.is_whole):
-        for some in [[*same]] if is_whole else [[each] for each in same]:
+    for may_share, same in groupby(pieces, _may_share_a_part):
+        for some in [[*same]] if may_share else [[each] for each in same]:
             yield ExportPart(database=database, pieces=some)
+
+
+def _may_share_a_part(piece: KeyPiece) -> bool:
+    """A long key stays alone, since release 0.4.0 leaves out the whole part that has one."""
+    return piece.is_whole and len(piece.key) <= KEY_BYTES_MAX
 
 
 def lacking_databases(incomplete: Iterable[int]) -> str:
