@@ -7,7 +7,7 @@ from cluster.redis.core.commands.cell import CommandError
 
 
 def check_upgraded(feature: str, outdated: Collection[str]) -> None:
-    """Raise `CommandError` if there are reachable nodes whose release lacks a feature."""
+    """Raise `CommandError` if there are nodes whose release lacks a feature."""
     if outdated:
         why = f"{min(outdated)} runs release 0.4.0 or an earlier one"
         text = f"ERR {feature} need an upgrade of all nodes: {why}"

@@ -167,7 +167,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._without_groups: Final = set[str]()
         """Reachable nodes of 0.2.0. They may lead at any moment, so no consumer group is made."""
         self._outdated: Final = set[str]()
-        """Reachable nodes up to 0.4.0, which know neither long keys nor shard channels."""
+        """Nodes up to 0.4.0, which know neither long keys nor shard channels. A member stays here
+        while it is away, since it may return and lead."""
         self._counts: Final = OrderedCounts()
         self._session_id = 0
         """0 until the databases are used for the first time."""
@@ -343,6 +344,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
                     self._on_down(ctx, node)
             case RingChanged():
                 self._view = message.view
+                self._forget_outdated_strangers()
             case _Check():
                 self._on_check(ctx, message)
             case PortStops():
@@ -543,7 +545,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._links.pop(node, None)
         self._earlier.pop(node, None)
         self._without_groups.discard(node)
-        self._outdated.discard(node)
+        self._forget_outdated_strangers()
         now = self._node.environment.now()
         for each in [key for key, until in self._wary_until.items() if until < now]:
             del self._wary_until[each]
@@ -551,6 +553,10 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if self._session_id:
             self._core.on_down(node)
         self._check_soon(ctx)
+
+    def _forget_outdated_strangers(self) -> None:
+        members = [each.id for each in self._view.members] if self._view else []
+        self._outdated.intersection_update([*members, *self._links, *self._earlier])
 
     def settled(self, ctx: _Context) -> None:
         """Do all that can be done, and send the output."""

@@ -2,6 +2,7 @@
 
 import attrs
 import pytest
+import trio
 
 from actors.testing import virtual
 from cluster.redis.core.channel_names import SHARD_MARK
@@ -85,3 +86,19 @@ async def test_they_are_refused_beside_an_earlier_release():
         for line in IN_SCRIPT, f"SET {'k' * 1025} v":
             assert "need an upgrade of all nodes: n2" in await say(line)
             assert taken_counts(cluster)
+
+
+@pytest.mark.usefixtures("n2_is_outdated")
+@virtual()
+async def test_long_keys_stay_refused_until_an_earlier_release_has_left_the_ring():
+    async with redis_cluster(3) as cluster:
+        say = await talker(cluster)
+        await say("SELECT 16")
+        assert await say("SET k v") == "OK"
+        cluster.kill("n2")
+        await trio.sleep(10)
+        assert "need an upgrade of all nodes: n2" in await say(f"SET {'k' * 1025} v")
+        assert await say(IN_SCRIPT) == 0
+        await cluster.ask("n1", "change", remove=["n2"], force=True)
+        await trio.sleep(10)
+        assert await say(f"SET {'k' * 1025} v") == "OK"

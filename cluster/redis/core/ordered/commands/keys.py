@@ -53,7 +53,7 @@ class KeyRows:
         value_max: most bytes of a text or a member.
         seed: of random choices.
         prefixes: if there are any, commands on all keys see only those that begin with one.
-        outdated: the reachable nodes that do not know long keys.
+        outdated: the nodes that may lead later, and do not know long keys.
         changed: the keys that were written or deleted.
         expired: those that were deleted because their time had come.
         stirred: streams whose groups have changed. That concerns their readers, but not WATCH.

@@ -196,7 +196,8 @@ class TransactionCalls:
             return Problem(f"ERR a message has at most {value_max} bytes here (--value-max)")
         is_sharded = Trait.SHARDED in command.traits
         try:
-            check_upgraded("shard channels", self._host.outdated if is_sharded else ())
+            if is_sharded:
+                check_upgraded("shard channels", {*self._host.outdated} & {*self._host.reachable})
             name = full_name(channel, is_sharded=is_sharded)
         except CommandError as error:
             return error.problem

@@ -64,7 +64,7 @@ class OrderedHost:
         rng: for names and pauses.
         clock: returns the present time, which goes on during a long command.
         reachable: the nodes that it has a link to. The node keeps this up to date.
-        outdated: those of them that run release 0.4.0 or an earlier one.
+        outdated: the nodes, reachable or not, that were last seen with release 0.4.0 or earlier.
         members: returns the other nodes of the ring, reachable or not, but none of 0.2.0.
         owners_of: returns the owners of a key; none while they change, or are unknown.
         wary_until: by lost node, until when clients may fail to record tasks there. The node keeps
