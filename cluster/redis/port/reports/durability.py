@@ -45,7 +45,7 @@ class DiskWatch:
 
     Attributes:
         connected_at: when the client has connected.
-        is_only_copy: whether a write may have had one copy, which a crash of its owner loses.
+        is_only_copy: whether a write may have had one unsaved copy, which a crash loses.
         saves_first: whether a node with a disk saves such a write before it acknowledges it.
         is_saved: the result so far.
         has_disk: whether a further question can change that.
@@ -64,13 +64,14 @@ class DiskWatch:
         """Take the answer to a question for the node's status."""
         disk = status["disk"]
         self.has_disk = disk is not None
-        if not self.has_disk or self.saves_first:
-            self.is_saved = self.has_disk
+        if not self.has_disk:
             return
         has_restarted = now - status["uptime_s"] > self.connected_at
         may_have_lost = has_restarted and (self.is_only_copy or status["loss"])
         if may_have_lost or status["warming"]:
             self._boot = None
+        elif self.saves_first:
+            self.is_saved = True
         elif self._boot != status["boot"]:
             self._boot, self._complete_at = status["boot"], now
         else:
@@ -145,8 +146,9 @@ class Durability:
         """Ask the members at least once, and then until so many disks have the writes."""
         began_at, client = trio.current_time(), self.client
         saves_first = client.port is PortKind.ORDERED
+        is_only_copy = copies == 1 and not saves_first
         watches = {
-            each: DiskWatch(client.connected_at, copies == 1, saves_first) for each in members
+            each: DiskWatch(client.connected_at, is_only_copy, saves_first) for each in members
         }
 
         def count() -> int:

@@ -106,3 +106,17 @@ def test_a_disk_counts_once_it_has_saved_a_complete_copy(first, second, is_only_
     assert not watch.is_saved
     watch.note(status(**second), 11, 11)
     assert watch.is_saved is is_saved
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_saved"),
+    [
+        ({"uptime_s": 2}, True),
+        ({"uptime_s": 2, "warming": 1}, False),
+        ({"uptime_s": 2, "loss": {"from": 1}}, False),
+    ],
+)
+def test_a_synced_write_is_missing_on_a_disk_that_was_replaced(changes, is_saved):
+    watch = DiskWatch(connected_at=0, is_only_copy=False, saves_first=True)
+    watch.note(status(**changes), 10, 10)
+    assert watch.is_saved is is_saved
