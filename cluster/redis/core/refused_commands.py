@@ -42,8 +42,9 @@ ADVICE: Final = {
     "values, --value-max 16MiB is enough by itself",
     RefusalReason.UNKNOWN: "turn off the feature of the program that needs the command, or keep a "
     "Redis for it (docs/reference/redis-commands.md)",
-    RefusalReason.UNSUPPORTED: "the log says what is missing: turn off the feature of the program "
-    "that needs it, or keep a Redis for it (docs/reference/redis-details.md#refused-commands)",
+    RefusalReason.UNSUPPORTED: "the log says what is missing: if it names a node of an earlier "
+    "release, upgrade that; otherwise turn off the feature of the program that needs it, or keep a "
+    "Redis for it (docs/reference/redis-details.md#refused-commands)",
 }
 ERROR_CHARS_MAX: Final = 1024
 """How much of an error is searched. A script can return errors of any length."""
@@ -52,7 +53,8 @@ _REASONS: Final = re.compile(
     r"(?P<unknown>ERR unknown (sub)?command '|Unknown Redis command called from script"
     r"|command is not allowed from script|is not allowed in transactions here"
     r"|COPY stays within its database|has all its keys in that one)"
-    r"|(?P<wrong_database>needs an ordered database|at most \d+ members (here|of a key))"
+    r"|(?P<wrong_database>needs an ordered database|at most \d+ members (here|of a key)"
+    r"|a key has 1 to \d+ bytes|are picked here)"
     r"|(?P<no_such_database>DB index is out of range)"
     r"|(?P<too_large>proto-max-bulk-len"
     r"|--(value|resp-request|script-steps|ordered-steps|ordered-bytes|client-memory)-max)"

@@ -453,7 +453,7 @@ async def _pubsub(services: Services, client: RespClient, arguments: Sequence[by
         return [part for name in full_names for part in (client_name(name), listeners[name])]
     if what.upper() == b"NUMPAT" and not names:
         return len((await survey()).patterns)
-    return Problem(f"ERR unknown subcommand '{_shown(what)}'. Try PUBSUB HELP.")
+    return wrong_subcommand("pubsub", what, ("channels", "shardchannels", "numpat"))
 
 
 # ---------------------------------------------------------------------- replicas and disks
