@@ -267,7 +267,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
 
 
 def _with_counts(plan: Plan) -> Plan:
-    """Add the clients of PFCOUNT and DBSIZE to a plan that has a Redis port."""
+    """Add the clients that count elements, bits and keys to a plan that has a Redis port."""
     if "resp" not in plan.options or ONLY_ORDERED in plan.kinds:
         return plan
     return attrs.evolve(plan, loads=_numbered([*(load.options for load in plan.loads), COUNTING]))

@@ -6,8 +6,9 @@
 * A **list** grows by `RPUSH`. Its elements move to a second list, by `LMOVE`, `BLMOVE`, `RENAMENX`
   or a script with `DEL`, and a read joins both. So a move changes nothing for the checker, unless
   it loses an element, or leaves one behind.
-* **Members** lie in a hash, set, sorted set or stream, and move as well, also by `SMOVE` and the
-  `STORE` commands. Each append also notes its element in a text, by which a read sorts the members.
+* **Members** lie in a hash, set, sorted set, stream or bitmap, and move as well, also by `SMOVE`,
+  `BITOP` and the `STORE` commands. Each append also notes its element in a text, by which a read
+  sorts the members. In a bitmap, each has a byte that `SETBIT` or `BITFIELD INCRBY` turns to 1.
 * The keys of a **group** have one writer, which overwrites them by `MSET` and deletes them in the
   end. It never writes them again after an error. So the order of the writes is known, and each
   value stands for all writes up to it.
@@ -42,6 +43,7 @@ _READS: Final[Mapping[str, Command]] = {
     "set": ["SMEMBERS"],
     "zset": ["ZRANGE", 0, -1],
     "stream": ["XRANGE", "-", "+"],
+    "bitmap": ["GET"],
 }
 """The types of members, and how each is read; the key follows the first word."""
 _MOVE_ALL: Final = (
@@ -107,6 +109,8 @@ class OrderedKeys:
         self._groups_made = 0
         self._newest: Final[dict[str, str]] = {}
         """The member that was last sent for each key."""
+        self._in_bytes: Final[dict[str, list[str]]] = {}
+        """For each bitmap, the elements that its bytes stand for."""
 
     def step(self, verb: Verb, key: str, *elements: str) -> RecordedStep:
         """Return a step on a key of this database; without elements its answer is unknown."""
@@ -131,6 +135,8 @@ class OrderedKeys:
             commands = [["RPUSH", key, element + PADDING * padding]]
         elif key.startswith(GUARDED):
             commands = [["SET", watched_for(key), 1], *commands, ["DEL", watched_for(key)]]
+        elif _type_of(key) == "bitmap":
+            commands = [self._raise_byte(key, element), ["APPEND", f"{key}:order", f"{element} "]]
         elif _type_of(key) in _READS:
             member = self._newest[key] = element + PADDING * padding
             adds: dict[str, Command] = {
@@ -141,6 +147,20 @@ class OrderedKeys:
             }
             commands = [adds[_type_of(key)], ["APPEND", f"{key}:order", f"{element} "]]
         return Piece(commands, [self.step(Verb.APPEND, key, element)])
+
+    def _raise_byte(self, key: str, element: str) -> Command:
+        """Give an element the next byte of a bitmap; returns the command that turns it to 1."""
+        elements = self._in_bytes.setdefault(key, [])
+        at = len(elements)
+        elements.append(element)
+        if at % 2:
+            return ["BITFIELD", key, "INCRBY", "u8", f"#{at}", 1]
+        return ["SETBIT", key, 8 * at + 7, 1]
+
+    def _members_of_bitmap(self, key: str, text: str | None) -> list[str]:
+        """Return each element as often as its byte says."""
+        counted = zip(self._in_bytes.get(key, ()), (text or "").encode(), strict=False)
+        return [element for element, count in counted for _ in range(count)]
 
     def rewrite(self, found: dict[str, tuple[str, ...]], elements: Sequence[str]) -> Piece:
         """Append to watched texts by `MSET`, given what they hold."""
@@ -168,6 +188,8 @@ class OrderedKeys:
 
         def learn(answers: Sequence[Any]) -> None:
             order, old, new = answers
+            if _type_of(key) == "bitmap":
+                old, new = self._members_of_bitmap(key, old), self._members_of_bitmap(key, new)
             members = [each[1][1] if name == "XRANGE" else each for each in (*old, *new)]
             elements = [each.rstrip(PADDING) for each in members]
             if name != "XRANGE":  # it has an order of its own
@@ -207,6 +229,8 @@ class OrderedKeys:
                 ways += [[["SUNIONSTORE", old, old, key], ["DEL", key]]]
             case "zset":
                 ways = [[["ZUNIONSTORE", old, 2, old, key], ["DEL", key]]]
+            case "bitmap":
+                ways = [[["BITOP", "OR", old, old, key], ["DEL", key]]]
         ways += [[["RENAMENX", key, old]]] if is_alone else []
         return Piece(rng.choice(ways)) if ways else self.read(key)
 

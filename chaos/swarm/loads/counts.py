@@ -1,8 +1,8 @@
-"""Redis clients that count by PFCOUNT and DBSIZE; `chaos.checkers.counts` judges the numbers.
+"""Redis clients that count things; `chaos.checkers.counts` judges the numbers.
 
-They add elements to HyperLogLogs, and write and delete the keys of a database of their own. They
-also ask for the size of database 0, so that owners remember counts which the other loads outdate
-in all their ways. That size is judged at rest.
+They add elements to HyperLogLogs, set the bits of a bitmap, add to a field by BITFIELD, and write
+and delete the keys of a database of their own. They also ask for the size of database 0, so that
+owners remember counts which the other loads outdate in all their ways. That size is judged at rest.
 """
 
 import math
@@ -28,8 +28,10 @@ COUNTING: Final = {"counting_clients": 2}
 OWN_DATABASE: Final = 9
 ELEMENTS_MAX: Final = 40
 """Up to so many elements, a HyperLogLog counts ours exactly, and fits any `value_max_bytes`."""
+FIELD: Final = ("u16", 3)
+"""The type and offset of the field, which lies across three bytes."""
 ROUND_S: Final = 0.5
-"""Clients begin their rounds at multiples of this time, so that their PFADDs compete."""
+"""Clients begin their rounds at multiples of this time, so that their writes compete."""
 MOVE_RATE: Final = 0.2
 """Probability that a client moves to another node after a round."""
 TIMEOUT_S: Final = 2.0
@@ -46,6 +48,8 @@ class CountLoad:
         self._world: Final = world
         self._clients: Final = counting_clients
         self._sketches: Final = [CountedSet("visitors-0")]
+        self._bitmap: Final = CountedSet("bitmap")
+        self._field: Final = CountedSet("bit-field")
         self._keys: Final = CountedSet(f"database {OWN_DATABASE}")
         self._deletable: Final = list[CountedMember]()
 
@@ -58,10 +62,12 @@ class CountLoad:
     async def _work(self, name: str) -> None:
         world = self._world
         rng = random_stream(world.seed, f"counts/{name}")
+        writes = self.add_element, self.set_bit, self.add_element, self.add_to_field
         async with world.redis_link(name) as link:
             while True:
                 await trio.sleep(ROUND_S - world.now_s() % ROUND_S)
-                for call in (self.add_element, self._draw_call(rng)):
+                competing = writes[round(world.now_s() / ROUND_S) % len(writes)]
+                for call in (competing, self._draw_call(rng)):
                     with suppress(ClusterError):  # the outcome is recorded
                         await link.open()
                         await call(link)
@@ -71,6 +77,7 @@ class CountLoad:
     def _draw_call(self, rng: random.Random) -> Callable[[RedisLink], Awaitable[object]]:
         weights: dict[Callable[[RedisLink], Awaitable[object]], int] = {
             self.count_elements: 3,
+            self.count_bits: 2,
             self.add_key: 3,
             self.delete_key: 1,
             self.count_keys: 2,
@@ -94,6 +101,27 @@ class CountLoad:
         await self._select(link, 0)
         for sketch in self._sketches:
             await self._count(link, ["PFCOUNT", sketch.name], sketch)
+
+    async def set_bit(self, link: RedisLink) -> None:
+        """Set the next bit of the bitmap."""
+        await self._select(link, 0)
+        key, offset = self._bitmap.name, len(self._bitmap.members)
+        bit = self._bitmap.new_member()
+        answer = await self._write(link, ["SETBIT", key, offset, 1], bit.addition)
+        if answer != 0:
+            self._report(COUNTS, link, f"SETBIT answers {answer!r} for a new bit", key)
+
+    async def add_to_field(self, link: RedisLink) -> None:
+        """Add 1 to the field."""
+        await self._select(link, 0)
+        command: Command = ["BITFIELD", self._field.name, "INCRBY", *FIELD, 1]
+        await self._write(link, command, self._field.new_member().addition)
+
+    async def count_bits(self, link: RedisLink) -> None:
+        """Count the bits of the bitmap, and read the field."""
+        await self._select(link, 0)
+        await self._count(link, ["BITCOUNT", self._bitmap.name], self._bitmap)
+        await self._count(link, ["BITFIELD_RO", self._field.name, "GET", *FIELD], self._field)
 
     async def add_key(self, link: RedisLink) -> None:
         """Write a new key of the own database."""
@@ -128,13 +156,14 @@ class CountLoad:
                 try:
                     await link.open(node)
                     await self.count_elements(link)
+                    await self.count_bits(link)
                     await self.count_keys(link)
                     if not world.may_evict:
                         await self._demand_elements(link)
                         await self._compare_with_listing(link)
                 except ClusterError as error:
                     self._report(LIVENESS, link, f"counting fails at rest: {error}")
-        for counted in (*self._sketches, self._keys):
+        for counted in (*self._sketches, self._bitmap, self._field, self._keys):
             world.found(counts.check(counted, world.doubts(), may_evict=world.may_evict))
 
     async def _demand_elements(self, link: RedisLink) -> None:
@@ -173,7 +202,8 @@ class CountLoad:
 
     async def _count(self, link: RedisLink, command: Command, counted: CountedSet) -> None:
         from_s = self._world.now_s()
-        number = await self._ask(link, command)
+        answer = await self._ask(link, command)
+        number = answer[0] if isinstance(answer, list) else answer
         counted.counts.append(Count(number, link.node, from_s, self._world.now_s()))
 
     async def _ask(self, link: RedisLink, command: Command) -> Any:

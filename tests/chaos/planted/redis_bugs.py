@@ -6,6 +6,7 @@ from unittest.mock import patch
 
 from cluster.redis.channels import Channels
 from cluster.redis.core.commands import calls
+from cluster.redis.core.commands.bits import bitmaps, fields
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.port import batches
 from cluster.redis.port.records.own_copy import LocalReads
@@ -103,3 +104,17 @@ def dropped_commands_count_as_done():
         self._queued.commands.append((command, words))
 
     return patch.object(TransactionCommands, "_queue", queue)
+
+
+def _zeros(_, bit_count, value_max, padded=bitmaps.padded):
+    return padded(b"", bit_count, value_max)
+
+
+def setbit_forgets_other_bits():
+    """SETBIT begins with an empty text."""
+    return patch.object(bitmaps, "padded", _zeros)
+
+
+def bitfield_forgets_other_bits():
+    """BITFIELD begins with an empty text."""
+    return patch.object(fields, "padded", _zeros)

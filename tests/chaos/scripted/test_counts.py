@@ -1,14 +1,16 @@
-"""The scripts for wrong answers of PFCOUNT and DBSIZE."""
+"""The scripts for wrong answers of PFCOUNT, DBSIZE and the commands on bits."""
 
 from unittest.mock import patch
 
 import pytest
+import trio
 
 from chaos.history.violation import COUNTS
 from chaos.swarm.loads.counts import ELEMENTS_MAX, CountLoad
 from cluster.core.storage.counting import KeyCounter
 from cluster.redis.core.commands.hyperloglog import commands, sketch
 from cluster.redis.port.records import key_counts
+from tests.chaos.planted.redis_bugs import bitfield_forgets_other_bits, setbit_forgets_other_bits
 from tests.chaos.scripted.kit import NO_REPAIR, REDIS, during, shows
 
 pytestmark = pytest.mark.swarm
@@ -43,6 +45,22 @@ async def test_a_hyperloglog_counts_each_element_of_the_load(world):
         for _ in range(ELEMENTS_MAX + 1):
             await load.add_element(link)
             await load.count_elements(link)
+    await load.judge()
+
+
+@shows({setbit_forgets_other_bits: COUNTS, bitfield_forgets_other_bits: COUNTS}, **REDIS)
+async def test_two_nodes_change_the_bits_of_one_key(world):
+    load = CountLoad(world)
+
+    async def write_at(node):
+        async with world.redis_link(world.new_client()) as link:
+            await link.open(node)
+            await load.set_bit(link)
+            await load.add_to_field(link)
+
+    async with trio.open_nursery() as nursery:
+        for node in "n1", "n2":
+            nursery.start_soon(write_at, node)
     await load.judge()
 
 

@@ -16,6 +16,7 @@ from chaos.history.violation import DURABILITY, LIVENESS, PAGES_REMOVED, QUEUES,
 from chaos.world import ordered
 from tests.chaos.kit.playing import NO_IDLING
 from tests.chaos.ordered import ordered_bugs as bugs
+from tests.chaos.planted.redis_bugs import bitfield_forgets_other_bits, setbit_forgets_other_bits
 from tests.chaos.scripted.kit import REDIS, attempt, during, lose, shows, under_way
 
 pytestmark = pytest.mark.swarm
@@ -109,6 +110,16 @@ async def test_a_watched_key_is_written(world):
         reads = await one.watch(["text-1"])
         await append(other)
         await append(one, after=[reads])
+        await read_everything(one)
+
+
+@shows_in_order(
+    {setbit_forgets_other_bits: SERIALIZABLE, bitfield_forgets_other_bits: SERIALIZABLE}
+)
+async def test_two_nodes_change_one_bitmap(world):
+    async with clients(world) as (one, other):
+        for client in one, other, one:
+            await append(client, ["bitmap-1"])
         await read_everything(one)
 
 
