@@ -1,7 +1,7 @@
 """The actor of the ordered databases, and the parts of the gateway that it borrows."""
 
 from collections.abc import Callable, Sequence
-from functools import cache, partial
+from functools import partial
 from importlib.util import find_spec
 from typing import Final
 
@@ -15,7 +15,7 @@ from cluster.gateway.own_client import ClientStore, OwnDriver
 from cluster.redis.core.commands.answers import Answer
 from cluster.redis.core.event_setting import setting_of
 from cluster.redis.core.ordered.budget import TRANSACTION_VALUES
-from cluster.redis.core.ordered.runtime.host import ScriptCall
+from cluster.redis.core.ordered.runtime.host import ScriptCall, ScriptRunner
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.redis.port.keyspace import StoredKeys
@@ -44,20 +44,10 @@ def lua_refusals(wiring: Wiring) -> Callable[[], None]:
     return note
 
 
-def ordered_spec(
-    wiring: Wiring, bind: Callable[[], str], client_environment: Callable[[], Environment]
-) -> ChildSpec:
-    """Return its specification, given what a client within this node needs."""
-    config = wiring.config
-    limits = OrderedLimits(
-        value_max=config.value_max_bytes,
-        timeout_s=config.request_timeout_s,
-        steps_max=config.ordered_steps_max,
-        bytes_max=max(config.ordered_bytes_max, TRANSACTION_VALUES * config.value_max_bytes),
-    )
+def _script_runner(wiring: Wiring, limits: OrderedLimits) -> ScriptRunner:
+    """Return the function with which a leader runs scripts."""
     most = limits.steps_max, "--ordered-steps-max", limits.bytes_max, "--ordered-bytes-max"
-    refusals = cache(lambda: RefusalLog(wiring.node))  # the node does not exist yet
-    lua = ScriptLimits(*most, lua_refusals(wiring), lambda *met: refusals().note_in_script(*met))
+    lua = ScriptLimits(*most, lua_refusals(wiring), RefusalLog(wiring.node).note_in_script)
 
     def run_lua(
         source: bytes,
@@ -70,6 +60,21 @@ def ordered_spec(
         return run_script(
             source, keys, others, call, limits.value_max, seed=seed, limits=lua, spend=spend
         )
+
+    return run_lua
+
+
+def ordered_spec(
+    wiring: Wiring, bind: Callable[[], str], client_environment: Callable[[], Environment]
+) -> ChildSpec:
+    """Return its specification, given what a client within this node needs."""
+    config = wiring.config
+    limits = OrderedLimits(
+        value_max=config.value_max_bytes,
+        timeout_s=config.request_timeout_s,
+        steps_max=config.ordered_steps_max,
+        bytes_max=max(config.ordered_bytes_max, TRANSACTION_VALUES * config.value_max_bytes),
+    )
 
     async def list_keys(node: NodeContext, prefix: bytes) -> list[bytes]:
         """List keys by a client that is connected only meanwhile, since sweeps are rare."""
@@ -101,7 +106,7 @@ def ordered_spec(
             wiring.node,
             limits,
             wiring.budget_access(),
-            run_lua,
+            _script_runner(wiring, limits),
             partial(list_keys, wiring.node),
             has_port=bool(config.resp_addresses),
             has_lua=find_spec("lupa") is not None,

@@ -163,7 +163,7 @@ async def test_a_transaction_that_is_too_large_does_nothing():
         ("while true do redis.call('rpush', 'q', ('x'):rep(10^5)) end", "--ordered-bytes-max"),
         ("local text = 'x' while true do text = text .. text end", "--ordered-bytes-max"),
         ("redis.call('setrange', 'text', 2^21, 'x')", "exceeds maximum"),
-        ("redis.call('rpush', string.rep('k', 5000), 'x')", "a key has at most"),
+        ("redis.call('rpush', string.rep('k', 70000), 'x')", "a key has at most"),
     ],
 )
 @virtual()
