@@ -59,7 +59,7 @@ _FLOAT_OF_C: Final = re.compile(
 )
 _BYTES: Final = bytes((BYTES,))
 _STR: Final = bytes((STR,))
-_T = TypeVar("_T")
+T = TypeVar("T")
 _M = TypeVar("_M", List, Hash, Set, SortedSet)
 CellState: TypeAlias = tuple[bytes | None, Collection | None, int, bool]
 """Body, or collection that is not packed; expiry, and whether it has changed."""
@@ -121,7 +121,7 @@ class KeyCell:
         """Most members that a command may pick with repeats."""
         return PICKED_MAX
 
-    def counted(self, items: Iterable[_T]) -> Iterable[_T]:
+    def counted(self, items: Iterable[T]) -> Iterable[T]:
         """Pass on some items. The limits of a request keep their number small."""
         return items
 

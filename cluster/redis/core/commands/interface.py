@@ -14,7 +14,7 @@ from cluster.redis.core.commands.packed import Hash, List, Ranked, Set, SortedSe
 
 _V = TypeVar("_V")
 _D = TypeVar("_D")
-_T = TypeVar("_T")
+T = TypeVar("T")
 
 
 class Elements(Protocol):
@@ -118,7 +118,7 @@ class Value(Protocol):
     def picks_max(self) -> float:
         """Most members that a command may pick with repeats."""
 
-    def counted(self, items: Iterable[_T]) -> Iterable[_T]:
+    def counted(self, items: Iterable[T]) -> Iterable[T]:
         """Pass on some items, each as a step of work. An ordered database may pause in between."""
 
     def type_name(self) -> str:

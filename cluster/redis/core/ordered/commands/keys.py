@@ -28,7 +28,7 @@ NAMES_MIN: Final = 100
 NAMES_MAX: Final = 1_000_000
 """Databases with so many keys get an index of their names, once KEYS asks for a prefix."""
 
-_T = TypeVar("_T")
+T = TypeVar("T")
 _C = TypeVar("_C", bound=RowCollection)
 _IN_ROWS: Final[Mapping[type, type[RowCollection]]] = {
     List: RowList,
@@ -172,7 +172,7 @@ class RowCell:
         """Only the steps of a transaction limit how many members it picks."""
         return inf
 
-    def counted(self, items: Iterable[_T]) -> Iterator[_T]:
+    def counted(self, items: Iterable[T]) -> Iterator[T]:
         """Pass on some items, each as a step of work."""
         for item in items:
             self._rows.spend(1)
