@@ -25,6 +25,8 @@ STAMPS: Final = "stamps"
 """How the keys of stamps begin, and the list of their names."""
 SETTINGS: Final = "K$x", "KEA", "KAnm"
 """Each has the events of stamps. Loads of several databases may send different ones."""
+WIDE_PATTERN: Final = "*:*"
+"""It matches all events, but not the channels on which other clients count their subscribers."""
 STAMP_EVERY_S: Final = 0.15
 LIFE_MS: Final = 20, 1500
 AGAIN_S: Final = 0.2
@@ -143,7 +145,7 @@ class EventSubscriber:
         await self._link.open(node, self._link.ports)
         first = FIRST_ORDERED if self._link.port is PortKind.ORDERED else 0
         prefix = f"__keyspace@{self._database - first}__:{STAMP}"
-        pattern = self._rng.choice((f"{prefix}*", f"__keyspace*:{STAMP}*", "*"))
+        pattern = self._rng.choice((f"{prefix}*", f"__keyspace*:{STAMP}*", WIDE_PATTERN))
         (answer,) = await self._link.ask([["PSUBSCRIBE", pattern]], 2 * SILENT_S)
         assert answer == ["psubscribe", pattern, 1], answer
         self.own = own = EventSubscription(client=self._name, since_s=self._now_s())
