@@ -108,6 +108,10 @@ class BuggifySites:
         """Stop all misbehaviour from now on."""
         self._streams = {}
 
+    def stop_site(self, site: str) -> None:
+        """Let one site behave from now on."""
+        self._streams.pop(site, None)
+
 
 class _Seeded:
     """The common part of real and simulated environments.

@@ -118,6 +118,7 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         deletes = Deletes(world, plan) if DELETES in plan.kinds else None
         trials = Trials(world, plan)
         watcher = await _safety(world, plan, cached_calls, [*locks, *counts, trials], deletes)
+        buggify_sites.stop_site("container_is_full")  # a full node rightly refuses writes
         await _liveness(world, plan, watcher)
         buggify_sites.stop()
         await _demand_commands(world, plan)
