@@ -1,8 +1,9 @@
 """Works out the state of a cluster from the answers of all nodes, before any check advises.
 
-One node cannot tell a peer that has exited from one behind a broken link, and the remedy for the
-first destroys the second. So all answers are put together once: who is down, who is cut off from
-whom, and which nodes hold the last copies of writes. The checks advise from that alone.
+To a single node, a peer that has exited looks like one behind a broken link. But restarting a peer
+that still runs can lose writes. So this module combines all answers once, and finds the nodes that
+are down, the links that are cut, and the nodes that may hold the last copies of writes. The checks
+advise from that alone.
 """
 
 import enum
