@@ -29,6 +29,10 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     "pages_loaded": (*_PAGES, "action", "loaded"),
     "pages_written": (*_PAGES, "action", "written"),
     "pages_removed": (*_PAGES, "action", "removed"),
+    "page_reads_repeated": (
+        "ordered_page_reads_repeated",
+        "Reads of pages that it has repeated at a majority, since the nearest replica lacked one.",
+    ),
     "refused_full": ("ordered_refused_full", "Commands that it has refused for lack of memory."),
     "memory_waits": (
         "ordered_memory_waits",

@@ -108,6 +108,10 @@ class Rows:
         """Note that earlier rows take no memory any more. This command may have a lower limit."""
         self.command_bytes_max = self._read_left = min(self._bytes_max, bytes_max)
 
+    def release(self, size_bytes: int) -> None:
+        """Note that the command does not keep so many of the bytes that it has read."""
+        self._read_left += size_bytes
+
     @contextmanager
     def held(self, pause: Pause, slice_steps: int) -> Iterator[None]:
         """Pause after each so many steps, and for missing pages. Others leave the rows alone."""

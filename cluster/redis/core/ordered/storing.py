@@ -168,10 +168,7 @@ class DatabaseStore:
         left, values = [key for each in ids for key in self.keys_of(each)], dict[bytes, bytes]()
         while left and (bytes_max > 0 or self.page_of(left[0]) == ids[0]):
             keys, left = left[:READ_KEYS_MAX], left[READ_KEYS_MAX:]
-            request_id, deadline = self._scheduler.new_request()
-            reply = yield Read(request_id, Level.QUORUM, deadline, keys)
-            if isinstance(reply, Refused) or not _are_left_out(reply.failures):
-                _checked(reply)
+            reply = yield from self._read_parts(keys)
             left = [keys[each.index] for each in reply.failures] + left
             for key, record in zip(keys, reply.records, strict=True):
                 if value := self._value_in(record):
@@ -180,6 +177,26 @@ class DatabaseStore:
         whole = [each for each in ids if all(key in values for key in self.keys_of(each))]
         self._host.counts.pages_loaded += len(whole)
         return {each: b"".join(map(values.__getitem__, self.keys_of(each))) for each in whole}
+
+    def _read_parts(self, keys: Sequence[bytes]) -> Flow[Any]:
+        """Read parts of pages; the reply may leave out those that it has no room for.
+
+        Any copy of a page is right, so the nearest one will do. Only a majority can tell that a
+        page does not exist.
+        """
+        request_id, deadline = self._scheduler.new_request()
+        reply = yield Read(request_id, Level.ONE, deadline, keys)
+        if _has_answered(reply) and self._has_all_values(reply):
+            return reply
+        self._host.counts.page_reads_repeated += 1
+        request_id, deadline = self._scheduler.new_request()
+        reply = yield Read(request_id, Level.QUORUM, deadline, keys)
+        return reply if _has_answered(reply) else _checked(reply)
+
+    def _has_all_values(self, reply: Any) -> bool:
+        wall_ms = self._scheduler.wall_ms
+        found = [each for each in reply.records if each and rec.is_visible(each, wall_ms)]
+        return len(found) + len(reply.failures) == len(reply.records)
 
     def save(self, pages: Mapping[PageId, bytes]) -> Flow[None]:
         """Write new pages."""
@@ -282,7 +299,7 @@ def _registers(scheduler: FlowScheduler) -> Flow[dict[int, bytes | None]]:
     """The record of each register; None if the reply had no room for it."""
     request_id, deadline = scheduler.new_request()
     reply = yield Read(request_id, Level.QUORUM, deadline, [*map(register_key, DATABASES)])
-    if isinstance(reply, Refused) or not _are_left_out(reply.failures):
+    if not _has_answered(reply):
         _checked(reply)
     left_out = [each.index for each in reply.failures]
     return {DATABASES[at]: each for at, each in enumerate(reply.records) if each or at in left_out}
@@ -302,9 +319,11 @@ def _in_requests(
         yield keys
 
 
-def _are_left_out(failures: Sequence[Any]) -> bool:
-    """Whether keys have failed only because the reply had no room for their records."""
-    return all(each.code is FailureCode.OVERLOADED and each.index for each in failures)
+def _has_answered(reply: Any) -> bool:
+    """Whether a read has failed for no key, except those whose records its reply had no room for."""
+    if isinstance(reply, Refused):
+        return False
+    return all(each.code is FailureCode.OVERLOADED and each.index for each in reply.failures)
 
 
 def _checked(reply: Any) -> Any:

@@ -21,7 +21,7 @@ from cluster.redis.core.ordered.commands.elements import RowList
 from cluster.redis.core.ordered.commands.entries import RowStream
 from cluster.redis.core.ordered.commands.layout import EXPIRY, HEAD, KEY, TEXT, number_bytes
 from cluster.redis.core.ordered.commands.members import RowHash, RowSet, RowSortedSet
-from cluster.redis.core.ordered.rows import Rows
+from cluster.redis.core.ordered.rows import MISSED_MAX, Rows
 from cluster.redis.core.releases import check_upgraded
 
 NAMES_MIN: Final = 100
@@ -88,12 +88,12 @@ class KeyRows:
         return self._unless_expired(RowCell(self, key, digest, row))
 
     def candidates(self, prefix: bytes) -> Iterable[bytes]:
-        """The rows of all keys that begin with a prefix, and maybe of others.
+        """The rows of all keys that begin with a prefix, and maybe of others; see `without_text`.
 
         The index is only in memory. Deleted keys stay in it, since a delete may be undone.
         """
         rows = self.rows
-        every = (row for _, row in layout.below(rows, KEY))
+        every = (self.without_text(row) for _, row in layout.below(rows, KEY))
         if not prefix or not NAMES_MIN <= layout.counter(rows, layout.KEY_COUNT) < NAMES_MAX:
             return every
         if rows.names is None:
@@ -103,7 +103,21 @@ class KeyRows:
             rows.names = names
         prefix = prefix[: layout.KEPT_BYTES]
         found = takewhile(lambda name: name.startswith(prefix), rows.names.irange(prefix))
-        return filter(None, rows.get_many(KEY + layout.digest_of(name) for name in found))
+        return self._rows_named([*found])
+
+    def _rows_named(self, names: Sequence[bytes]) -> Iterator[bytes]:
+        for start in range(0, len(names), MISSED_MAX):
+            some = [KEY + layout.digest_of(name) for name in names[start : start + MISSED_MAX]]
+            yield from map(self.without_text, filter(None, self.rows.get_many(some)))
+
+    def without_text(self, row: bytes) -> bytes:
+        """Cut a short text off the row of its key: a search for keys keeps and counts no values."""
+        letter, _, key_bytes = HEAD.unpack_from(row)
+        if letter != _SHORT:
+            return row
+        end = HEAD.size + key_bytes
+        self.rows.release(len(row) - end)
+        return row[:end]
 
     def due(self, count: int) -> list[bytes]:
         """The digests of up to this many keys that have expired."""
@@ -212,7 +226,7 @@ class RowCell:
         if len(text) > self.value_max:
             raise CommandError(TOO_LONG)
         self._drop()
-        if len(text) > layout.SHORT_BYTES:
+        if len(text) > layout.SHORT_TEXT_BYTES:
             self._rows.put(TEXT + self._digest, text)
             self._write(_LONG, b"", expiry_ms)
         else:

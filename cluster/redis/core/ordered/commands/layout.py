@@ -6,7 +6,7 @@ BLAKE2b of 16 bytes. It keeps row keys short, and gives names the order in which
 | row key | value |
 |---|---|
 | `k`, digest of the key | type (1), expiry or 0, length of the key (2), key, content |
-| `t`, digest of the key | a text of more than `SHORT_BYTES` |
+| `t`, digest of the key | a long text |
 | `f`, digest of the key | a long key |
 | `e`, expiry, digest of the key | empty |
 | `n` | number of keys; absent if there is none |
@@ -66,6 +66,9 @@ BY_SCORE: Final = b"s"
 NOTES: Final = 1 << 63
 
 SHORT_BYTES: Final = 256
+SHORT_TEXT_BYTES: Final = 1024
+"""A longer text is written as a long one, so that a new expiry does not write it again. A shorter
+one saves a row, and the page that is read and written for it. Readers take any length of both."""
 DIGEST_BYTES: Final = 16
 CURSOR_BYTES: Final = 6
 """A cursor is the beginning of a digest. Lua and JavaScript have exact integers up to 2^53."""

@@ -18,6 +18,7 @@ class OrderedCounts:
     slices: int = 0
     checkpoints: int = 0
     pages_loaded: int = 0
+    page_reads_repeated: int = 0
     pages_written: int = 0
     pages_removed: int = 0
     refused_full: int = 0

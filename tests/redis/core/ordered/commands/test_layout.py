@@ -6,7 +6,7 @@ from math import inf
 from cluster.redis.core.ordered.commands.layout import digest_of, score_of, sortable
 from tests.redis.core.ordered.commands.run import Store
 
-LONG = b"x" * 300
+LONG = b"x" * 1100
 
 
 def number(*values):
@@ -45,7 +45,7 @@ def test_each_type_has_the_rows_that_the_docstring_describes():
         b"m" + number(3) + b"n" + d(b"m"): b"\0\0\0\1m",
         b"k" + d(b"z"): b"z" + never + b"\0\1z" + number(4, 2, 0, 0),
         b"m" + number(4) + b"n" + d(b"m"): b"\0\0\0\1m" + minus_two,
-        b"m" + number(4) + b"n" + d(LONG): (300).to_bytes(4) + LONG + one,
+        b"m" + number(4) + b"n" + d(LONG): (1100).to_bytes(4) + LONG + one,
         b"m" + number(4) + b"s" + bytes.fromhex("3fffffffffffffff") + b"m": b"",
         b"m" + number(4) + b"s" + bytes.fromhex("bff0000000000000") + LONG[:256] + d(LONG): b"",
         b"k" + d(b"x"): b"x" + never + b"\0\1x" + number(5, 1, 5, 7),
