@@ -94,6 +94,7 @@ BUGGIFIED: Final[dict[str, Any]] = {
     "page_bytes": 200,
     "checkpoint_bytes": 300,
     "tail_bytes_max": 1500,
+    "stored_answer_bytes": 40,
     "slice_steps": 10,
     "copy_bytes": 500,
     "cache_bytes": 200_000,

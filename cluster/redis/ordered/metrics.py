@@ -9,6 +9,10 @@ from cluster.redis.core.ordered.sending.sender import DatabaseSender
 
 _FAILED: Final = "ordered_failures", "Transactions of this node's clients that have failed, by how."
 _PAGES: Final = "ordered_pages", "Pages of ordered databases that this node has handled."
+_AHEAD: Final = (
+    "ordered_large_answers",
+    "Large answers to writes that it has sent ahead of their commit, by how they were kept.",
+)
 _ROWS: Final[Mapping[str, CounterRow]] = {
     "transactions": (
         "ordered_transactions",
@@ -24,6 +28,8 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     "takeovers": ("ordered_takeovers", "Times that this node has become such a leader."),
     "relayed": ("ordered_relayed", "Messages that it has relayed between a leader and a node."),
     "repeats": ("ordered_repeats", "Batches that it has answered again without executing them."),
+    "answers_held": (*_AHEAD, "kept", "held"),
+    "answers_stored": (*_AHEAD, "kept", "stored"),
     "slices": ("ordered_slices", "Slices in which it has executed long commands and scripts."),
     "checkpoints": ("ordered_checkpoints", "Times that it has written recent commits into pages."),
     "pages_loaded": (*_PAGES, "action", "loaded"),

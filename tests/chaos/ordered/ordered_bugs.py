@@ -7,6 +7,7 @@ import attrs
 
 from chaos.world import ordered
 from cluster.core.replicator.eviction import victims
+from cluster.redis.core.ordered.answers.ahead import HeldAnswers
 from cluster.redis.core.ordered.commands import combinations
 from cluster.redis.core.ordered.confirmations import PopConfirmations
 from cluster.redis.core.ordered.head import Head
@@ -37,6 +38,23 @@ def reads_need_no_commit():
 
 def batches_run_twice():
     return patch.object(Head, "note", lambda *_: [])
+
+
+def first_answers_ahead_count():
+    """A node takes them for those of whichever leader commits the batch."""
+
+    def hold(self, answers):
+        self._by_receipt.setdefault(b"", answers.outcomes)
+        return True
+
+    def true_outcome(self, position, outcome):
+        return self._by_receipt[b""].get(position, outcome)
+
+    return patch.multiple(HeldAnswers, hold=hold, _true_outcome=true_outcome)
+
+
+def one_copy_tells_that_a_page_is_lost():
+    return patch.object(DatabaseStore, "_has_all_values", lambda *_: True)
 
 
 def transactions_are_not_undone():

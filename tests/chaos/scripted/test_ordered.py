@@ -17,7 +17,7 @@ from chaos.world import ordered
 from tests.chaos.kit.playing import NO_IDLING
 from tests.chaos.ordered import ordered_bugs as bugs
 from tests.chaos.planted.redis_bugs import bitfield_forgets_other_bits, setbit_forgets_other_bits
-from tests.chaos.scripted.kit import REDIS, attempt, during, lose, shows, under_way
+from tests.chaos.scripted.kit import NO_REPAIR, REDIS, attempt, during, lose, shows, under_way
 
 pytestmark = pytest.mark.swarm
 
@@ -75,6 +75,31 @@ async def test_a_new_leader_misses_pages_in_the_middle_of_a_transaction(world):
         await world.crash("n1")
         first = other.keys.append("text-1", other.new_element())
         await other.send(Sending([first, *other.keys.read_all()]))
+
+
+@shows_in_order({bugs.one_copy_tells_that_a_page_is_lost: DURABILITY}, **NO_REPAIR)
+async def test_a_new_leader_has_missed_the_writes_of_pages(world):
+    async with clients(world) as (one, other):
+        lose(world, "ReplicaWrite", "n1", "n2")
+        await write_pages(one)
+        await world.crash("n1")
+        await attempt(read_everything, other)
+
+
+@shows_in_order({bugs.first_answers_ahead_count: SERIALIZABLE})
+async def test_a_leader_crashes_between_a_large_answer_and_its_commit(world):
+    async def take(client):
+        await append(client, ["text-1"], after=client.keys.read_all())
+
+    async with clients(world) as (one, other), world._ordered_client(one.keys, 10) as third:
+        await write_pages(one)
+        await third.connect("n3")
+        lose(world, "RegisterAccept", "n1")
+        async with under_way(take, other, for_s=0.1):
+            with during(world.freeze_actor("n2", "ordered")):
+                await world.crash("n1")
+                await append(third)
+        await read_everything(third)
 
 
 @shows_in_order({bugs.no_relay_is_tried: LIVENESS})

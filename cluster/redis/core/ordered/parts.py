@@ -29,6 +29,8 @@ from cluster.redis.core.ordered.packing import (
 )
 from cluster.redis.core.ordered.transactions import (
     PLACES_OF_A_LEADER,
+    AnswersAhead,
+    AnswersHeld,
     BatchCommitted,
     BatchUnderWay,
     CheckRecords,
@@ -56,10 +58,11 @@ PART_BYTES: Final = 48 * 1024
 PARTS_MAX: Final = 1 << 15
 """Enough for the largest transaction at the highest `--value-max`."""
 
-_BATCH, _COMMITTED, _UNDER_WAY, _WAKE, _RELAYED, _EVENTS = 1, 2, 3, 5, 8, 14
+_BATCH, _COMMITTED, _UNDER_WAY, _WAKE, _RELAYED, _EVENTS, _AHEAD = 1, 2, 3, 5, 8, 14, 15
 _TAGS: Final[Mapping[type, int]] = {
     BatchUnderWay: _UNDER_WAY, NotLeading: 4, WakePops: _WAKE, TookOver: 6, LeadInstead: 7,
     LeaderProbe: 9, LeaderProbed: 10, RecordsFailed: 11, CheckRecords: 12, RecordsChecked: 13,
+    AnswersHeld: 16,
 }  # fmt: skip
 """The messages whose fields are numbers or, for `_LISTS`, one list of numbers."""
 _LISTS: Final = WakePops, LeaderProbe, RecordsFailed, RecordsChecked
@@ -119,9 +122,14 @@ def _items_of(message: OrderedMessage) -> list[list[bytes]]:
     if isinstance(message, EventsCommitted):
         marks = packed_numbers((_EVENTS, message.previous, message.mark))
         return [[_IGNORED], [_IGNORED], [marks], *map(_event_pieces, message.events)]
+    if isinstance(message, AnswersAhead):
+        first = packed_numbers((_AHEAD, message.number, message.term, *message.outcomes))
+        return [[_IGNORED], [_IGNORED], [first], *map(outcome_pieces, message.outcomes.values())]
     tag, fields = _TAGS[type(message)], attrs.astuple(message, recurse=False)
     numbers = packed_numbers((tag, *(fields[0] if isinstance(message, _LISTS) else fields)))
-    return [[numbers]] if tag < _RELAYED else [[_IGNORED], [numbers]]
+    if tag < _RELAYED:
+        return [[numbers]]
+    return [[_IGNORED], [numbers]] if tag < _EVENTS else [[_IGNORED], [_IGNORED], [numbers]]
 
 
 def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> OrderedMessage:
@@ -150,6 +158,9 @@ def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> Ordered
     if tag == _EVENTS:
         previous, mark = numbers[:2]
         return EventsCommitted(previous, mark, tuple(map(_event_in, items)))
+    if tag == _AHEAD:
+        number, term, *positions = numbers
+        return AnswersAhead(number, term, dict(zip(positions, map(outcome_in, items), strict=True)))
     if (kind := _CLASSES.get(tag)) is None:
         raise UnpackError(f"no message has the tag {tag}")
     fields = [numbers] if kind in _LISTS else numbers[: len(attrs.fields(kind))]

@@ -320,7 +320,7 @@ def _in_requests(
 
 
 def _has_answered(reply: Any) -> bool:
-    """Whether a read has failed for no key, except those whose records its reply had no room for."""
+    """Whether a read has answered all keys, except those that its reply had no room for."""
     if isinstance(reply, Refused):
         return False
     return all(each.code is FailureCode.OVERLOADED and each.index for each in reply.failures)

@@ -147,6 +147,11 @@ class TransactionOutcome:
     messages: Sequence[bytes] = ()
     expected: TaskRecords = TaskRecords.UNKNOWN
 
+    @property
+    def size_bytes(self) -> int:
+        """The size of its answers and messages."""
+        return sum(map(len, self.answers)) + sum(map(len, self.messages))
+
 
 # --------------------------------------------------------------------------- between nodes
 
@@ -204,6 +209,23 @@ class BatchUnderWay:
 
     number: int
     is_long: bool = False
+
+
+@attrs.frozen
+class AnswersAhead:
+    """Large outcomes of a batch that is not committed yet, by position; see `answers.ahead`."""
+
+    number: int
+    term: int
+    outcomes: Mapping[int, TransactionOutcome]
+
+
+@attrs.frozen
+class AnswersHeld:
+    """The answer: the node keeps these outcomes for as long as it needs them."""
+
+    number: int
+    term: int
 
 
 @attrs.frozen
@@ -299,6 +321,8 @@ OrderedMessage: TypeAlias = (
     TransactionBatch
     | BatchCommitted
     | BatchUnderWay
+    | AnswersAhead
+    | AnswersHeld
     | NotLeading
     | TookOver
     | LeadInstead

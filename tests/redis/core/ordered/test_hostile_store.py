@@ -14,7 +14,7 @@ import pytest
 from cluster.core.messages import operations as op
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, execute_steps
 from cluster.core.storage import record as rec
-from cluster.core.values import VALUE_BYTES_MAX
+from cluster.core.values import VALUE_BYTES_MAX, Level
 from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.head import head_of
@@ -34,7 +34,7 @@ from cluster.redis.ordered.turns import in_turns
 NODES = ("n1", "n2", "n3")
 LIMITS = OrderedLimits(
     value_max=2000, timeout_s=1.0, page_bytes=150, checkpoint_bytes=200, tail_bytes_max=600,
-    cache_bytes=30_000, sweep_s=3.0, hand_over_commits=3, slice_steps=3,
+    cache_bytes=30_000, sweep_s=3.0, hand_over_commits=3, slice_steps=3, stored_answer_bytes=20,
 )  # fmt: skip
 WALL_MS = 1_700_000_000_000
 
@@ -105,7 +105,9 @@ class World:
         if isinstance(request, ListKeys):
             reply = KeysListed(number, self.keys(request.prefix))
         elif isinstance(request, op.Read):
-            reply = op.ReadReply(number, [*map(self.records.get, request.keys)], [], 1, 1)
+            reply = op.ReadReply(
+                number, [self.read(x, request.level) for x in request.keys], [], 1, 1
+            )
         elif isinstance(request, op.Write):
             for key, body in zip(request.keys, request.bodies, strict=True):
                 self.records[key] = rec.make(stamp, body, request.ttl_ms)
@@ -123,6 +125,10 @@ class World:
             reply = op.Refused(number, op.FailureCode.UNAVAILABLE, "safety rests on no refusal")
         if self.copies():
             self.later(self.at, node, lambda: node.scheduler.on_reply(reply))
+
+    def read(self, key, level):
+        is_missed = self.is_hostile and level is Level.ONE and self.rng.random() < 0.2
+        return None if is_missed else self.records.get(key)
 
     def keys(self, prefix):
         rows = self.records.items()
@@ -232,7 +238,8 @@ def play(seed):
 def test_transactions_have_one_order_and_no_page_stays_unused():
     results = [play(seed) for seed in range(8)]
     assert sum(done for done, _ in results) > 8 * 60
-    for name in ("repeats", "takeovers", "pages_loaded", "pages_removed", "slices"):
+    pages = "pages_loaded", "page_reads_repeated", "pages_removed"
+    for name in ("repeats", "takeovers", "slices", "answers_held", *pages):
         assert sum(getattr(counts, name) for _, counts in results) > 12, name
 
 
@@ -256,6 +263,7 @@ def sweep_without_commit(self, swept=leader._Term._swept):
         (DatabaseStore, "commit", commit_without_condition),
         (DatabaseStore, "confirm", lambda *_: iter(())),
         (leader._Term, "_repeat", repeat_by_executing),
+        (DatabaseStore, "_has_all_values", lambda *_: True),
         (leader._Term, "_swept", sweep_without_commit),
         (space.DatabaseSpace, "sweep_soon", lambda *_: None),
     ],

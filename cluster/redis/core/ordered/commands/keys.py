@@ -21,12 +21,14 @@ from cluster.redis.core.ordered.commands.elements import RowList
 from cluster.redis.core.ordered.commands.entries import RowStream
 from cluster.redis.core.ordered.commands.layout import EXPIRY, HEAD, KEY, TEXT, number_bytes
 from cluster.redis.core.ordered.commands.members import RowHash, RowSet, RowSortedSet
-from cluster.redis.core.ordered.rows import MISSED_MAX, Rows
+from cluster.redis.core.ordered.rows import Rows
 from cluster.redis.core.releases import check_upgraded
 
 NAMES_MIN: Final = 100
 NAMES_MAX: Final = 1_000_000
 """Databases with so many keys get an index of their names, once KEYS asks for a prefix."""
+NAMES_AT_ONCE: Final = 100
+"""KEYS reads the rows of so many of these names at a time."""
 
 T = TypeVar("T")
 _C = TypeVar("_C", bound=RowCollection)
@@ -106,8 +108,8 @@ class KeyRows:
         return self._rows_named([*found])
 
     def _rows_named(self, names: Sequence[bytes]) -> Iterator[bytes]:
-        for start in range(0, len(names), MISSED_MAX):
-            some = [KEY + layout.digest_of(name) for name in names[start : start + MISSED_MAX]]
+        for start in range(0, len(names), NAMES_AT_ONCE):
+            some = [KEY + layout.digest_of(name) for name in names[start : start + NAMES_AT_ONCE]]
             yield from map(self.without_text, filter(None, self.rows.get_many(some)))
 
     def without_text(self, row: bytes) -> bytes:

@@ -6,8 +6,8 @@ nobody else has written it. So all that a client learns comes from an unbroken c
 it does no harm if several nodes believe that they lead. See also `TransactionBatch.is_alone`.
 
 The number of each node's last batch is committed with it, and so are the answers of its writes. So
-any later leader answers that batch again without executing it again. Writes that find nothing to
-change, such as polls of an empty queue, need no commit for that if their batch is bound.
+any later leader answers that batch again without executing it again; see `answers`. Writes that
+find nothing to change, such as polls of an empty queue, need no commit if their batch is bound.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,6 +18,8 @@ from typing import Final
 
 from cluster.core.values import NODE_ID_CHARS_MAX, NodeId, Stamp, hash_of
 from cluster.redis.core.commands.answers import OK, Problem, encoded
+from cluster.redis.core.ordered.answers import stored
+from cluster.redis.core.ordered.answers.ahead import AheadSender
 from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
 from cluster.redis.core.ordered.events.announcing import EventAnnouncer
 from cluster.redis.core.ordered.head import NODE_BYTES, Head
@@ -30,8 +32,6 @@ from cluster.redis.core.ordered.leading.slices import in_slices
 from cluster.redis.core.ordered.leading.space import DatabaseSpace
 from cluster.redis.core.ordered.leading.waiters import STREAM
 from cluster.redis.core.ordered.names import register_key
-from cluster.redis.core.ordered.packing import nested_pieces, unpacked
-from cluster.redis.core.ordered.parts import outcome_in, outcome_pieces
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -43,6 +43,7 @@ from cluster.redis.core.ordered.storing import (
 )
 from cluster.redis.core.ordered.transactions import (
     LOAD_EVENT_SETTING,
+    AnswersHeld,
     BatchCommitted,
     BatchUnderWay,
     Ending,
@@ -86,8 +87,6 @@ LONG_S: Final = 1.0
 STALL_S: Final = 2.5
 """After so long a commit, the renewals of pops that have waited behind it come before upkeep."""
 
-_ANSWERS: Final = b"\0a"
-"""The prefix of the rows that hold the outcomes of each node's last batch."""
 _HEAD_BYTES: Final = 160
 _NODE_BYTES: Final = NODE_ID_CHARS_MAX + NODE_BYTES
 """Most bytes of the head without tail and nodes, and for each node."""
@@ -155,6 +154,11 @@ class DatabaseLeader:
 
     def _is_long(self) -> bool:
         return self._shared.failed_at < self._began <= self._host.clock() - LONG_S
+
+    def on_answers_held(self, node: NodeId, held: AnswersHeld) -> None:
+        """Note that a node holds the answers that were sent ahead."""
+        if self._term is not None:
+            self._term.ahead.on_held(node, held)
 
     def renew(self, node: NodeId, tickets: Sequence[int]) -> None:
         """Note the pops that sleep at a node, and wake those that should not."""
@@ -322,6 +326,7 @@ class _Term:
         """When the register was last seen to have this leader's stamp."""
         self._unsaved: Final = set[NodeId]()
         """The nodes whose last batch has answers of writes that no commit has yet."""
+        self.ahead: Final = AheadSender(scheduler, host, database, self.number)
         self._tree: Final = Checkpoints(scheduler, host, shared, store, space, head)
         self._rows: Final = self._tree.rows
         self.queues: Final = QueueWatch(scheduler, database, self._tree)
@@ -386,7 +391,7 @@ class _Term:
         self._unsaved.discard(node)
         room_bytes = self._host.limits.value_max - _HEAD_BYTES
         for forgotten in self._head.note(node, batch.number, room_bytes):
-            self._rows.delete(_ANSWERS + forgotten.encode())
+            self._rows.delete(stored.row_key(forgotten))
         for ticket in batch.confirmed:
             redelivery.confirm(self._rows, (node, ticket))
         for ticket in batch.renewed:
@@ -395,21 +400,32 @@ class _Term:
             self.executor.waiters.remove((node, ticket))
         self._keep()
         outcomes = yield from self._run_all(node, batch.transactions)
-        stored = [
-            outcome_pieces(outcome) if each.may_write else []
+        return (yield from self._keep_answers(node, batch, outcomes))
+
+    def _keep_answers(
+        self, node: NodeId, batch: TransactionBatch, outcomes: list[TransactionOutcome]
+    ) -> Flow[list[TransactionOutcome]]:
+        """See to it that any leader can answer the writes again; returns what this one answers."""
+        writes = [
+            outcome if each.may_write else None
             for each, outcome in zip(batch.transactions, outcomes, strict=True)
         ]
-        if any(stored):
-            pieces = nested_pieces([[batch.number.to_bytes(8)], *stored])
-            yield from self._shared.before_copy(pieces)
-            row = b"".join(pieces)
-            yield from self._shared.before_copy([row])
-            self._rows.put(_ANSWERS + node.encode(), row)
-            if batch.term:
-                self._rows.keep()  # the next commit saves it, together with the batch's number
-                self._unsaved.add(node)
-            else:
-                self._keep()
+        if not any(writes):
+            return outcomes
+        if large := self.ahead.large_among(writes):
+            receipts = yield from self.ahead.send(node, batch.number, large)
+            for position, receipt in receipts.items():
+                outcomes[position] = writes[position] = receipt
+        pieces = stored.row_pieces(batch.number, writes)
+        yield from self._shared.before_copy(pieces)
+        row = b"".join(pieces)
+        yield from self._shared.before_copy([row])
+        self._rows.put(stored.row_key(node), row)
+        if batch.term:
+            self._rows.keep()  # the next commit saves it, together with the batch's number
+            self._unsaved.add(node)
+        else:
+            self._keep()
         return outcomes
 
     def _prepare_large(self, transaction: Transaction) -> Flow[None]:
@@ -435,25 +451,23 @@ class _Term:
     def _repeat(self, node: NodeId, batch: TransactionBatch) -> Flow[list[TransactionOutcome]]:
         """Answer a batch again: writes as before, and reads as of now."""
         writes = [each.may_write for each in batch.transactions]
-        stored = dict[int, memoryview]()
-        if any(writes):
-            try:
-                row = yield from self._tree.loading(
-                    partial(self._rows.get, _ANSWERS + node.encode())
-                )
-            except LostPageError as error:
-                row, self._suspicion = None, str(error)
-            yield from self._shared.before_copy([row or b""])
-            number, *items = unpacked(memoryview(row)) if row else [memoryview(b"")]
-            stored = dict(enumerate(items)) if int.from_bytes(number) == batch.number else {}
+        known = (yield from self._stored_outcomes(node, batch.number)) if any(writes) else {}
         reads = [each for each, write in zip(batch.transactions, writes, strict=True) if not write]
         self.executor.is_repeating = True
         read = iter((yield from self._run_all(node, reads)))
         self.executor.is_repeating = False
         return [  # a leader stores no answer to a command that it does not know
-            (outcome_in(stored[at]) if stored.get(at) else _ANSWERS_GONE) if write else next(read)
-            for at, write in enumerate(writes)
+            known.get(at, _ANSWERS_GONE) if write else next(read) for at, write in enumerate(writes)
         ]
+
+    def _stored_outcomes(self, node: NodeId, number: int) -> Flow[dict[int, TransactionOutcome]]:
+        try:
+            row = yield from self._tree.loading(partial(self._rows.get, stored.row_key(node)))
+        except LostPageError as error:
+            self._suspicion = str(error)
+            return {}
+        yield from self._shared.before_copy([row or b""])
+        return stored.outcomes_in(row, number)
 
     def _run_all(
         self, node: NodeId, transactions: Sequence[Transaction]

@@ -13,6 +13,7 @@ class OrderedLimits:
         page_bytes: about the most bytes of a page of keys.
         checkpoint_bytes: a tail of this size is written into pages, beside further commits.
         tail_bytes_max: a commit with a larger tail waits for that.
+        stored_answer_bytes: a larger answer to a write goes ahead of its commit, and is not stored.
         cache_bytes: most memory for the pages that the leader of a database keeps loaded.
         steps_max: most work of a transaction; see `rows`.
         slice_steps: the work of a long one between two pauses.
@@ -28,6 +29,7 @@ class OrderedLimits:
     page_bytes: int = 2 * 1024
     checkpoint_bytes: int = 8 * 1024
     tail_bytes_max: int = 256 * 1024
+    stored_answer_bytes: int = 4 * 1024
     cache_bytes: int = 32 << 20
     steps_max: int = 10_000_000
     slice_steps: int = 1_000

@@ -12,10 +12,16 @@ from typing import Final
 import attrs
 
 from cluster.core.values import NodeId
+from cluster.redis.core.ordered.answers.ahead import HeldAnswers
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
-from cluster.redis.core.ordered.transactions import BatchCommitted, Transaction, TransactionBatch
+from cluster.redis.core.ordered.transactions import (
+    AnswersAhead,
+    BatchCommitted,
+    Transaction,
+    TransactionBatch,
+)
 
 
 class SentBatch:
@@ -42,6 +48,7 @@ class SentBatch:
         self._overdue: Final[list[PendingTransaction]] = []
         self._has_unbound_copy = False
         """Whether a copy has left that any leader may execute."""
+        self._held: Final = HeldAnswers()
         self.answer: BatchCommitted | None = None
         self.chains: Final = [each.chain for each in members if each.chain]
 
@@ -102,11 +109,17 @@ class SentBatch:
             for each in self._members
         ]
 
+    def hold(self, ahead: AnswersAhead) -> bool:
+        """Take answers ahead of their commit; returns whether the leader need not store them."""
+        is_needed = ahead.number == self._number and bool(self._members)
+        return not is_needed or self._held.hold(ahead)
+
     def accept(self, node: NodeId, answer: BatchCommitted) -> bool:
         """Take a leader's answer if it holds; returns whether it does."""
         if answer.is_unsaved and self._has_unbound_copy:
             return False  # a later leader could still execute that copy, so it needs a commit
         self.trace("answer", "ok", node)
+        answer.outcomes = self._held.in_place_of_receipts(answer.outcomes)
         self.answer = answer
         if not self._members:
             self._drop_outcomes()
@@ -123,6 +136,7 @@ class SentBatch:
         self._members.clear()
         self._in_time.clear()
         self._overdue.clear()
+        self._held.clear()
         self._drop_outcomes()
         return awaited
 

@@ -34,6 +34,8 @@ from cluster.redis.core.ordered.sending.roll_calls import call_roll
 from cluster.redis.core.ordered.sending.route import LeaderRoute, RouteState
 from cluster.redis.core.ordered.transactions import (
     POPS,
+    AnswersAhead,
+    AnswersHeld,
     BatchCommitted,
     BatchUnderWay,
     CheckRecords,
@@ -153,6 +155,10 @@ class DatabaseSender:
         match message:
             case BatchCommitted() | BatchUnderWay() if message.number == self._number:
                 self._on_news_of_batch(node, message)
+            case AnswersAhead():
+                self._on_answers_ahead(node, message)
+            case AnswersHeld() if self.leader is not None:
+                self.leader.on_answers_held(node, message)
             case WakePops():
                 self._pops.wake(message.tickets)
             case TookOver():
@@ -161,6 +167,13 @@ class DatabaseSender:
                 self.route.on_not_leading(node)
             case LeaderProbed():
                 self.relays.on_probed(node, relay, is_reached=message.is_reached)
+            case RecordsFailed() | CheckRecords() | RecordsChecked():
+                self._on_news_of_records(node, message)
+
+    def _on_news_of_records(
+        self, node: NodeId, message: RecordsFailed | CheckRecords | RecordsChecked
+    ) -> None:
+        match message:
             case RecordsFailed():
                 self.confirmations.doubt(message.tags)
             case CheckRecords():
@@ -176,6 +189,10 @@ class DatabaseSender:
         if self._batch.accept(node, news):
             self.route.note_term(node, news.term)
             self._scheduler.nudge()
+
+    def _on_answers_ahead(self, node: NodeId, ahead: AnswersAhead) -> None:
+        if self._batch.hold(ahead):
+            self._host.outbox.send(node, self._database, AnswersHeld(ahead.number, ahead.term))
 
     def heard(self, node: NodeId, *, is_long: bool) -> None:
         """Note that a node is working for this one. For long work, transactions wait longer."""

@@ -245,3 +245,13 @@ def test_memory_usage_grows_with_the_members():
     store("RPUSH l", *[b"x" * 100] * 100)
     assert 10_000 < store("MEMORY USAGE l") == store("MEMORY USAGE l SAMPLES 0") < 13_000
     assert store("MEMORY USAGE absent") is None
+
+
+@pytest.mark.parametrize("pattern", [b"*", b"session:*"])
+def test_the_strings_of_keys_do_not_count_against_a_search_for_them(pattern):
+    store = Store()
+    for number in range(300):
+        store(f"SET session:{number}", bytes(layout.SHORT_TEXT_BYTES))
+    store("KEYS", pattern)  # makes the index of names, if the pattern has a prefix
+    store.rows.allow(10**9, 150 * layout.SHORT_TEXT_BYTES)
+    assert len(store.view().call(COMMANDS["keys"], [b"keys", pattern])) == 300

@@ -1,0 +1,116 @@
+"""Large answers to writes travel ahead of their commit, so that they need not be stored.
+
+1. The leader sends them to the node of their batch, and waits until that says that it holds them.
+2. It commits a small **receipt** in place of each one. Any leader answers with that.
+3. The node puts the answers back in place of the receipts, and only then tells its clients.
+
+A receipt names the term that has executed the batch. So if that term never commits, its answers
+reach no client. To whoever does not hold the answers, a receipt is an unknown outcome like any
+other: leaders of all releases can repeat it.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from cluster.core.values import NodeId
+from cluster.redis.core.ordered.runtime.flows import Flow
+from cluster.redis.core.ordered.runtime.host import OrderedHost
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.transactions import (
+    AnswersAhead,
+    AnswersHeld,
+    Ending,
+    TransactionOutcome,
+)
+
+WAIT_S: Final = 0.25
+WAIT_BYTES_S: Final = 32 << 20
+"""The leader waits for that time, and a second more for so many bytes. Then it stores them."""
+TERMS_MAX: Final = 3
+"""A node holds the answers of so many terms for one batch."""
+
+
+class AheadSender:
+    """The leader's side, for one term."""
+
+    def __init__(
+        self, scheduler: FlowScheduler, host: OrderedHost, database: int, term: int
+    ) -> None:
+        self._scheduler: Final = scheduler
+        self._host: Final = host
+        self._database: Final = database
+        self._term: Final = term
+        self._awaited: tuple[NodeId, AnswersHeld] | None = None
+
+    def large_among(
+        self, outcomes: Sequence[TransactionOutcome | None]
+    ) -> dict[int, TransactionOutcome]:
+        """Return the outcomes that should go ahead, by their positions. None stands for a read."""
+        if self._host.outdated:  # such a node neither holds answers nor relays them
+            return {}
+        bytes_max = self._host.limits.stored_answer_bytes
+        return {
+            position: outcome
+            for position, outcome in enumerate(outcomes)
+            if outcome is not None and outcome.size_bytes > bytes_max
+        }
+
+    def send(
+        self, node: NodeId, number: int, large: Mapping[int, TransactionOutcome]
+    ) -> Flow[dict[int, TransactionOutcome]]:
+        """Send outcomes ahead. Returns their receipts; none if the node does not hold them."""
+        self._awaited = node, AnswersHeld(number, self._term)
+        self._host.outbox.send(node, self._database, AnswersAhead(number, self._term, large))
+        wait_s = WAIT_S + sum(each.size_bytes for each in large.values()) / WAIT_BYTES_S
+        # The execution may have taken long, and `now` is still the time at which it began.
+        wait_s += self._scheduler.busy_s
+        yield from self._scheduler.wait_for(lambda: self._awaited is None, wait_s)
+        is_held = self._awaited is None
+        self._awaited = None
+        if not is_held:
+            self._host.counts.answers_stored += len(large)
+            return {}
+        self._host.counts.answers_held += len(large)
+        return dict.fromkeys(large, TransactionOutcome(Ending.UNKNOWN, [_receipt_text(self._term)]))
+
+    def on_held(self, node: NodeId, held: AnswersHeld) -> None:
+        """Take a node's word that it holds answers."""
+        if self._awaited == (node, held):
+            self._awaited = None
+            self._scheduler.nudge()
+
+
+class HeldAnswers:
+    """The node's side, for one batch."""
+
+    def __init__(self) -> None:
+        self._by_receipt: Final[dict[bytes, Mapping[int, TransactionOutcome]]] = {}
+
+    def hold(self, ahead: AnswersAhead) -> bool:
+        """Keep answers until `clear`; returns whether there is room for them."""
+        text = _receipt_text(ahead.term)
+        if len(self._by_receipt) < TERMS_MAX:
+            self._by_receipt[text] = ahead.outcomes
+        return text in self._by_receipt
+
+    def in_place_of_receipts(
+        self, outcomes: Sequence[TransactionOutcome]
+    ) -> Sequence[TransactionOutcome]:
+        """Return the true outcomes of a committed batch."""
+        if not self._by_receipt:
+            return outcomes
+        return [self._true_outcome(position, each) for position, each in enumerate(outcomes)]
+
+    def _true_outcome(self, position: int, outcome: TransactionOutcome) -> TransactionOutcome:
+        if outcome.ending is not Ending.UNKNOWN:
+            return outcome
+        held = self._by_receipt.get(b"".join(outcome.answers), {})
+        return held.get(position, outcome)
+
+    def clear(self) -> None:
+        """Drop all answers, since the batch has ended."""
+        self._by_receipt.clear()
+
+
+def _receipt_text(term: int) -> bytes:
+    return b"its answer was sent in term %x" % term
