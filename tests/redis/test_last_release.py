@@ -1,4 +1,6 @@
-"""Beside a node of the last release, new commands get a clear refusal and never a wrong result."""
+"""Nodes of this release and the last lead for each other; new commands get a clear refusal."""
+
+import random
 
 import pytest
 import redis
@@ -16,6 +18,10 @@ from tests.process.cluster.test_rolling_upgrade import (
 from tests.process.kit.raw import UNHURRIED
 
 pytestmark = [pytest.mark.process, pytest.mark.nightly]
+
+SIZES = 256, 257, 1024, 1025, 100_000
+"""Around the sizes from which the releases give a string a row of its own, and a large answer."""
+PROLONG = "redis.call('EXPIRE', KEYS[1], 600) return redis.call('GET', KEYS[1])" + " " * 2000
 
 
 def use_new_commands(earlier, later):
@@ -57,3 +63,48 @@ async def test_what_the_last_release_would_have_to_execute_is_refused(tmp_path):
     async with launch_cluster(3, options=options, command=command, log_dir=logs) as cluster:
         await trio.to_thread.run_sync(use_new_commands, *cluster.nodes[:2])
     assert "refused (unsupported): SETBIT" in cluster.nodes[1].log_path.read_text()
+
+
+def read_and_change(node, strings):
+    """Check all strings in each way that reads beside a write, and then change them."""
+    with redis_at(node, 16) as client:
+        prolong = client.register_script(PROLONG)
+        assert {*client.keys("s*")} == strings.keys()
+        for key, value in strings.items():
+            assert client.getex(key, ex=600) == value
+            assert prolong([key]) == value
+            assert client.pipeline().get(key).persist(key).execute() == [value, True]
+            strings[key] = random.Random(value).randbytes(len(value))
+            assert client.set(key, strings[key], get=True) == value
+        assert client.dbsize() == len(strings)
+
+
+def takeovers(node):
+    return node.log_path.read_text().count("this node leads ordered database 16")
+
+
+@pytest.mark.parametrize("first", ["last", "this"])
+async def test_each_release_leads_for_the_other_and_reads_what_that_has_stored(tmp_path, first):
+    lay_out(tmp_path, LAST_RELEASE)
+    for node_id in ("n1",) if first == "this" else ("n2", "n3"):
+        install(ROOT, tmp_path, node_id)
+    command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
+    options = (*UNHURRIED, "--resp", "127.0.0.1:0")
+    strings = {b"s%d" % size: bytes(size) for size in SIZES}
+    logs = tmp_path / "logs"
+    async with launch_cluster(3, options=options, command=command, log_dir=logs) as cluster:
+        leader, *others = cluster.nodes
+        with redis_at(leader, 16) as client:
+            client.mset(strings)
+        for node in cluster.nodes:
+            await trio.to_thread.run_sync(read_and_change, node, strings)
+        assert [*map(takeovers, cluster.nodes)] == [1, 0, 0]
+
+        await leader.kill()
+        await trio.to_thread.run_sync(read_and_change, others[0], strings)
+        await leader.restart()
+        await trio.to_thread.run_sync(read_and_change, leader, strings)
+        assert takeovers(leader) == 1, "the other release leads now"
+    for node in cluster.nodes:
+        assert "Traceback" not in node.log_path.read_text()
+        assert " has sent " not in node.log_path.read_text(), "a message was not understood"
