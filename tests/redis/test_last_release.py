@@ -19,7 +19,7 @@ from tests.process.kit.raw import UNHURRIED
 
 pytestmark = [pytest.mark.process, pytest.mark.nightly]
 
-SIZES = 256, 257, 1024, 1025, 100_000
+SIZES = 256, 257, 512, 513, 100_000
 """Around the sizes from which the releases give a string a row of its own, and a large answer."""
 PROLONG = "redis.call('EXPIRE', KEYS[1], 600) return redis.call('GET', KEYS[1])" + " " * 2000
 

@@ -184,14 +184,15 @@ class DatabaseStore:
         Any copy of a page is right, so the nearest one will do. Only a majority can tell that a
         page does not exist.
         """
-        request_id, deadline = self._scheduler.new_request()
-        reply = yield Read(request_id, Level.ONE, deadline, keys)
-        if _has_answered(reply) and self._has_all_values(reply):
+        reply = yield from self._read_at(Level.ONE, keys)
+        if self._has_all_values(reply):
             return reply
         self._host.counts.page_reads_repeated += 1
+        return (yield from self._read_at(Level.QUORUM, keys))
+
+    def _read_at(self, level: Level, keys: Sequence[bytes]) -> Flow[Any]:
         request_id, deadline = self._scheduler.new_request()
-        reply = yield Read(request_id, Level.QUORUM, deadline, keys)
-        return reply if _has_answered(reply) else _checked(reply)
+        return _checked_read((yield Read(request_id, level, deadline, keys)))
 
     def _has_all_values(self, reply: Any) -> bool:
         wall_ms = self._scheduler.wall_ms
@@ -298,9 +299,8 @@ def recent_heads(scheduler: FlowScheduler, host: OrderedHost) -> Flow[dict[int, 
 def _registers(scheduler: FlowScheduler) -> Flow[dict[int, bytes | None]]:
     """The record of each register; None if the reply had no room for it."""
     request_id, deadline = scheduler.new_request()
-    reply = yield Read(request_id, Level.QUORUM, deadline, [*map(register_key, DATABASES)])
-    if not _has_answered(reply):
-        _checked(reply)
+    keys = [*map(register_key, DATABASES)]
+    reply = _checked_read((yield Read(request_id, Level.QUORUM, deadline, keys)))
     left_out = [each.index for each in reply.failures]
     return {DATABASES[at]: each for at, each in enumerate(reply.records) if each or at in left_out}
 
@@ -319,11 +319,15 @@ def _in_requests(
         yield keys
 
 
-def _has_answered(reply: Any) -> bool:
-    """Whether a read has answered all keys, except those that its reply had no room for."""
-    if isinstance(reply, Refused):
-        return False
-    return all(each.code is FailureCode.OVERLOADED and each.index for each in reply.failures)
+def _checked_read(reply: Any) -> Any:
+    """As `_checked`, but a reply may leave out the records that it has no room for."""
+    if isinstance(reply, Refused) or not all(map(_is_left_out, reply.failures)):
+        _checked(reply)
+    return reply
+
+
+def _is_left_out(failure: Any) -> bool:
+    return failure.code is FailureCode.OVERLOADED and failure.index > 0
 
 
 def _checked(reply: Any) -> Any:

@@ -24,6 +24,7 @@ def world(monkeypatch):
     """n1 leads, and the value of `k` lies in a page."""
     limits = attrs.evolve(hostile.LIMITS, value_max=1 << 16, cache_bytes=1 << 20, slice_steps=1000)
     monkeypatch.setattr(hostile, "LIMITS", limits)
+    monkeypatch.setattr(ahead, "WAIT_S", 0.25)  # messages take up to 10 ms here
     world = calm()
     answers_to(world, "n1", [b"set", b"k", VALUE])
     return world

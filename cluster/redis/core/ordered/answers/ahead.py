@@ -12,6 +12,8 @@ other: leaders of all releases can repeat it.
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+import attrs
+
 from cluster.core.values import NodeId
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -23,11 +25,21 @@ from cluster.redis.core.ordered.transactions import (
     TransactionOutcome,
 )
 
-WAIT_S: Final = 0.25
-WAIT_BYTES_S: Final = 32 << 20
-"""The leader waits for that time, and a second more for so many bytes. Then it stores them."""
+WAIT_S: Final = 0.01
+WAIT_BYTES_S: Final = 4 << 20
+"""The leader waits for that time, and a second more for so many bytes. Then it stores the answers,
+since all clients of the database wait with it."""
 TERMS_MAX: Final = 3
 """A node holds the answers of so many terms for one batch."""
+
+
+@attrs.define
+class _AwaitedWord:
+    """A node has to say `word`. `is_held` is None until it has done so, or is gone."""
+
+    node: NodeId
+    word: AnswersHeld
+    is_held: bool | None = None
 
 
 class AheadSender:
@@ -40,7 +52,7 @@ class AheadSender:
         self._host: Final = host
         self._database: Final = database
         self._term: Final = term
-        self._awaited: tuple[NodeId, AnswersHeld] | None = None
+        self._awaited: _AwaitedWord | None = None
 
     def large_among(
         self, outcomes: Sequence[TransactionOutcome | None]
@@ -59,15 +71,14 @@ class AheadSender:
         self, node: NodeId, number: int, large: Mapping[int, TransactionOutcome]
     ) -> Flow[dict[int, TransactionOutcome]]:
         """Send outcomes ahead. Returns their receipts; none if the node does not hold them."""
-        self._awaited = node, AnswersHeld(number, self._term)
+        awaited = self._awaited = _AwaitedWord(node, AnswersHeld(number, self._term))
         self._host.outbox.send(node, self._database, AnswersAhead(number, self._term, large))
         wait_s = WAIT_S + sum(each.size_bytes for each in large.values()) / WAIT_BYTES_S
         # The execution may have taken long, and `now` is still the time at which it began.
         wait_s += self._scheduler.busy_s
-        yield from self._scheduler.wait_for(lambda: self._awaited is None, wait_s)
-        is_held = self._awaited is None
+        yield from self._scheduler.wait_for(lambda: awaited.is_held is not None, wait_s)
         self._awaited = None
-        if not is_held:
+        if not awaited.is_held:
             self._host.counts.answers_stored += len(large)
             return {}
         self._host.counts.answers_held += len(large)
@@ -75,8 +86,14 @@ class AheadSender:
 
     def on_held(self, node: NodeId, held: AnswersHeld) -> None:
         """Take a node's word that it holds answers."""
-        if self._awaited == (node, held):
-            self._awaited = None
+        if self._awaited is not None and (self._awaited.node, self._awaited.word) == (node, held):
+            self._awaited.is_held = True
+            self._scheduler.nudge()
+
+    def forget(self, node: NodeId) -> None:
+        """Stop waiting for a node that cannot be reached."""
+        if self._awaited is not None and self._awaited.node == node:
+            self._awaited.is_held = False
             self._scheduler.nudge()
 
 

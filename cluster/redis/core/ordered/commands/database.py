@@ -29,7 +29,7 @@ KEY_ROWS: Final = 3
 DUE_MAX: Final = 10_000
 """So many expired keys are deleted in the order of their rows, so that neighbours share pages."""
 
-_SEARCHES: Final = "keys", "scan", "lpos", "linsert"
+_SEARCHES: Final = "keys", "scan", "exists", "lpos", "linsert"
 _UNBUDGETED: Final = frozenset(
     name
     for name, each in COMMANDS.items()

@@ -27,8 +27,8 @@ from cluster.redis.core.releases import check_upgraded
 NAMES_MIN: Final = 100
 NAMES_MAX: Final = 1_000_000
 """Databases with so many keys get an index of their names, once KEYS asks for a prefix."""
-NAMES_AT_ONCE: Final = 100
-"""KEYS reads the rows of so many of these names at a time."""
+ROWS_AT_ONCE: Final = 100
+"""Whoever needs many keys, but not their texts, reads so many rows at a time."""
 
 T = TypeVar("T")
 _C = TypeVar("_C", bound=RowCollection)
@@ -105,12 +105,12 @@ class KeyRows:
             rows.names = names
         prefix = prefix[: layout.KEPT_BYTES]
         found = takewhile(lambda name: name.startswith(prefix), rows.names.irange(prefix))
-        return self._rows_named([*found])
+        return self._rows_without_text([*map(layout.digest_of, found)])
 
-    def _rows_named(self, names: Sequence[bytes]) -> Iterator[bytes]:
-        for start in range(0, len(names), NAMES_AT_ONCE):
-            some = [KEY + layout.digest_of(name) for name in names[start : start + NAMES_AT_ONCE]]
-            yield from map(self.without_text, filter(None, self.rows.get_many(some)))
+    def _rows_without_text(self, digests: Sequence[bytes]) -> Iterator[bytes]:
+        for start in range(0, len(digests), ROWS_AT_ONCE):
+            some = self.rows.get_many(KEY + each for each in digests[start : start + ROWS_AT_ONCE])
+            yield from map(self.without_text, filter(None, some))
 
     def without_text(self, row: bytes) -> bytes:
         """Cut a short text off the row of its key: a search for keys keeps and counts no values."""
@@ -128,7 +128,7 @@ class KeyRows:
 
     def expire(self, digests: Sequence[bytes]) -> None:
         """Delete those of some keys that have expired."""
-        for row in filter(None, self.rows.get_many(KEY + digest for digest in digests)):
+        for row in [*self._rows_without_text(digests)]:
             self.cell_in(row)
 
     def _unless_expired(self, cell: "RowCell") -> "RowCell":

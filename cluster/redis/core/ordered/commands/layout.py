@@ -66,9 +66,9 @@ BY_SCORE: Final = b"s"
 NOTES: Final = 1 << 63
 
 SHORT_BYTES: Final = 256
-SHORT_TEXT_BYTES: Final = 1024
-"""A longer text is written as a long one, so that a new expiry does not write it again. A shorter
-one saves a row, and the page that is read and written for it. Readers take any length of both."""
+SHORT_TEXT_BYTES: Final = 512
+"""A text of up to this size lies in the row of its key, which saves a page for each read and write.
+A longer one would slow down searches for keys, and new expiries. Readers take any size of both."""
 DIGEST_BYTES: Final = 16
 CURSOR_BYTES: Final = 6
 """A cursor is the beginning of a digest. Lua and JavaScript have exact integers up to 2^53."""

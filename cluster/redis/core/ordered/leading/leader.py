@@ -172,6 +172,7 @@ class DatabaseLeader:
         self._waiting.pop(node, None)
         if self._term is not None:
             self._term.executor.waiters.drop(node)
+            self._term.ahead.forget(node)
             self._scheduler.nudge()
 
     def _lead(self) -> Flow[None]:

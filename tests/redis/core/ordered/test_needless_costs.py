@@ -1,0 +1,129 @@
+"""Answers that go ahead, reads at ONE and short strings cause no needless wait or refusal."""
+
+import pytest
+
+from cluster.core.messages import operations as op
+from cluster.redis.core.commands.table import COMMANDS
+from cluster.redis.core.ordered.budget import transaction_bytes_max
+from cluster.redis.core.ordered.commands.layout import SHORT_TEXT_BYTES
+from cluster.redis.core.ordered.names import page_prefix
+from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from cluster.redis.core.ordered.sending.deadlines import RESEND_BYTES_S
+from cluster.redis.core.ordered.transactions import Ending
+from tests.redis.core.ordered import test_hostile_store as hostile
+from tests.redis.core.ordered.commands.run import Store
+from tests.redis.core.ordered.test_late_batches import GET, answers_to, calm, let_n3_lead
+
+LIMITS = OrderedLimits(value_max=1 << 20, timeout_s=2.0)
+TASK = b"t" * 5000
+SESSION = bytes(SHORT_TEXT_BYTES)
+GETEX = [b"getex", b"k", b"ex", b"600"]
+
+
+@pytest.fixture
+def world(monkeypatch):
+    """n1 leads with the default limits, and each message takes a millisecond."""
+    monkeypatch.setattr(hostile, "LIMITS", LIMITS)
+    world = calm()
+    world.slow = {}
+
+    def later(function, *arguments):
+        ends = arguments[:2] if function == world.deliver else ()
+        delay_s = max([0.001, *(world.slow.get(each, 0) for each in ends)])
+        world.events.append((world.now + delay_s, next(world.order), function, arguments))
+
+    world.later = later
+    answers_to(world, "n1", [b"set", b"k", TASK])
+    return world
+
+
+def seconds_for(world, name, *commands):
+    entry = world.submit(name, *commands)
+    while "ended" not in entry:
+        world.run_for(0.002)
+    assert entry["ending"] is Ending.DONE
+    return entry["ended"] - entry["began"]
+
+
+def test_a_slow_node_does_not_hold_up_the_clients_of_others(world):
+    world.slow["n2"] = 0.1
+    world.submit("n2", GETEX)
+    world.run_for(0.101)
+    assert seconds_for(world, "n1", GET) < 0.05
+
+
+def test_the_leader_does_not_wait_for_a_node_that_is_down(world):
+    answers_to(world, "n1", [b"set", b"k", bytes(1_000_000)])
+    world.submit("n2", GETEX)
+    world.still_until["n2"] = world.now + 60
+    world.run_for(0.002)
+    world.at(world.nodes["n1"], lambda: world.nodes["n1"].on_down("n2"))
+    assert seconds_for(world, "n1", GET) < 0.05
+
+
+def test_the_waits_for_several_nodes_do_not_add_up(world):
+    world.slow = {"n2": 0.1, "n3": 0.1}
+    first, second = world.submit("n2", GETEX), world.submit("n3", GETEX)
+    world.run_for(0.0995)
+    world.submit("n1", [b"incr", b"n"])  # so both wait for the same commit
+    world.run_for(2)
+    assert max(each["ended"] - each["began"] for each in (first, second)) < 0.5
+
+
+def test_a_page_that_does_not_arrive_costs_one_timeout(world):
+    def serve(node, request, real=world.serve):
+        if isinstance(request, op.Read) and request.keys[0].startswith(page_prefix(16)):
+            reply = op.Refused(request.request_id, op.FailureCode.TIMEOUT, "no owner answers")
+            timed_out = node, lambda: node.on_store_replies([reply], 0.0)
+            world.events.append((request.deadline, next(world.order), world.at, timed_out))
+        else:
+            real(node, request)
+
+    world.run_for(15)
+    let_n3_lead(world)
+    world.run_for(2)
+    world.nodes["n3"].sender(16).leader._term._tree._cache.trim(0)
+    world.serve = serve
+    write = world.submit("n2", [b"append", b"k", b"x"])
+    world.run_for(6)
+    assert write["ending"] is Ending.UNAVAILABLE
+    assert write["ended"] - write["began"] < 1.5 * LIMITS.timeout_s
+
+
+def with_sessions(count, options=""):
+    store = Store()
+    for number in range(count):
+        store(f"SET session:{number}", SESSION, *options.encode().split())
+    return store
+
+
+@pytest.mark.parametrize("name", ["dbsize", "exists"])
+def test_keys_are_counted_when_memory_is_short(name):
+    store = with_sessions(600, "PX 10")
+    store.wall_ms += 20
+    view = store.view()
+    view.bytes_max = transaction_bytes_max(0, 1 << 16)
+    keys = [b"session:%d" % number for number in range(600)] if name == "exists" else []
+    assert view.call(COMMANDS[name], [name.encode(), *keys]) == 0
+
+
+@pytest.mark.slow
+def test_an_answer_crosses_a_slow_link_once(world):
+    """The link has twice the speed that the sender of a batch counts on."""
+    keys = [b"%d" % number for number in range(4)]
+    for key in keys:
+        answers_to(world, "n1", [b"set", key, bytes(1_000_000)])
+    sizes, free_at = [], 0.0
+
+    def later(function, *arguments, real=world.later):
+        nonlocal free_at
+        if function == world.deliver and arguments[:2] == ("n1", "n2"):
+            sizes.append(len(arguments[2].data))
+            free_at = max(free_at, world.now) + sizes[-1] / (2 * RESEND_BYTES_S)
+            world.events.append((free_at, next(world.order), function, arguments))
+        else:
+            real(function, *arguments)
+
+    world.later = later
+    seconds_for(world, "n2", *[[b"getdel", key] for key in keys])
+    assert sum(sizes) < 5_000_000
