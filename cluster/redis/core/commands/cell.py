@@ -9,6 +9,7 @@ import random
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from decimal import Decimal, InvalidOperation
 from typing import Final, TypeAlias, TypeVar
 
 import attrs
@@ -57,6 +58,10 @@ _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _FLOAT_OF_C: Final = re.compile(
     rb"[-+]?(0x[0-9a-f.]++(p[-+]?\d++)?|(\d++\.?\d*+|\.\d++)(e[-+]?\d++)?)", re.IGNORECASE
 )
+_LONG_DOUBLE_CHARS_MAX: Final = 512
+_LONG_DOUBLE_MIN: Final = Decimal("1.8225997659412373e-4951")
+_LONG_DOUBLE_MAX: Final = Decimal("1.18973149535723176505e4932")
+"""Beyond these, a `long double` of x86 is rounded to zero or infinity."""
 _BYTES: Final = bytes((BYTES,))
 _STR: Final = bytes((STR,))
 T = TypeVar("T")
@@ -314,6 +319,26 @@ def integer_from(least: int, text: bytes, error: str) -> int:
 def no_float(text: bytes, error: str) -> CommandError:
     """The error for a text that was not read as a number. Redis reads more, such as `0x10`."""
     return CommandError(UNUSUAL_FLOAT if _FLOAT_OF_C.fullmatch(text) else error)
+
+
+def long_double_in(text: bytes, error: str) -> Decimal:
+    """Read a decimal number exactly. Redis reads increments and timeouts as `long double`.
+
+    Raises:
+        CommandError: with this text, if it is no number, or overflows or underflows that type.
+    """
+    if len(text) > _LONG_DOUBLE_CHARS_MAX or text != text.strip() or b"_" in text:
+        raise no_float(text, error)
+    try:
+        number = Decimal(text.decode("ascii"))
+    except (InvalidOperation, ValueError):
+        raise no_float(text, error) from None
+    if number.is_nan():
+        raise CommandError(error)
+    is_exact = number.is_zero() or number.is_infinite()
+    if not (is_exact or _LONG_DOUBLE_MIN < number.copy_abs() <= _LONG_DOUBLE_MAX):
+        raise CommandError(error)
+    return number
 
 
 def count_in(arguments: Sequence[bytes], command: str = "") -> int:

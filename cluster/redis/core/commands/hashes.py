@@ -9,7 +9,7 @@ from cluster.redis.core.commands.answers import OK, Answer, Pairs, SetMembers
 from cluster.redis.core.commands.cell import SYNTAX, UNUSUAL_FLOAT, CommandError, count_in, integer
 from cluster.redis.core.commands.interface import Named, Value
 from cluster.redis.core.commands.packed import Hash, Set
-from cluster.redis.core.commands.strings import added
+from cluster.redis.core.commands.strings import NOT_FINITE, added
 
 
 def pairs_of(arguments: Sequence[bytes], command: str) -> Sequence[tuple[bytes, bytes]]:
@@ -154,7 +154,7 @@ def hincrbyfloat(cell: Value, arguments: Sequence[bytes]) -> Answer:
     try:
         total = added(_number_in(fields, field), arguments[1])
     except CommandError as error:
-        if error.problem == UNUSUAL_FLOAT:
+        if error.problem in (UNUSUAL_FLOAT, NOT_FINITE):
             raise
         raise CommandError("ERR hash value is not a float") from None
     fields[field] = total

@@ -1,8 +1,9 @@
 """Commands on sorted sets."""
 
+import re
 from collections.abc import Iterable, Sequence, Sized
 from itertools import islice
-from math import inf, isnan, nextafter
+from math import inf, isinf, isnan, nextafter
 from typing import Final
 
 import attrs
@@ -16,10 +17,23 @@ from cluster.redis.core.commands.packed import Ranked, SortedSet
 
 NOT_FLOAT: Final = "ERR value is not a valid float"
 _SCORE_CHARS_MAX: Final = 512
+_FINITE_AND_NOT_ZERO: Final = re.compile(rb"[-+]?[0.]*+[1-9]")
 
 
 def score_in(text: bytes, error: str = NOT_FLOAT) -> float:
-    """Read a number; raises `CommandError` with this text if it is none."""
+    """Read a number that neither overflows nor underflows a double; raises as `float_in`."""
+    score = float_in(text, error)
+    if (isinf(score) or not score) and _FINITE_AND_NOT_ZERO.match(text):
+        raise CommandError(error)
+    return score
+
+
+def float_in(text: bytes, error: str) -> float:
+    """Read a number, which may be rounded to zero or infinity.
+
+    Raises:
+        CommandError: with this text, if it is none.
+    """
     try:
         score = float(text) if len(text) <= _SCORE_CHARS_MAX and b"_" not in text else None
     except ValueError:
@@ -271,7 +285,7 @@ def _by_score(
 def _bounds(low: bytes, high: bytes) -> tuple[float, float]:
     """The lowest and highest score between two bounds, which `(` leaves out."""
     error = "ERR min or max is not a float"
-    least, most = (score_in(each.removeprefix(b"("), error) for each in (low, high))
+    least, most = (float_in(each.removeprefix(b"("), error) for each in (low, high))
     is_above, is_below = low.startswith(b"("), high.startswith(b"(")
     if least == most and (is_above or is_below):  # also for infinity, which has no next number
         return inf, -inf

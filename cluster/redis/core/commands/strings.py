@@ -1,7 +1,7 @@
 """Commands on texts and counters: SET, APPEND, INCR and the like."""
 
 from collections.abc import Sequence
-from decimal import Decimal, InvalidOperation
+from decimal import Decimal
 from typing import Final
 
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
@@ -12,11 +12,12 @@ from cluster.redis.core.commands.cell import (
     UNUSUAL_FLOAT,
     CommandError,
     integer,
-    no_float,
+    long_double_in,
 )
 from cluster.redis.core.commands.expiry import expiry_of, expiry_option
 from cluster.redis.core.commands.interface import Value
 
+NOT_FINITE: Final = "ERR increment would produce NaN or Infinity"
 _CONDITIONS: Final = (b"NX", b"XX")
 _FRACTION: Final = Decimal(1).scaleb(-17)
 """Redis keeps 17 digits after the point."""
@@ -187,9 +188,10 @@ def incrbyfloat(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def added(text: bytes, amount: bytes) -> bytes:
     """The sum of two decimal numbers, as Redis writes it."""
-    total = _decimal(amount) + _decimal(text)
-    if not total.is_finite():
-        raise CommandError("ERR increment would produce NaN or Infinity")
+    increment, before = _decimal(amount), _decimal(text)
+    if not (increment.is_finite() and before.is_finite()):
+        raise CommandError(NOT_FINITE)
+    total = increment + before
     rounded = total.quantize(_FRACTION) if total.adjusted() < 10 else total  # noqa: PLR2004 - 28 digits
     digits = f"{rounded:f}"
     digits = digits.rstrip("0").rstrip(".") if "." in digits else digits
@@ -197,14 +199,7 @@ def added(text: bytes, amount: bytes) -> bytes:
 
 
 def _decimal(text: bytes) -> Decimal:
-    try:
-        if len(text) > _FLOAT_CHARS_MAX or text != text.strip() or b"_" in text:
-            raise ValueError("no number")  # noqa: TRY301 - one answer for all
-        number = Decimal(text.decode("ascii"))
-    except (InvalidOperation, ValueError):
-        raise no_float(text, "ERR value is not a valid float") from None
-    if number.is_nan():
-        raise CommandError("ERR value is not a valid float")
-    if abs(number.adjusted()) > _FLOAT_CHARS_MAX:
+    number = long_double_in(text, "ERR value is not a valid float")
+    if max(len(text), abs(number.adjusted())) > _FLOAT_CHARS_MAX:
         raise CommandError(UNUSUAL_FLOAT)
     return number

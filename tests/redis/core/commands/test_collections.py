@@ -135,6 +135,27 @@ def test_sorted_sets():
     assert key("ZADD 1 a NX") == "-ERR syntax error"
 
 
+@pytest.mark.parametrize("number", ["1e999", "-1.8e308", "9" * 400, "2e-324", "-0.01e-999"])
+def test_a_number_beyond_a_double_is_no_score_but_a_bound(number):
+    key = Key()
+    assert key("ZADD 0e999 a 5e-324 b inf c -Infinity d") == 4
+    for line in f"ZADD {number} a", f"ZADD INCR {number} a", f"ZINCRBY {number} a":
+        assert key(line) == "-ERR value is not a valid float"
+    assert key(f"ZCOUNT {number} {number}") == 1
+
+
+def test_an_increment_beyond_a_long_double_is_no_float():
+    for number in "1.2e4932", "-1e-4952":
+        assert Key()(f"INCRBYFLOAT {number}") == "-ERR value is not a valid float"
+        assert Key()(f"HINCRBYFLOAT a {number}") == "-ERR value is not a valid float"
+
+
+def test_infinity_cannot_be_incremented():
+    error = "-ERR increment would produce NaN or Infinity"
+    assert all_of(Key(), "HSET a inf", "HINCRBYFLOAT a 1") == [1, error]
+    assert all_of(Key(), "SET inf", "INCRBYFLOAT -inf") == ["OK", error]
+
+
 def test_numbers_are_judged_as_redis_does():
     assert Key()("SRANDMEMBER -9223372036854775808") == "-ERR value is out of range"
     for command in (

@@ -4,12 +4,13 @@ Here none of them waits: they answer as within MULTI. `wait_of` says what the ca
 """
 
 from collections.abc import Callable, Sequence
+from decimal import ROUND_CEILING
 from typing import Final, TypeAlias
 
 from cluster.core.storage.integers import INTEGER_MAX
 from cluster.redis.core.commands import sorted_sets
 from cluster.redis.core.commands.answers import NO_LIST, Answer
-from cluster.redis.core.commands.cell import SYNTAX, CommandError, integer_from
+from cluster.redis.core.commands.cell import SYNTAX, CommandError, integer_from, long_double_in
 from cluster.redis.core.commands.table import RedisCommand
 from cluster.redis.core.ordered.commands import streams
 from cluster.redis.core.ordered.commands.elements import RowList
@@ -52,12 +53,14 @@ def group_of(command: RedisCommand, words: Sequence[bytes]) -> bytes | None:
 
 
 def _seconds(text: bytes) -> float:
-    seconds = sorted_sets.score_in(text, "ERR timeout is not a float or out of range")
-    if seconds < 0:
+    """Read a timeout. Like Redis, round it up to milliseconds, so that a tiny one still ends."""
+    seconds = long_double_in(text, "ERR timeout is not a float or out of range")
+    milliseconds = (seconds * 1000).to_integral_value(ROUND_CEILING)
+    if milliseconds < 0:
         raise CommandError("ERR timeout is negative")
-    if seconds * 1000 > INTEGER_MAX:
+    if milliseconds > INTEGER_MAX:
         raise CommandError("ERR timeout is out of range")
-    return seconds
+    return int(milliseconds) / 1000
 
 
 def _pop_in(

@@ -183,6 +183,9 @@ def test_a_blocking_command_names_its_keys_and_its_time(line, keys, seconds):
     [
         ("BLPOP a soon", "timeout is not a float"),
         ("BLPOP a 1e30", "timeout is out of range"),
+        ("BLPOP a 1e999", "timeout is out of range"),
+        ("BLPOP a 1e5000", "timeout is not a float"),
+        ("BLPOP a 1e-5000", "timeout is not a float"),
         ("BLMOVE a b UP LEFT -1", "syntax error"),
         ("BZMPOP 0 0 a MIN", "numkeys should be greater than 0"),
         ("XREAD BLOCK -1 STREAMS a 0", "timeout is negative"),
@@ -200,3 +203,12 @@ def test_length_counts_what_a_pop_could_take():
     length = store.view().length
     found = [length(key, group) for key in (b"l", b"z", b"n") for group in ("list", "sorted-set")]
     assert found == [2, 0, 0, 1, 0, 0]
+
+
+@pytest.mark.parametrize(("timeout", "seconds"), [(b"1e-999", 0.001), (b"-0.0001", 0)])
+def test_a_timeout_is_rounded_up_to_milliseconds(timeout, seconds):
+    assert wait_of(COMMANDS["blpop"], [b"blpop", b"a", timeout]) == ([b"a"], seconds)
+
+
+def test_a_weight_beyond_a_double_is_refused():
+    assert Store()("ZUNION 1 a WEIGHTS 1e999") == "-ERR weight value is not a float"
