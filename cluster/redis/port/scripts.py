@@ -78,19 +78,24 @@ class Scripts:
         self._store: Final = store
         self._rng: Final = rng
         self._known: Final[OrderedDict[str, bytes]] = OrderedDict()
+        self._names: Final[dict[bytes, str]] = {}
+        """The same by source, so that a repeated EVAL needs no SHA-1."""
         self._known_bytes = 0
         self._time_us = 0
         self._log: Final = ThrottledLog()
 
     def load(self, source: bytes) -> str:
         """Remember a script at this node; returns its name."""
-        name = sha_of(source)
+        name = self._names.get(source) or sha_of(source)
         if name not in self._known:
             self._known[name] = source
+            self._names[source] = name
             self._known_bytes += len(source)
         self._known.move_to_end(name)
         while len(self._known) > SCRIPTS_MAX or self._known_bytes > SCRIPTS_BYTES_MAX:
-            self._known_bytes -= len(self._known.popitem(last=False)[1])
+            _, evicted = self._known.popitem(last=False)
+            del self._names[evicted]
+            self._known_bytes -= len(evicted)
         return name
 
     async def share(self, source: bytes) -> None:
@@ -129,6 +134,7 @@ class Scripts:
     def forget(self) -> None:
         """Forget the scripts that this node remembers."""
         self._known.clear()
+        self._names.clear()
         self._known_bytes = 0
 
     def run_on(self, cell: KeyCell, script: Script) -> "ScriptRun":

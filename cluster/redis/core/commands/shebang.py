@@ -11,9 +11,10 @@ def flags_of(source: bytes, *, may_write: bool = True) -> list[str] | None:
     """The flags of a script; None without such a line. Raises `CommandError` as Redis does."""
     if not source.startswith(b"#!"):
         return None
-    line, end, _ = source.partition(b"\n")
-    if not end:
+    end = source.find(b"\n")
+    if end < 0:
         raise CommandError("ERR Invalid script shebang")
+    line = source[:end]
     (engine, *options), flags = line.decode(errors="surrogateescape").split(), list[str]()
     if engine != "#!lua":
         raise CommandError(f"ERR Unexpected engine in script shebang: {engine}")

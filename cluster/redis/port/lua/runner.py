@@ -37,6 +37,7 @@ from cluster.redis.port.lua.bridge import (
     TooDeepError,
     truncated,
 )
+from cluster.redis.port.lua.compiler import CompileError, bytecode_of_script, compile_lua
 from cluster.redis.port.lua.replies import fields_of, from_lua, to_lua
 
 ON_ONE_KEY: Final = ScriptLimits()
@@ -45,7 +46,7 @@ TICK_STEPS: Final = 20
 """Instructions of Lua between two looks at the limits, and their work."""
 START_STEPS: Final = 100
 SOURCE_STEP_BYTES: Final = 256
-"""The work of making a state, and how much of a script is compiled in a step."""
+"""The work of making a state, and the bytes of a source that count as a step in each run."""
 MEMORY_VALUES: Final = 8
 """A run has memory for at least this many of the largest values."""
 REFUSALS_MAX: Final = 16
@@ -95,7 +96,7 @@ def run_script(
     try:
         from lupa import lua51  # noqa: PLC0415 - an extra
 
-        code = source if flags_of(source) is None else b"--" + source
+        flags_of(source)  # only to check them
     except CommandError as error:
         return error.problem
     except ImportError:
@@ -112,34 +113,31 @@ def run_script(
         max_memory=0,  # the sandbox sets it
     )
     bridge = Bridge(lua, lua51.lua_type, limits, spend)
-    host, name = _Host(bridge, call, seed), sha_of(source)
+    host = _Host(bridge, call, seed)
     if len(source) + sum(map(len, arguments)) > limits.memory_bytes:
         return host.too_large
 
     try:
         bridge.spend(START_STEPS + len(source) // SOURCE_STEP_BYTES)
-        functions = host.call, host.call_with, host.tick, bridge.limit_memory, host.note_limit
-        most = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
-        errors = limits.too_slow.encode(), limits.too_large.encode()
-        run, bridge.null = lua.execute(_sandbox(), *functions, *most, *errors)
-        lists = bridge.sequence(keys), bridge.sequence(arguments)
-        answer = host.answer_of(name, *run(code, *lists, only_compiles))
+        bytecode = bytecode_of_script(source)
+        given = bytecode, keys, arguments
+        answer = None if only_compiles else host.answer_of(source, *host.run(lua, *given))
+    except CompileError as error:
+        answer = Problem(f"ERR Error compiling script (new function): {error}")
     except lua51.LuaMemoryError:
         return host.too_large
     except (lua51.LuaError, LibraryError) as error:
         first, *_ = str(error).splitlines() or ("",)  # without the stack
-        answer = Problem(f"ERR {first} script: {name}", is_limit=type(error) is ScriptLimitError)
+        is_limit = type(error) is ScriptLimitError
+        answer = Problem(f"ERR {first} script: {sha_of(source)}", is_limit=is_limit)
         host.note_if_too_deep(error)
     finally:
         bridge.close()
         if host.fault is not None:
             raise host.fault
     for refusal, text in host.refusals.items():
-        limits.on_refusal(refusal, text, name)
-    if not isinstance(answer, Problem):
-        return answer
-    is_limit = answer.is_limit or any(each.decode() in answer for each in host.limits_met)
-    return Problem(answer, is_limit=is_limit, source=ErrorSource.SCRIPT)
+        limits.on_refusal(refusal, text, sha_of(source))
+    return host.as_error_of_script(answer) if isinstance(answer, Problem) else answer
 
 
 def sha_of(source: bytes) -> str:
@@ -150,10 +148,7 @@ def sha_of(source: bytes) -> str:
 @cache
 def _sandbox() -> bytes:
     """The sandbox, compiled once: that takes longer than most scripts."""
-    from lupa import lua51  # noqa: PLC0415 - an extra
-
-    compiler = "return string.dump(assert(loadstring(..., '=sandbox')))"
-    return bytes(lua51.LuaRuntime(encoding=None).execute(compiler.encode(), _SANDBOX))
+    return compile_lua(_SANDBOX, b"=sandbox")
 
 
 class _Host:
@@ -199,16 +194,31 @@ class _Host:
         """The error for too much memory."""
         return Problem(f"OOM {self._bridge.limits.too_large}", is_limit=True)
 
-    def answer_of(self, name: str, outcome: bytes, result: Any, line: int) -> Answer:
+    def run(
+        self, lua: Any, bytecode: bytes, keys: Sequence[bytes], arguments: Sequence[bytes]
+    ) -> Any:
+        """Set up the sandbox in a new state, and run a script there; see `answer_of`."""
+        bridge, limits = self._bridge, self._bridge.limits
+        functions = self.call, self.call_with, self.tick, bridge.limit_memory, self.note_limit
+        most = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
+        errors = limits.too_slow.encode(), limits.too_large.encode()
+        run, bridge.null = lua.execute(_sandbox(), *functions, *most, *errors)
+        return run(lua.compile(bytecode), bridge.sequence(keys), bridge.sequence(arguments))
+
+    def answer_of(self, source: bytes, is_done: bool, result: Any, line: int) -> Answer:
         """The answer for what the sandbox has returned."""
-        if outcome == b"compile":
-            return Problem(f"ERR Error compiling script (new function): {_words(result)}")
         self._bridge.begin()
-        if outcome == b"done":
+        if is_done:
             return from_lua(self._bridge, result, self.protocol)
         if result == b"not enough memory":  # Lua reports it in no other way
             return self.too_large
-        return Problem(f"{_failure(self._bridge, result)} script: {name}, on @user_script:{line}.")
+        failure = _failure(self._bridge, result)
+        return Problem(f"{failure} script: {sha_of(source)}, on @user_script:{line}.")
+
+    def as_error_of_script(self, problem: Problem) -> Problem:
+        """Return the error of the run with its source, and with whether a limit has caused it."""
+        is_limit = problem.is_limit or any(each.decode() in problem for each in self.limits_met)
+        return Problem(problem, is_limit=is_limit, source=ErrorSource.SCRIPT)
 
     def tick(self) -> bool:
         """Count instructions; returns whether the script may go on."""

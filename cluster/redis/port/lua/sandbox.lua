@@ -213,12 +213,8 @@ setmetatable(seen, {
   __newindex = function() fail('Attempt to modify a readonly table') end,
 })
 
--- Returns 'compile', 'failed' or 'done'; then the error or result, and the line of a failure.
-local function run(source, keys, arguments, only_compiles)
-  if find(source, '^\27') then return 'compile', 'user_script: binary code', 0 end
-  local script, problem = loadstring(source, '@user_script')
-  if not script then return 'compile', problem, 0 end
-  if only_compiles then return 'done', nil, 0 end
+-- Returns whether the script has succeeded; then its result or error, and the line of a failure.
+local function run(script, keys, arguments)
   rawset(seen, 'KEYS', keys)
   rawset(seen, 'ARGV', arguments)
   setfenv(script, seen)
@@ -234,7 +230,7 @@ local function run(source, keys, arguments, only_compiles)
   is_running = false
   limit_memory(false)
   sethook()
-  return is_done and 'done' or 'failed', result, failed_at
+  return is_done, result, failed_at
 end
 
 return run, null

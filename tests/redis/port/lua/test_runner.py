@@ -1,9 +1,12 @@
 """Scripts: they return what Redis 7.2 returns, and cannot reach anything outside."""
 
+from math import inf
+
 import pytest
 
 from cluster.redis.core.commands.answers import Problem
-from cluster.redis.port.lua import bridge
+from cluster.redis.core.script_cache import ScriptCache
+from cluster.redis.port.lua import bridge, compiler
 from cluster.redis.port.lua.bridge import ScriptLimits
 from cluster.redis.port.lua.runner import run_script
 
@@ -130,6 +133,33 @@ def test_a_limit_is_known_by_what_happened_and_not_by_words():
 )
 def test_patterns_that_would_take_long_are_refused(source):
     assert run(source).is_limit
+
+
+@pytest.mark.parametrize("line", ["for _ = 1, 9999 do end return 1", "\nreturn #nil"])
+def test_a_script_is_compiled_once_and_then_runs_as_before(monkeypatch, line):
+    def compile_lua(text, name, real=compiler.compile_lua):
+        compiled.append(text)
+        return real(text, name)
+
+    def answer_and_steps():
+        steps = []
+        answer = run_script(source, [], [], list, VALUE_MAX, spend=lambda n: steps.append(n) or 0)
+        return answer, sum(steps)
+
+    compiled, source = [], f"#!lua\n--{'long' * 999}\n{line}".encode()
+    monkeypatch.setattr(compiler, "_COMPILED", ScriptCache(10_000))
+    monkeypatch.setattr(compiler, "compile_lua", compile_lua)
+    monkeypatch.setattr(bridge, "SLOW_S", inf)
+    answer, steps = answer_and_steps()
+    assert answer == 1 or "user_script:4: attempt to get length" in answer
+    assert answer_and_steps() == (answer, steps)
+    assert len(compiled) == 1
+
+
+def test_bytecode_is_refused_even_if_the_node_has_compiled_it():
+    bytecode = compiler.bytecode_of_script(b"return 1")
+    assert run_script(bytecode, [], [], list, VALUE_MAX).endswith("user_script: binary code")
+    assert "Error compiling" in run_script(b"#!lua\n" + bytecode, [], [], list, VALUE_MAX)
 
 
 def test_a_script_cannot_hide_a_fault_of_the_node():
