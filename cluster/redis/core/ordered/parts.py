@@ -43,6 +43,7 @@ from cluster.redis.core.ordered.transactions import (
     RecordsChecked,
     RecordsFailed,
     Relayed,
+    ScriptsMissing,
     TaskRecords,
     TookOver,
     Transaction,
@@ -60,6 +61,7 @@ _BATCH, _COMMITTED, _UNDER_WAY, _WAKE, _RELAYED, _EVENTS = 1, 2, 3, 5, 8, 14
 _TAGS: Final[Mapping[type, int]] = {
     BatchUnderWay: _UNDER_WAY, NotLeading: 4, WakePops: _WAKE, TookOver: 6, LeadInstead: 7,
     LeaderProbe: 9, LeaderProbed: 10, RecordsFailed: 11, CheckRecords: 12, RecordsChecked: 13,
+    ScriptsMissing: 15,
 }  # fmt: skip
 """The messages whose fields are numbers or, for `_LISTS`, one list of numbers."""
 _LISTS: Final = WakePops, LeaderProbe, RecordsFailed, RecordsChecked
@@ -111,7 +113,7 @@ def _items_of(message: OrderedMessage) -> list[list[bytes]]:
         return [[first], *tickets, *map(_transaction_pieces, message.transactions)]
     if isinstance(message, BatchCommitted):
         outcomes = map(outcome_pieces, message.outcomes)
-        own = message.number, message.last, message.term, message.is_unsaved
+        own = message.number, message.last, message.term, message.is_unsaved, message.keeps_scripts
         return [[packed_numbers((_COMMITTED, *own))], *outcomes]
     if isinstance(message, Relayed):
         ends = [message.origin.encode()], [message.target.encode()]
@@ -121,6 +123,8 @@ def _items_of(message: OrderedMessage) -> list[list[bytes]]:
         return [[_IGNORED], [_IGNORED], [marks], *map(_event_pieces, message.events)]
     tag, fields = _TAGS[type(message)], attrs.astuple(message, recurse=False)
     numbers = packed_numbers((tag, *(fields[0] if isinstance(message, _LISTS) else fields)))
+    if tag > _EVENTS:
+        return [[_IGNORED], [_IGNORED], [numbers]]
     return [[numbers]] if tag < _RELAYED else [[_IGNORED], [numbers]]
 
 
@@ -143,7 +147,8 @@ def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> Ordered
     if tag == _COMMITTED:
         number, last, *more = numbers
         term, is_unsaved = more[:2] or (0, 0)
-        return BatchCommitted(number, [*map(outcome_in, items)], last, term, bool(is_unsaved))
+        outcomes = [*map(outcome_in, items)]
+        return BatchCommitted(number, outcomes, last, term, bool(is_unsaved), any(more[2:3]))
     if tag == _RELAYED and not is_relayed:
         inner = _message_in(items[2:], is_relayed=True)
         return Relayed(str(items[0], "utf-8"), str(items[1], "utf-8"), inner)

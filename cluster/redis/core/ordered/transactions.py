@@ -52,7 +52,8 @@ class Transaction:
     """Commands that take effect at one moment.
 
     Attributes:
-        commands: with the right number of words. Scripts come as EVAL or EVAL_RO.
+        commands: with the right number of words. Scripts come as EVAL or EVAL_RO, though on their
+            way they may have `script_digests`.
         kind: how they are executed.
         protocol: the version of RESP in which the answers are written.
         watched: the tokens of keys that must be unchanged.
@@ -189,6 +190,8 @@ class BatchCommitted:
         term: names this leader from its takeover to its end. Leaders of 0.3.0 say 0.
         is_unsaved: whether a later leader may not know the batch. Then this answer holds only if
             every copy of the batch was bound.
+        keeps_scripts: whether batches that are bound to this term may have digests for the scripts
+            of this one. Leaders of 0.4.0 never say so, and their relays drop it.
     """
 
     number: int
@@ -196,6 +199,7 @@ class BatchCommitted:
     last: int
     term: int = 0
     is_unsaved: bool = False
+    keeps_scripts: bool = False
 
 
 @attrs.frozen
@@ -204,6 +208,13 @@ class BatchUnderWay:
 
     number: int
     is_long: bool = False
+
+
+@attrs.frozen
+class ScriptsMissing:
+    """The leader has dropped a copy of this batch, since it lacks the source for a digest."""
+
+    number: int
 
 
 @attrs.frozen
@@ -299,6 +310,7 @@ OrderedMessage: TypeAlias = (
     TransactionBatch
     | BatchCommitted
     | BatchUnderWay
+    | ScriptsMissing
     | NotLeading
     | TookOver
     | LeadInstead

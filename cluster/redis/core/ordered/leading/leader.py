@@ -35,6 +35,7 @@ from cluster.redis.core.ordered.parts import outcome_in, outcome_pieces
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.script_digests import KeptScripts
 from cluster.redis.core.ordered.storing import (
     DatabaseStore,
     EventSettingStore,
@@ -48,6 +49,7 @@ from cluster.redis.core.ordered.transactions import (
     Ending,
     LeadInstead,
     NotLeading,
+    ScriptsMissing,
     TookOver,
     Transaction,
     TransactionBatch,
@@ -120,6 +122,7 @@ class DatabaseLeader:
         self._space: Final = space
         self._waiting: dict[NodeId, TransactionBatch] = {}
         self._under_way: dict[NodeId, TransactionBatch] = {}
+        self._scripts: Final = KeptScripts()
         self._term: _Term | None = None
         self.has_ended = False
         self.failure = ""
@@ -146,7 +149,11 @@ class DatabaseLeader:
             return  # its node sends it again, unbound
         known = self._waiting.get(node) or self._under_way.get(node)
         if known is None or known.number < batch.number:
-            self._waiting[node], self._taken_at[node] = batch, self._host.clock()
+            whole = batch if node == self._host.node else self._scripts.completed(batch)
+            if whole is None:
+                self._host.outbox.send(node, self._database, ScriptsMissing(batch.number))
+                return
+            self._waiting[node], self._taken_at[node] = whole, self._host.clock()
             self._scheduler.nudge()
         elif known.number == batch.number:
             self._host.outbox.send(
@@ -427,7 +434,9 @@ class _Term:
     ) -> BatchCommitted:
         """Return the answer to a batch, after `commit`."""
         last = self._head.last_of(node)
-        return BatchCommitted(batch.number, outcomes, last, self.number, node in self._unsaved)
+        is_unsaved = node in self._unsaved
+        keeps_scripts = node != self._host.node  # its own batches do not travel
+        return BatchCommitted(batch.number, outcomes, last, self.number, is_unsaved, keeps_scripts)
 
     def _keep(self) -> None:
         self.executor.has_changed |= self._rows.keep()

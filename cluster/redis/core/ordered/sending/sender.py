@@ -19,6 +19,7 @@ from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.script_digests import SentScripts
 from cluster.redis.core.ordered.sending.batch import SentBatch
 from cluster.redis.core.ordered.sending.checks import LeaderChecks
 from cluster.redis.core.ordered.sending.deadlines import RESEND_S, BatchDeadlines
@@ -43,6 +44,7 @@ from cluster.redis.core.ordered.transactions import (
     OrderedMessage,
     RecordsChecked,
     RecordsFailed,
+    ScriptsMissing,
     TookOver,
     TransactionBatch,
     TransactionOutcome,
@@ -88,6 +90,7 @@ class DatabaseSender:
         self._number = 0
         """The highest number that a batch of this node may have had; 0: none is known."""
         self._batch = SentBatch(scheduler, host, self._number, ())
+        self._scripts: Final = SentScripts()
         self._waits_for = ""
         """What holds up the queue, in the words of traces."""
         self._renew_at = inf
@@ -153,6 +156,8 @@ class DatabaseSender:
         match message:
             case BatchCommitted() | BatchUnderWay() if message.number == self._number:
                 self._on_news_of_batch(node, message)
+            case ScriptsMissing() if message.number == self._number:
+                self._on_scripts_missing(node)
             case WakePops():
                 self._pops.wake(message.tickets)
             case TookOver():
@@ -176,6 +181,13 @@ class DatabaseSender:
         if self._batch.accept(node, news):
             self.route.note_term(node, news.term)
             self._scheduler.nudge()
+
+    def _on_scripts_missing(self, node: NodeId) -> None:
+        """Send the batch again at once, with the sources of its scripts."""
+        self.heard(node, is_long=False)
+        self._scripts.note_missing()
+        self._deadlines.note_dropped()
+        self._scheduler.nudge()
 
     def heard(self, node: NodeId, *, is_long: bool) -> None:
         """Note that a node is working for this one. For long work, transactions wait longer."""
@@ -292,6 +304,7 @@ class DatabaseSender:
 
         answer = self._batch.answer
         if answer is not None and len(answer.outcomes) == len(members):
+            self._scripts.note_answer(message, answer)
             self._end_committed_batch(members, answer)
         else:
             self.confirmations.repeat(confirmed)
@@ -397,9 +410,8 @@ class DatabaseSender:
         """Send the batch once, and wait for its answer, another target or the time to resend."""
         target = self.route.target
         assert target is not None, "a node that is searching sends nothing"
-        self._host.outbox.send(
-            target, self._database, self._batch.next_copy(message, self.route.term)
-        )
+        copy = self._batch.next_copy(message, self.route.term)
+        self._host.outbox.send(target, self._database, self._scripts.shortened(copy))
         self._batch.trace("attempt", "LeaderBatch", target)
         self.route.note_sent()
         self._deadlines.note_sent()
