@@ -64,6 +64,7 @@ _LIBRARIES: Final[Mapping[bytes, Library]] = {
     b"struct": structs.FUNCTIONS,
 }
 _WRONG_ARGUMENTS: Final = Problem("ERR wrong number or type of arguments")
+_WORD_TYPES: Final = frozenset((bytes, int, float))
 _EVAL: Final = (b"eval",)
 _RANDOM_MAX: Final = 2**31 - 1
 
@@ -271,7 +272,7 @@ class _Host:
         """Execute a command of the script: `redis.call` and `redis.pcall`."""
         if not words:
             problem = "Please specify at least one argument for this redis lib call"
-        elif any(type(word) not in (bytes, int, float) for word in words):
+        elif not _WORD_TYPES.issuperset(map(type, words)):
             problem = "Lua redis lib command arguments must be strings or integers"
         else:
             texts = [word if type(word) is bytes else number_text(float(word)) for word in words]
