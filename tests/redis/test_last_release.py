@@ -46,7 +46,16 @@ def set_bit(client, key):
     return "refused"
 
 
-async def test_what_the_last_release_would_have_to_execute_is_refused(tmp_path):
+def use_scripts(earlier, later):
+    """Each node leads a database, in which the other one repeats a script."""
+    for database, (leader, other) in {17: (earlier, later), 18: (later, earlier)}.items():
+        with redis_at(leader, database) as leading, redis_at(other, database) as own:
+            leading.set("n", 0)
+            script = own.register_script("return redis.call('incr', KEYS[1])")
+            assert [script(["n"]) for _ in range(4)] == [1, 2, 3, 4]
+
+
+async def test_scripts_run_and_what_the_last_release_cannot_execute_is_refused(tmp_path):
     lay_out(tmp_path, LAST_RELEASE)
     for node_id in ("n2", "n3"):
         install(ROOT, tmp_path, node_id)
@@ -56,4 +65,5 @@ async def test_what_the_last_release_would_have_to_execute_is_refused(tmp_path):
     logs = tmp_path / "logs"
     async with launch_cluster(3, options=options, command=command, log_dir=logs) as cluster:
         await trio.to_thread.run_sync(use_new_commands, *cluster.nodes[:2])
+        await trio.to_thread.run_sync(use_scripts, *cluster.nodes[:2])
     assert "refused (unsupported): SETBIT" in cluster.nodes[1].log_path.read_text()
