@@ -97,6 +97,7 @@ BUGGIFIED: Final[dict[str, Any]] = {
     "slice_steps": 10,
     "copy_bytes": 500,
     "cache_bytes": 200_000,
+    "scripts_bytes": 500,
     "hand_over_commits": 5,
 }
 """The limits when buggify chooses so."""

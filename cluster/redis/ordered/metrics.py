@@ -24,6 +24,14 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     "takeovers": ("ordered_takeovers", "Times that this node has become such a leader."),
     "relayed": ("ordered_relayed", "Messages that it has relayed between a leader and a node."),
     "repeats": ("ordered_repeats", "Batches that it has answered again without executing them."),
+    "script_digests": (
+        "ordered_script_digests",
+        "Scripts that it has sent to a leader as a digest, without their source.",
+    ),
+    "script_misses": (
+        "ordered_script_misses",
+        "Batches that it has sent again, since the leader had evicted one of their scripts.",
+    ),
     "slices": ("ordered_slices", "Slices in which it has executed long commands and scripts."),
     "checkpoints": ("ordered_checkpoints", "Times that it has written recent commits into pages."),
     "pages_loaded": (*_PAGES, "action", "loaded"),

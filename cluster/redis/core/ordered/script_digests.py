@@ -14,11 +14,9 @@ from typing import Final
 
 import attrs
 
+from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.transactions import BatchCommitted, TransactionBatch, Words
 from cluster.redis.core.script_cache import ScriptCache
-
-SCRIPTS_BYTES_MAX: Final = 1 << 20
-"""Most bytes of the scripts that a leader keeps, and of those that a node counts on."""
 
 _WITH_DIGEST: Final = {b"eval": b"evalsha", b"eval_ro": b"evalsha_ro"}
 _WITH_SOURCE: Final = {short: full for full, short in _WITH_DIGEST.items()}
@@ -28,10 +26,11 @@ _WITH_SOURCE: Final = {short: full for full, short in _WITH_DIGEST.items()}
 class SentScripts:
     """The scripts that a node has sent to one term of a leader which keeps them."""
 
-    def __init__(self) -> None:
+    def __init__(self, host: OrderedHost) -> None:
+        self._counts: Final = host.counts
         self._term = 0
         """0: the last answer came from a leader that keeps no scripts."""
-        self._digests: Final = ScriptCache(SCRIPTS_BYTES_MAX)
+        self._digests: Final = ScriptCache(host.limits.scripts_bytes)
 
     def note_answer(self, batch: TransactionBatch, answer: BatchCommitted) -> None:
         """Note that a leader has the scripts of a batch, if its answer says so."""
@@ -47,6 +46,7 @@ class SentScripts:
 
     def note_missing(self) -> None:
         """Note that the leader has evicted scripts, so that each source is sent again."""
+        self._counts.script_misses += 1
         self._digests.clear()
 
     def shortened(self, copy: TransactionBatch) -> TransactionBatch:
@@ -59,14 +59,15 @@ class SentScripts:
         digest = self._digests.get(words[1])
         if digest is None:
             return words
+        self._counts.script_digests += 1
         return [_WITH_DIGEST[words[0]], digest, *words[2:]]
 
 
 class KeptScripts:
     """The sources that other nodes have sent to a leader."""
 
-    def __init__(self) -> None:
-        self._sources: Final = ScriptCache(SCRIPTS_BYTES_MAX)
+    def __init__(self, host: OrderedHost) -> None:
+        self._sources: Final = ScriptCache(host.limits.scripts_bytes)
 
     def completed(self, copy: TransactionBatch) -> TransactionBatch | None:
         """Keep the sources in a batch, and return it with all its sources; None if one is gone."""

@@ -30,7 +30,7 @@ def scripts_that_show_their_source(monkeypatch):
         return words[1][:1]
 
     monkeypatch.setattr(TransactionCalls, "_evaluate", evaluate)
-    monkeypatch.setattr(script_digests, "SCRIPTS_BYTES_MAX", 2_500)
+    monkeypatch.setattr(hostile, "LIMITS", attrs.evolve(hostile.LIMITS, scripts_bytes=2_500))
 
 
 def sources_sent(world, node, *sources, loses=(), within_s=0.2):
@@ -69,6 +69,7 @@ def test_an_evicted_source_is_sent_again(loses, within_s):
     assert sources_sent(world, "n2", B, A, loses=loses, within_s=within_s) == b"ba"
     assert sources_sent(world, "n2", B, A) == b""
     assert answers_to(world, "n1", [b"llen", b"log"]) == [7]
+    assert world.counts.script_misses == (not loses)
 
 
 def test_a_batch_may_have_more_scripts_than_a_leader_keeps():
@@ -125,6 +126,7 @@ def play(seed):
         ((command, source, _, token),) = each["commands"]
         assert each["answers"] == [source[:1]]
         assert (token in log) == (command == b"eval")
+    assert world.counts.script_digests > world.counts.script_misses > 0
 
 
 @pytest.mark.slow

@@ -122,7 +122,7 @@ class DatabaseLeader:
         self._space: Final = space
         self._waiting: dict[NodeId, TransactionBatch] = {}
         self._under_way: dict[NodeId, TransactionBatch] = {}
-        self._scripts: Final = KeptScripts()
+        self._scripts: Final = KeptScripts(host)
         self._term: _Term | None = None
         self.has_ended = False
         self.failure = ""

@@ -15,6 +15,8 @@ class OrderedCounts:
     takeovers: int = 0
     relayed: int = 0
     repeats: int = 0
+    script_digests: int = 0
+    script_misses: int = 0
     slices: int = 0
     checkpoints: int = 0
     pages_loaded: int = 0

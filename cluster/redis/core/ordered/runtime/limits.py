@@ -14,6 +14,7 @@ class OrderedLimits:
         checkpoint_bytes: a tail of this size is written into pages, beside further commits.
         tail_bytes_max: a commit with a larger tail waits for that.
         cache_bytes: most memory for the pages that the leader of a database keeps loaded.
+        scripts_bytes: most memory for the scripts that it keeps for other nodes.
         steps_max: most work of a transaction; see `rows`.
         slice_steps: the work of a long one between two pauses.
         copy_bytes: the leader pauses before it copies data of at least this size.
@@ -29,6 +30,7 @@ class OrderedLimits:
     checkpoint_bytes: int = 8 * 1024
     tail_bytes_max: int = 256 * 1024
     cache_bytes: int = 32 << 20
+    scripts_bytes: int = 1 << 20
     steps_max: int = 10_000_000
     slice_steps: int = 1_000
     copy_bytes: int = 8 << 20

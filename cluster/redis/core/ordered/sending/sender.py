@@ -90,7 +90,7 @@ class DatabaseSender:
         self._number = 0
         """The highest number that a batch of this node may have had; 0: none is known."""
         self._batch = SentBatch(scheduler, host, self._number, ())
-        self._scripts: Final = SentScripts()
+        self._scripts: Final = SentScripts(host)
         self._waits_for = ""
         """What holds up the queue, in the words of traces."""
         self._renew_at = inf
