@@ -52,7 +52,8 @@ class Transaction:
     """Commands that take effect at one moment.
 
     Attributes:
-        commands: with the right number of words. Scripts come as EVAL or EVAL_RO.
+        commands: with the right number of words. Scripts come as EVAL or EVAL_RO, though on their
+            way they may have `script_digests`.
         kind: how they are executed.
         protocol: the version of RESP in which the answers are written.
         watched: the tokens of keys that must be unchanged.
@@ -194,6 +195,8 @@ class BatchCommitted:
         term: names this leader from its takeover to its end. Leaders of 0.3.0 say 0.
         is_unsaved: whether a later leader may not know the batch. Then this answer holds only if
             every copy of the batch was bound.
+        keeps_scripts: whether batches that are bound to this term may have digests for the scripts
+            of this one. Leaders of 0.4.0 never say so, and their relays drop it.
     """
 
     number: int
@@ -201,6 +204,7 @@ class BatchCommitted:
     last: int
     term: int = 0
     is_unsaved: bool = False
+    keeps_scripts: bool = False
 
 
 @attrs.frozen
@@ -226,6 +230,13 @@ class AnswersHeld:
 
     number: int
     term: int
+
+
+@attrs.frozen
+class ScriptsMissing:
+    """The leader has dropped a copy of this batch, since it lacks the source for a digest."""
+
+    number: int
 
 
 @attrs.frozen
@@ -323,6 +334,7 @@ OrderedMessage: TypeAlias = (
     | BatchUnderWay
     | AnswersAhead
     | AnswersHeld
+    | ScriptsMissing
     | NotLeading
     | TookOver
     | LeadInstead

@@ -17,6 +17,8 @@ class OrderedCounts:
     repeats: int = 0
     answers_held: int = 0
     answers_stored: int = 0
+    script_digests: int = 0
+    script_misses: int = 0
     slices: int = 0
     checkpoints: int = 0
     pages_loaded: int = 0

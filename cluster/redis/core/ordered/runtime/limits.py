@@ -15,6 +15,7 @@ class OrderedLimits:
         tail_bytes_max: a commit with a larger tail waits for that.
         stored_answer_bytes: a larger answer to a write goes ahead of its commit, and is not stored.
         cache_bytes: most memory for the pages that the leader of a database keeps loaded.
+        scripts_bytes: most memory for the scripts that it keeps for other nodes.
         steps_max: most work of a transaction; see `rows`.
         slice_steps: the work of a long one between two pauses.
         copy_bytes: the leader pauses before it copies data of at least this size.
@@ -31,6 +32,7 @@ class OrderedLimits:
     tail_bytes_max: int = 256 * 1024
     stored_answer_bytes: int = 4 * 1024
     cache_bytes: int = 32 << 20
+    scripts_bytes: int = 1 << 20
     steps_max: int = 10_000_000
     slice_steps: int = 1_000
     copy_bytes: int = 8 << 20

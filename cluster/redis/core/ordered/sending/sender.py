@@ -19,6 +19,7 @@ from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.script_digests import SentScripts
 from cluster.redis.core.ordered.sending.batch import SentBatch
 from cluster.redis.core.ordered.sending.checks import LeaderChecks
 from cluster.redis.core.ordered.sending.deadlines import RESEND_S, BatchDeadlines
@@ -45,6 +46,7 @@ from cluster.redis.core.ordered.transactions import (
     OrderedMessage,
     RecordsChecked,
     RecordsFailed,
+    ScriptsMissing,
     TookOver,
     TransactionBatch,
     TransactionOutcome,
@@ -90,6 +92,7 @@ class DatabaseSender:
         self._number = 0
         """The highest number that a batch of this node may have had; 0: none is known."""
         self._batch = SentBatch(scheduler, host, self._number, ())
+        self._scripts: Final = SentScripts(host)
         self._waits_for = ""
         """What holds up the queue, in the words of traces."""
         self._renew_at = inf
@@ -159,6 +162,8 @@ class DatabaseSender:
                 self._on_answers_ahead(node, message)
             case AnswersHeld() if self.leader is not None:
                 self.leader.on_answers_held(node, message)
+            case ScriptsMissing() if message.number == self._number:
+                self._on_scripts_missing(node)
             case WakePops():
                 self._pops.wake(message.tickets)
             case TookOver():
@@ -193,6 +198,13 @@ class DatabaseSender:
     def _on_answers_ahead(self, node: NodeId, ahead: AnswersAhead) -> None:
         if self._batch.hold(ahead):
             self._host.outbox.send(node, self._database, AnswersHeld(ahead.number, ahead.term))
+
+    def _on_scripts_missing(self, node: NodeId) -> None:
+        """Send the batch again at once, with the sources of its scripts."""
+        self.heard(node, is_long=False)
+        self._scripts.note_missing()
+        self._deadlines.note_dropped()
+        self._scheduler.nudge()
 
     def heard(self, node: NodeId, *, is_long: bool) -> None:
         """Note that a node is working for this one. For long work, transactions wait longer."""
@@ -309,6 +321,7 @@ class DatabaseSender:
 
         answer = self._batch.answer
         if answer is not None and len(answer.outcomes) == len(members):
+            self._scripts.note_answer(message, answer)
             self._end_committed_batch(members, answer)
         else:
             self.confirmations.repeat(confirmed)
@@ -414,9 +427,8 @@ class DatabaseSender:
         """Send the batch once, and wait for its answer, another target or the time to resend."""
         target = self.route.target
         assert target is not None, "a node that is searching sends nothing"
-        self._host.outbox.send(
-            target, self._database, self._batch.next_copy(message, self.route.term)
-        )
+        copy = self._batch.next_copy(message, self.route.term)
+        self._host.outbox.send(target, self._database, self._scripts.shortened(copy))
         self._batch.trace("attempt", "LeaderBatch", target)
         self.route.note_sent()
         self._deadlines.note_sent()
