@@ -1,6 +1,6 @@
 """Counts the bytecodes and calls of a process, and lets several processes share one clock.
 
-As a program, it is a node that counts from `BEGIN` on: `counting.py FOLDER OPTION...`.
+As a program, it is a node that counts between two `TOGGLE` signals: `counting.py FOLDER OPTION...`.
 """
 
 import gc
@@ -13,7 +13,7 @@ import sys
 import time
 from pathlib import Path
 
-BEGIN = signal.SIGPROF
+TOGGLE = signal.SIGPROF
 CLOCK_FILE = "clock"
 TRIPS_FILE = "trips"
 """Each node appends the calls of each trip through its event loop."""
@@ -42,7 +42,6 @@ def share_clock(folder):
 
 def begin(calls, before_wait):
     """Add `[function, bytecodes]` to a list for each call; a resumed coroutine is one, too."""
-    stack = []
     own_folder = str(Path(__file__).parent)
     gc.disable()
 
@@ -51,15 +50,13 @@ def begin(calls, before_wait):
             return None
         frame.f_trace_opcodes = True
         frame.f_trace_lines = False
-        stack.append([f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}", 0])
-        calls.append(stack[-1])
-        return on_step
+        call = [f"{frame.f_globals.get('__name__')}.{frame.f_code.co_qualname}", 0]
+        calls.append(call)
 
-    def on_step(_frame, event, _):
-        if event == "opcode":
-            stack[-1][1] += 1
-        elif event == "return":
-            stack.pop()
+        def on_step(_frame, event, _):
+            if event == "opcode":
+                call[1] += 1
+
         return on_step
 
     def on_builtin(frame, event, function):
@@ -87,8 +84,14 @@ def run_node(folder):
             trips.write(pickle.dumps(calls))
         calls.clear()
 
+    def toggle(*_):
+        if sys.gettrace() is None:
+            begin(calls, end_trip)
+        else:
+            end()
+
     share_clock(folder)
-    signal.signal(BEGIN, lambda *_: begin(calls, end_trip))
+    signal.signal(TOGGLE, toggle)
     with (folder / TRIPS_FILE).open("ab", buffering=0) as trips:
         runpy.run_module("cluster.node", run_name="__main__")
 

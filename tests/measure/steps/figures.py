@@ -2,7 +2,7 @@
 
     python -m tests.measure.steps.figures [--renew] [--functions NAME]
 
-It does not see work in C, such as copies of large values.
+It does not see work in C, such as copies of large values, nor the threads that access the disk.
 """
 
 import argparse
@@ -39,12 +39,17 @@ def why_incomparable():
 
 async def measure():
     """Return the calls, each as function and bytecodes, by request and side."""
+    return await measure_cluster("memory") | await measure_cluster("disks")
+
+
+async def measure_cluster(storage):
     with tempfile.TemporaryDirectory() as folder:
         await trio.Path(folder, "clock").write_bytes(bytes(8))
         command = (sys.executable, "-P", str(HERE / "counting.py"), folder)
-        async with launch_cluster(command=command, options=NODE_OPTIONS) as cluster:
+        disks = ("--data-dir", f"{folder}/{{node}}") if storage == "disks" else ()
+        async with launch_cluster(command=command, options=NODE_OPTIONS + disks) as cluster:
             first = cluster.nodes[0]
-            caller = [sys.executable, "-m", "tests.measure.steps.caller", folder]
+            caller = [sys.executable, "-m", "tests.measure.steps.caller", storage, folder]
             caller += [first.ws, first.resp, *map(str, cluster.pids)]
             try:
                 with trio.fail_after(PATIENCE_S):
@@ -87,10 +92,10 @@ def main():
     measured = trio.run(measure)
     figures = figures_of(measured)
     committed = json.loads(COMMITTED.read_text())
-    sys.stdout.write(f"{'':30} bytecodes  calls  change\n")
+    sys.stdout.write(f"{'':32} bytecodes  calls  change\n")
     for name, found in figures.items():
         change = found["bytecodes"] / committed.get(name, found)["bytecodes"] - 1
-        sys.stdout.write(f"{name:30} {found['bytecodes']:9} {found['calls']:6} {change:+7.1%}\n")
+        sys.stdout.write(f"{name:32} {found['bytecodes']:9} {found['calls']:6} {change:+7.1%}\n")
     by_function = Counter()
     for function, count in measured.get(given.functions, ()):
         by_function[function] += count
