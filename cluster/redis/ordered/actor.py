@@ -35,7 +35,7 @@ from cluster.redis.core.ordered.runtime.flows import (
 )
 from cluster.redis.core.ordered.runtime.host import OrderedHost, ScriptRunner
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
-from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
 from cluster.redis.core.ordered.storing import StoreFailedError, used_databases
@@ -242,7 +242,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             ))  # fmt: skip
 
     @property
-    def _scheduler(self) -> FlowScheduler:
+    def _scheduler(self) -> NodeScheduler:
         return self._core.scheduler
 
     @property
@@ -324,7 +324,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             case ReadPages():
                 self._on_read_pages(ctx, message)
             case ListDatabases():
-                self._read(ctx.take_reply(), used_databases(self._scheduler))
+                self._read(ctx.take_reply(), used_databases(self._core.common))
             case GetQueues():
                 self._on_get_queues(ctx, message)
             case ReadEventSetting():
@@ -507,7 +507,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if error := self._refusal_by_peers(RunTransaction(DATABASES[0], Transaction([]))):
             reply.fail(error)
         else:
-            self._scheduler.start(answer())
+            self._core.common.start(answer())
 
     def _read(self, reply: Reply[Any], flow: Flow[Any]) -> None:
         def answer() -> Flow[None]:
@@ -516,7 +516,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             except StoreFailedError as error:
                 reply.fail(Unavailable(f"an ordered database cannot be read: {error}"))
 
-        self._scheduler.start(answer())
+        self._core.common.start(answer())
 
     # ------------------------------------------------------------------ other actors and nodes
 

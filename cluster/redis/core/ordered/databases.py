@@ -15,7 +15,7 @@ from cluster.redis.core.ordered.names import register_key
 from cluster.redis.core.ordered.parts import PartJoiner, parts_of
 from cluster.redis.core.ordered.runtime.flows import Flow, answer_in
 from cluster.redis.core.ordered.runtime.host import OrderedHost
-from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler
 from cluster.redis.core.ordered.runtime.tracing import CommitTracer
 from cluster.redis.core.ordered.sending.checks import CHECK_S
 from cluster.redis.core.ordered.sending.relays import DIRECT
@@ -45,14 +45,16 @@ class OrderedDatabases:
 
     Attributes:
         scheduler: takes the time and the replies of the store, and has the requests to it.
+        common: runs the flows that no sender or leader has, such as reads for backups and reports.
         used: the databases that clients of this node have used, or that it may have to lead.
     """
 
     def __init__(self, host: OrderedHost) -> None:
         tracer = CommitTracer(host)
         self._host: Final = host
-        self.scheduler: Final = FlowScheduler(host.clock, host.limits.timeout_s, tracer)
-        self._shared: Final = SharedLeaderState(self.scheduler, host, tracer)
+        self.scheduler: Final = NodeScheduler(host.clock, host.limits.timeout_s, tracer)
+        self.common: Final = self.scheduler.new_scheduler()
+        self._shared: Final = SharedLeaderState(self.common, host, tracer)
         self.used: Final[dict[int, DatabaseSender]] = {}
         self._joiner: Final = PartJoiner()
         self._search: Flow[None] | None = None
@@ -62,30 +64,31 @@ class OrderedDatabases:
     def sender(self, database: int) -> DatabaseSender:
         """The part of this node in a database."""
         if database not in self.used:
-            self.used[database] = DatabaseSender(self.scheduler, self._host, self._shared, database)
+            scheduler = self.scheduler.new_scheduler()
+            self.used[database] = DatabaseSender(scheduler, self._host, self._shared, database)
         return self.used[database]
 
     def store(self, database: int) -> DatabaseStore:
         """The flows that read and write the register and the pages of a database."""
-        return DatabaseStore(self.scheduler, self._host, database)
+        return DatabaseStore(self.common, self._host, database)
 
     def event_setting(self) -> Flow[EventSetting]:
         """The setting of keyspace events; raises `StoreFailedError`, as the next two do."""
-        return setting_in_force(self.scheduler, self._host)
+        return setting_in_force(self.common, self._host)
 
     def store_event_setting(self, setting: EventSetting) -> Flow[None]:
         """Replace that setting. Databases that exist follow it once their leaders load it."""
-        return EventSettingStore(self.scheduler, self._host).write(setting)
+        return EventSettingStore(self.common, self._host).write(setting)
 
     def survey_events(self) -> Flow[EventSurvey]:
         """The state of the keyspace events in all databases."""
-        return survey_events(self.scheduler, self._host)
+        return survey_events(self.common, self._host)
 
     def queues(self) -> Flow[list[DatabaseQueues]]:
         """The queues of the databases that this node reports; raises `StoreFailedError`."""
         found = list[DatabaseQueues]()
         until = self.scheduler.now + SEARCH_S
-        for database, head in (yield from recent_heads(self.scheduler, self._host)).items():
+        for database, head in (yield from recent_heads(self.common, self._host)).items():
             known = self._leaderless.pop(database, None)
             if self._reporter_of(database, head) != self._host.node:
                 continue
@@ -94,9 +97,9 @@ class OrderedDatabases:
             if look is None:
                 if known is None or known[0] != head:
                     tree = LoadedTree(
-                        self.scheduler, self._host, self._shared, self.store(database), head
+                        self.common, self._host, self._shared, self.store(database), head
                     )
-                    known = head, QueueWatch(self.scheduler, database, tree)
+                    known = head, QueueWatch(self.common, database, tree)
                 self._leaderless[database] = known
                 found.append((yield from known[1].look(None, until)))
                 known[1].close()  # it remembers the queues, so it needs no page again
@@ -113,16 +116,16 @@ class OrderedDatabases:
     def check_leaders(self) -> None:
         """See to it that databases have leaders: only these remove expired keys, and undo pops."""
         if self._search is not None:
-            self.scheduler.cancel(self._search)
-        self._search = self.scheduler.start(self._check_leaders())
+            self.common.cancel(self._search)
+        self._search = self.common.start(self._check_leaders())
 
     def _check_leaders(self) -> Flow[None]:
         found = None
         while found is None:
             try:
-                found = yield from used_databases(self.scheduler)
+                found = yield from used_databases(self.common)
             except StoreFailedError:  # none can lead until a majority is back
-                yield from self.scheduler.sleep(CHECK_S[1])
+                yield from self.common.sleep(CHECK_S[1])
         for database in found:
             owners = self._host.owners_of(register_key(database))
             if database in self.used or self._host.node in owners or not owners:
@@ -189,17 +192,22 @@ class OrderedDatabases:
     def run(self) -> dict[NodeId, list[OrderedPart]]:
         """Do all that can be done now; returns the messages for other nodes."""
         parts = dict[NodeId, list[OrderedPart]]()
-        self.scheduler.run()
-        while messages := self._host.outbox.take_messages():
-            for node, database, message in messages:
-                if node == self._host.node:
-                    self._route(node, database, message)
-                elif relay := self._relay_for(node, database, message):
-                    self._host.outbox.send(relay, database, Relayed(self._host.node, node, message))
-                else:
-                    parts.setdefault(node, []).extend(parts_of(database, message))
+        while True:
+            # Messages come first, so that the flows are woken once for them and for other news.
+            self._pass_messages(parts)
             self.scheduler.run()
-        return parts
+            if not self._host.outbox.has_messages:
+                return parts
+
+    def _pass_messages(self, parts: dict[NodeId, list[OrderedPart]]) -> None:
+        """Deliver the messages for this node, and add those for other nodes to `parts`."""
+        for node, database, message in self._host.outbox.take_messages():
+            if node == self._host.node:
+                self._route(node, database, message)
+            elif relay := self._relay_for(node, database, message):
+                self._host.outbox.send(relay, database, Relayed(self._host.node, node, message))
+            else:
+                parts.setdefault(node, []).extend(parts_of(database, message))
 
     def take_log_lines(self) -> list[tuple[str, str]]:
         """Remove and return the lines for the log, each after its level."""

@@ -70,7 +70,7 @@ class Rows:
         command_bytes_max: the limit for bytes that applies to the present command.
         names: an index that commands keep here; it is dropped if it may lack a name.
         visits: the times of consumers, which commands keep here, too.
-        on_keep: called by `keep` with the keys that have changed, and a map with their values.
+        on_keep: `keep` calls each with the keys that have changed, and a map with their values.
     """
 
     def __init__(
@@ -94,7 +94,7 @@ class Rows:
         self._pause: Pause | None = None
         self._slice_steps = self._slice_left = inf
         self.allow(inf, inf)
-        self.on_keep: Callable[[Iterable[bytes], Mapping[bytes, bytes | None]], None] | None = None
+        self.on_keep: list[Callable[[Iterable[bytes], Mapping[bytes, bytes | None]], None]] = []
 
     # ------------------------------------------------------------------ limits and pauses
 
@@ -312,8 +312,9 @@ class Rows:
                 self._written[key] = row
                 if self._pause:
                     self._pace(1 + len(row) // STEP_BYTES)
-            if self.on_keep is not None and (not undo or len(keys) == KEPT_AT_ONCE):
-                self.on_keep(keys, self._changes)
+            if not undo or len(keys) == KEPT_AT_ONCE:
+                for listener in self.on_keep:
+                    listener(keys, self._changes)
                 keys = {}
         return has_changed
 

@@ -30,6 +30,7 @@ from cluster.redis.core.ordered.transactions import Ending, Transaction
 from cluster.redis.core.ordered.tree import MissingPagesError, PageCache
 from cluster.redis.core.register_steps import KEY_COMMANDS
 from cluster.redis.ordered.turns import in_turns
+from tests.redis.core.ordered.wake_ups import run_and_check
 
 NODES = ("n1", "n2", "n3")
 LIMITS = OrderedLimits(
@@ -40,7 +41,8 @@ WALL_MS = 1_700_000_000_000
 
 
 class World:
-    def __init__(self, seed):
+    def __init__(self, seed, **host_options):
+        self.host_options = host_options
         self.rng, self.now, self.is_hostile = random.Random(seed), 0.0, True
         self.records, self.stamps, self.events, self.order = {}, count(1), [], count()
         self.counts, self.nodes, self.still_until = OrderedCounts(), {}, dict.fromkeys(NODES, 0.0)
@@ -63,6 +65,7 @@ class World:
             owners_of=self.owners_of,
             run_script=None,
             in_turns=in_turns,
+            **self.host_options,
         )
         self.nodes[name] = OrderedDatabases(host)
 
@@ -89,7 +92,7 @@ class World:
             return
         node.scheduler.set_time(self.now, WALL_MS + int(1000 * self.now))
         function()
-        for receiver, parts in node.run().items():
+        for receiver, parts in run_and_check(node).items():
             for part in parts * self.copies():
                 self.later(self.deliver, name, receiver, part)
         for request in reversed(node.scheduler.take_requests()):
@@ -144,8 +147,12 @@ class World:
             self.now = max(self.now, event[0])
             event[2](*event[3])
 
-    def submit(self, name, *commands):
-        entry, node = {"commands": commands, "began": self.now, "node": name}, self.nodes[name]
+    def submit(self, name, *commands, database=16):
+        return self.submit_transaction(name, Transaction(commands), database)
+
+    def submit_transaction(self, name, transaction, database):
+        node = self.nodes[name]
+        entry = {"commands": transaction.commands, "began": self.now, "node": name}
         self.history.append(entry)
 
         def end(outcome):
@@ -153,8 +160,8 @@ class World:
             if outcome.ending is Ending.DONE:
                 entry["answers"] = [*map(decoded, outcome.answers)]
 
-        pending = PendingTransaction(Transaction(commands), end)
-        self.at(node, lambda: node.sender(16).submit(pending))
+        pending = PendingTransaction(transaction, end)
+        self.at(node, lambda: node.sender(database).submit(pending))
         return entry
 
 
@@ -262,5 +269,6 @@ def sweep_without_commit(self, swept=leader._Term._swept):
 )
 def test_a_planted_bug_is_found(monkeypatch, owner, name, bug):
     monkeypatch.setattr(owner, name, bug)
-    with pytest.raises(AssertionError):
+    with pytest.raises(AssertionError) as found:
         all(map(play, range(30)))
+    assert "a lost wake-up" not in str(found.value), "the bug is found by its effect"

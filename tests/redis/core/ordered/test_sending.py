@@ -10,7 +10,7 @@ from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
-from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.runtime.scheduler import NodeScheduler
 from cluster.redis.core.ordered.runtime.tracing import CommitTracer
 from cluster.redis.core.ordered.sending.batch import SentBatch
 from cluster.redis.core.ordered.sending.checks import LeaderChecks
@@ -49,8 +49,13 @@ def host():
 
 
 @pytest.fixture
-def scheduler(host):
-    return FlowScheduler(host.clock, host.limits.timeout_s, CommitTracer(host))
+def node(host):
+    return NodeScheduler(host.clock, host.limits.timeout_s, CommitTracer(host))
+
+
+@pytest.fixture
+def scheduler(node):
+    return node.new_scheduler()
 
 
 @pytest.fixture
@@ -100,11 +105,11 @@ def copies_until_silent(route):
     return copies
 
 
-def test_postponed_transactions_keep_their_turns_and_deadlines(scheduler, host, queue):
+def test_postponed_transactions_keep_their_turns_and_deadlines(node, scheduler, host, queue):
     writes = [write() for _ in range(3)]
     for each in writes:
         queue.add(each)
-    scheduler.set_time(1.0, 0)
+    node.set_time(1.0, 0)
     queue.put_back([queue.take(), queue.take()])
     assert list(queue) == writes
     assert {each.deadline for each in queue} == {host.limits.give_up_s}
@@ -126,10 +131,10 @@ def test_a_waking_that_overtakes_the_answer_is_not_lost(pops, queue):
     assert queue.first is pop
 
 
-def test_a_pop_makes_its_last_attempt_at_its_timeout(scheduler, pops, queue):
+def test_a_pop_makes_its_last_attempt_at_its_timeout(node, pops, queue):
     pop = pop_under_way(pops, blocks_until=3.0)
     pops.let_sleep(pop, place=1)
-    scheduler.set_time(pops.timeout_at, 0)
+    node.set_time(pops.timeout_at, 0)
     pops.wake_timed_out()
     pops.begin_attempt(queue.take())
     assert pop.transaction.kind is TransactionKind.POP_LAST
@@ -164,25 +169,25 @@ def test_a_new_leader_has_an_unknown_term_and_gets_more_time(route):
 
 
 @pytest.mark.parametrize("may_lead", [True, False])
-def test_only_a_node_that_may_lead_makes_its_planned_check(scheduler, host, may_lead):
+def test_only_a_node_that_may_lead_makes_its_planned_check(node, scheduler, host, may_lead):
     host = attrs.evolve(host, may_lead=lambda: may_lead)
     checks = LeaderChecks(scheduler, host)
     checks.schedule()
-    scheduler.set_time(checks.advance(), 0)
+    node.set_time(checks.advance(), 0)
     assert not checks.is_due
     assert checks.advance() == inf
     assert checks.is_due is may_lead
 
 
-def test_long_work_extends_a_deadline_up_to_a_limit(scheduler, host):
+def test_long_work_extends_a_deadline_up_to_a_limit(node, scheduler, host):
     deadlines = BatchDeadlines(scheduler, attrs.evolve(host, clock=lambda: scheduler.now))
     deadlines.begin_batch(0)
     assert deadlines.extended(4.0, allows_takeover=True) == 4.0
-    scheduler.set_time(10.0, 0)
+    node.set_time(10.0, 0)
     deadlines.note_long_work(4.0)
     busy_until = deadlines.extended(4.0, allows_takeover=False)
     assert scheduler.now < busy_until < deadlines.extended(4.0, allows_takeover=True)
-    scheduler.set_time(2 * LONG_MAX_S, 0)
+    node.set_time(2 * LONG_MAX_S, 0)
     deadlines.note_long_work(4.0)
     assert deadlines.extended(4.0, allows_takeover=True) == 4.0 + LONG_MAX_S
 
@@ -195,7 +200,7 @@ def test_after_an_unbound_copy_only_a_saved_answer_holds(scheduler, host):
     assert batch.accept("n2", BatchCommitted(1, [], 1))
 
 
-def test_a_late_copy_has_only_the_writes_of_patient_clients(scheduler, host):
+def test_a_late_copy_has_only_the_writes_of_patient_clients(node, scheduler, host):
     hasty = write()
     patient = write(patience_s=30.0, connected=[True])
     batch = SentBatch(scheduler, host, 1, [hasty, patient])
@@ -203,7 +208,7 @@ def test_a_late_copy_has_only_the_writes_of_patient_clients(scheduler, host):
     assert batch.pass_first_deadline() is None
     copy = batch.next_copy(TransactionBatch(1, [hasty.transaction, patient.transaction]), 0)
     assert copy.transactions == [Transaction([]), patient.transaction]
-    scheduler.set_time(30.0, 0)
+    node.set_time(30.0, 0)
     assert batch.give_up_abandoned() == [patient]
     assert not batch.is_awaited
 

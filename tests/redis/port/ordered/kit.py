@@ -1,7 +1,10 @@
 """Connections to database 16 of a simulated cluster."""
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, contextmanager
+from unittest.mock import patch
 
+from cluster.redis.core.ordered.databases import OrderedDatabases
+from tests.redis.core.ordered.wake_ups import run_and_check
 from tests.redis.port.ports import ports, say
 
 
@@ -15,7 +18,25 @@ async def ordered(nodes=3, **options):
             assert await say(link, f"SELECT {database}") == "OK"
             return link
 
-        yield cluster, selected
+        with no_lost_wake_ups():
+            yield cluster, selected
+
+
+@contextmanager
+def no_lost_wake_ups():
+    """Check each run of the databases. A failure there would only restart their actor."""
+    failures = []
+
+    def run(core):
+        try:
+            return run_and_check(core)
+        except AssertionError as failure:
+            failures.append(failure)
+            raise
+
+    with patch.object(OrderedDatabases, "run", run):
+        yield
+    assert not failures, failures
 
 
 async def ask(link, *words):

@@ -147,8 +147,9 @@ class LoadedTree:
         if self._cache.memory_bytes != self._counted_bytes:
             self._counted_bytes = self._cache.memory_bytes
             budget.note_cached(database, self._counted_bytes)
+            self._scheduler.nudge()  # for `follow_budget`: a report of queues loads pages, too
         if not self.is_in_use and budget.end_large(database):
-            self._scheduler.nudge()
+            self._scheduler.nudge_all()
 
 
 class Checkpoints(LoadedTree):
@@ -181,6 +182,7 @@ class Checkpoints(LoadedTree):
         self._changed_at = scheduler.now if head.tail else inf
         self._not_before = -inf
         self._clears = 0
+        self.rows.on_keep.append(lambda *_: scheduler.nudge())  # `run` waits for a long tail
 
     def changed(self) -> None:
         """Note that rows have changed."""

@@ -69,7 +69,7 @@ class QueueWatch:
         """Where the search goes on; empty: it is over."""
         self._has_forgotten = False
         self._clears = 0
-        tree.rows.on_keep = self._note
+        tree.rows.on_keep.append(self._note)
 
     def _note(self, keys: Iterable[bytes], rows: Mapping[bytes, bytes | None]) -> None:
         if self._scheduler.now >= self._newer[0] + TREND_S:

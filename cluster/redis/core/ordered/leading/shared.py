@@ -44,4 +44,4 @@ class SharedLeaderState:
             self._host.counts.memory_waits += 1
             while not self.budget.begin_large(database, size_bytes):
                 yield inf
-            self._scheduler.nudge()  # the next in the line may fit, too
+            self._scheduler.nudge_all()  # the next in the line may fit, too

@@ -1,8 +1,8 @@
 """Flows: procedures that wait for the store without an event loop, and what they may ask for.
 
 A **flow** is a generator. It yields a request, and is resumed with the reply. Or it yields a time,
-and is resumed at that time, or earlier if any event occurs. So after a wait, a flow has to check
-its condition again.
+and is resumed at that time, or earlier if its scheduler has **news**. So after a wait, a flow has
+to check its condition again. Code that changes such a condition has to `nudge` that scheduler.
 """
 
 from collections.abc import Generator, Sequence

@@ -32,6 +32,11 @@ class OrderedOutbox:
         self._messages: list[tuple[NodeId, int, OrderedMessage]] = []
         self._lines: list[tuple[str, str]] = []
 
+    @property
+    def has_messages(self) -> bool:
+        """Whether any message waits to be taken."""
+        return bool(self._messages)
+
     def send(self, node: NodeId, database: int, message: OrderedMessage) -> None:
         """Send a message to a node, which may be this one. The message may be lost."""
         self._messages.append((node, database, message))

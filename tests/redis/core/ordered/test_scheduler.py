@@ -1,0 +1,151 @@
+"""Each database has its own flows, and loses no wake-up where it shares something with others.
+
+The world checks for lost wake-ups after each step of a node.
+"""
+
+from collections import Counter
+from contextlib import suppress
+
+import attrs
+import pytest
+
+from cluster.redis.core.event_setting import setting_of
+from cluster.redis.core.ordered import budget
+from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES, BudgetAccess
+from cluster.redis.core.ordered.leading import checkpoints
+from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
+from cluster.redis.core.ordered.storing import StoreFailedError
+from cluster.redis.core.ordered.transactions import Ending, Transaction, TransactionKind
+from tests.redis.core.ordered import test_hostile_store as hostile
+
+DATABASES = (16, 17, 18)
+LARGE = bytes(LARGE_WORK_BYTES)
+ONE_AT_A_TIME = BudgetAccess(size_bytes=lambda: 16 * LARGE_WORK_BYTES)
+"""Its line has room for the copies of one large value."""
+
+
+@pytest.fixture
+def large_values(monkeypatch):
+    limits = attrs.evolve(hostile.LIMITS, value_max=1 << 20, cache_bytes=1 << 20, slice_steps=1000)
+    monkeypatch.setattr(hostile, "LIMITS", limits)
+
+
+def calm(**options):
+    """A world in which n1 leads all databases, and nothing fails by itself."""
+    world = hostile.World(0, **options)
+    world.is_hostile = False
+    world.knows_owners = False
+    for database in DATABASES:
+        world.submit("n1", [b"get", b"n"], database=database)
+    world.run_for(0.5)
+    return world
+
+
+def report_queues(world, name):
+    """Begin a report of queues; returns a list that gets the reports of its databases."""
+    node, reports = world.nodes[name], []
+
+    def report():
+        with suppress(StoreFailedError):  # the list stays empty
+            reports.extend((yield from node.queues()))
+
+    world.at(node, lambda: node.common.start(report()))
+    return reports
+
+
+def test_a_request_wakes_only_the_flows_of_its_database(monkeypatch):
+    def wake_sleeping(scheduler, real=FlowScheduler.wake_sleeping):
+        woken.add(scheduler)
+        return real(scheduler)
+
+    world, woken = calm(), set()
+    monkeypatch.setattr(FlowScheduler, "wake_sleeping", wake_sleeping)
+    monkeypatch.setattr(hostile, "run_and_check", lambda node: node.run())
+    write = world.submit("n1", [b"incr", b"n"], database=17)
+    world.run_for(0.1)
+    assert write["answers"] == [1]
+    assert woken == {world.nodes["n1"].sender(17)._scheduler}
+
+
+def write_large_values(world):
+    writes = [world.submit("n1", [b"set", b"k", LARGE], database=each) for each in DATABASES]
+    world.run_for(1)
+    return writes
+
+
+@pytest.mark.usefixtures("large_values")
+def test_large_work_begins_when_that_of_another_database_ends():
+    world = calm(budget=ONE_AT_A_TIME)
+    assert [each["ending"] for each in write_large_values(world)] == [Ending.DONE] * len(DATABASES)
+    assert world.counts.memory_waits == len(DATABASES) - 1
+
+
+@pytest.mark.usefixtures("large_values")
+def test_a_lost_wake_up_is_found(monkeypatch):
+    monkeypatch.setattr(FlowScheduler, "nudge_all", FlowScheduler.nudge)
+    with pytest.raises(AssertionError, match="a lost wake-up"):
+        write_large_values(calm(budget=ONE_AT_A_TIME))
+
+
+def test_the_pages_that_a_report_has_loaded_follow_the_budget(monkeypatch):
+    for module in (budget, checkpoints):
+        monkeypatch.setattr(module, "CACHE_BYTES_MIN", 5000)
+    used_bytes, budget_bytes = [], 1 << 30
+    world = calm(budget=BudgetAccess(lambda: budget_bytes, used_bytes.append))
+    world.submit("n1", *[[b"rpush", b"queue %d" % number, b"task"] for number in range(40)])
+    world.run_for(1)
+    world.restart("n1")
+    world.submit("n1", [b"get", b"n"])
+    world.run_for(0.2)
+    assert used_bytes[-1] < 5000
+    reports = report_queues(world, "n1")
+    world.run_for(0.4)
+    assert reports[0].has_leader
+    assert used_bytes[-1] > 5000
+    budget_bytes = 0
+    world.run_for(checkpoints.SHRINK_S)
+    assert used_bytes[-1] <= 5000
+
+
+def disturb(world, number):
+    """Do something at random that concerns one database, or all of a node."""
+    rng = world.rng
+    name, database = rng.choice(hostile.NODES), rng.choice(DATABASES)
+    node = world.nodes[name]
+    match rng.choice(["push", "push", "pop", "large", "large", "backup", "report", "down", "stop"]):
+        case "push":
+            world.submit(name, [b"rpush", b"queue", b"task"], database=database)
+        case "pop":
+            pop = Transaction([[b"blpop", b"queue", b"0"]], TransactionKind.POP, ticket=number)
+            world.submit_transaction(name, pop, database)
+        case "large":
+            for each in DATABASES:
+                world.submit(name, [b"set", b"k", LARGE], database=each)
+        case "backup":
+            keep = Transaction((), TransactionKind.KEEP_PAGES, keep_ms=500)
+            world.submit_transaction(name, keep, database)
+        case "report":
+            report_queues(world, name)
+        case "down":
+            lost = rng.choice([each for each in hostile.NODES if each != name])
+            world.at(node, lambda: node.on_down(lost))
+            world.at(node, node.check_leaders)
+        case "stop":
+            world.at(node, lambda: [each.drain() for each in node.used.values()])
+            world.run_for(1.1)
+            assert not any(each.is_leaving for each in node.used.values())
+            world.restart(name)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("large_values")
+def test_no_wake_up_is_lost_whatever_databases_share():
+    totals = Counter()
+    for seed in range(3):
+        world = hostile.World(seed, budget=ONE_AT_A_TIME, event_setting=setting_of("KEA"))
+        for number in range(1, 40):
+            disturb(world, number)
+            world.run_for(world.rng.choice([0, 0.005, 0.05, 0.5]))
+        totals.update(attrs.asdict(world.counts))
+    for name in ("memory_waits", "events", "takeovers", "pages_loaded"):
+        assert totals[name] > 10, name

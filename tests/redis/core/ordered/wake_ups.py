@@ -1,0 +1,36 @@
+"""Checks that no wake-up is lost: after a run, waking every flow changes nothing."""
+
+import attrs
+
+from cluster.redis.core.ordered.databases import OrderedDatabases
+
+ROUNDING_S = 0.002
+"""The end of a backup is computed from a wall clock in whole milliseconds."""
+
+
+def run_and_check(core, run=OrderedDatabases.run):
+    """Do the same as `core.run`, and then wake all flows once more.
+
+    A flow may then ask for a later time than before, since an early wake-up does no harm.
+    """
+    parts = run(core)
+    work, times = _work_of(core), _times_of(core)
+    core.scheduler.nudge_all()
+    core.scheduler.run()
+    assert not core._host.outbox.has_messages, "a lost wake-up: a message was due"
+    assert _work_of(core) == work, "a lost wake-up: work was due"
+    new_times = _times_of(core)
+    assert new_times.keys() == times.keys(), "a lost wake-up: a flow was due to begin or end"
+    late = [flow.__qualname__ for flow in times if new_times[flow] + ROUNDING_S < times[flow]]
+    assert not late, f"a lost wake-up: {late} would have slept too long"
+    return parts
+
+
+def _work_of(core):
+    return [*core.scheduler._asking], attrs.astuple(core._host.counts, recurse=False)
+
+
+def _times_of(core):
+    """Return each sleeping flow with the time that it waits for."""
+    schedulers = core.scheduler._sleeps_until
+    return {flow: until for each in schedulers for flow, until in each._sleeping.items()}
