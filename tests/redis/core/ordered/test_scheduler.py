@@ -81,6 +81,16 @@ def test_large_work_begins_when_that_of_another_database_ends():
 
 
 @pytest.mark.usefixtures("large_values")
+def test_all_large_work_begins_that_fits():
+    world = calm(budget=BudgetAccess(size_bytes=lambda: 40 * LARGE_WORK_BYTES))
+    values = {16: 2 * LARGE, 18: LARGE, 17: LARGE}  # 17 is woken before its turn
+    writes = [world.submit("n1", [b"set", b"k", values[each]], database=each) for each in values]
+    world.run_for(1)
+    assert [each["ending"] for each in writes] == [Ending.DONE] * len(values)
+    assert world.counts.memory_waits == 2
+
+
+@pytest.mark.usefixtures("large_values")
 def test_a_lost_wake_up_is_found(monkeypatch):
     monkeypatch.setattr(FlowScheduler, "nudge_all", FlowScheduler.nudge)
     with pytest.raises(AssertionError, match="a lost wake-up"):

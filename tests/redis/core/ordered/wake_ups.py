@@ -1,11 +1,16 @@
 """Checks that no wake-up is lost: after a run, waking every flow changes nothing."""
 
+from operator import attrgetter
+
 import attrs
 
 from cluster.redis.core.ordered.databases import OrderedDatabases
+from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 
 ROUNDING_S = 0.002
 """The end of a backup is computed from a wall clock in whole milliseconds."""
+
+_all_counts = attrgetter(*attrs.fields_dict(OrderedCounts))
 
 
 def run_and_check(core, run=OrderedDatabases.run):
@@ -27,7 +32,8 @@ def run_and_check(core, run=OrderedDatabases.run):
 
 
 def _work_of(core):
-    return [*core.scheduler._asking], attrs.astuple(core._host.counts, recurse=False)
+    """Return the ids of the open requests, and all counts."""
+    return [*core.scheduler._asking], _all_counts(core._host.counts)
 
 
 def _times_of(core):
