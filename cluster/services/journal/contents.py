@@ -6,6 +6,7 @@ that a later release can add some.
 
 import re
 from collections.abc import Mapping
+from operator import attrgetter
 from typing import Any, Final, TypeVar
 
 import attrs
@@ -22,6 +23,9 @@ _HEAD: Final = {
 }
 _MOMENT: Final = {each.name: each.default for each in attrs.fields(Moment)}
 _PORTION: Final = tuple(each.name for each in attrs.fields(Portion))
+_NAMES: Final = (*_MOMENT, *_PORTION)
+_values_of_moment: Final = attrgetter(*_MOMENT)
+_values_of_portion: Final = attrgetter(*_PORTION)
 _ENDING: Final = re.compile(r"[\w.]{1,40}", re.ASCII)
 _PAIRS: Final = frozenset(("retired", "watermarks"))
 
@@ -52,9 +56,9 @@ def head_of(content: bytes) -> SegmentHead:
 
 def packed(moment: Moment, portion: Portion) -> bytes:
     """Return the content of a frame with saved states."""
-    fields = {name: getattr(moment, name) for name in _MOMENT}
-    fields |= {name: getattr(portion, name) for name in _PORTION}
-    return packed_fields({name: value for name, value in fields.items() if value})
+    values = _values_of_moment(moment) + _values_of_portion(portion)
+    fields = zip(_NAMES, values, strict=True)
+    return packed_fields({name: value for name, value in fields if value})
 
 
 def states_of(content: bytes) -> tuple[Moment, Portion]:

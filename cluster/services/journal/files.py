@@ -55,6 +55,9 @@ class JournalFiles(Protocol):
     async def sync(self, number: int) -> None:
         """Return once all of a segment is on the disk."""
 
+    async def append_and_sync(self, number: int, content: bytes) -> float:
+        """Add to a segment, and sync it. Returns the seconds that the sync alone has taken."""
+
     async def truncate(self, number: int, size: int) -> None:
         """Cut a segment off after this many bytes."""
 
@@ -130,7 +133,7 @@ class Directory:
 
     async def read(self, number: int) -> Stored:
         """Open a segment, whose parts are read when they are looked at."""
-        return await self._in_thread(partial(PagedFile, self._at(number)))
+        return await self._in_thread(partial(PagedFile, Path(self._at(number))))
 
     async def create(self, number: int, content: bytes) -> None:
         """Begin a segment; one of this number is replaced."""
@@ -143,34 +146,45 @@ class Directory:
 
     def _write(self, number: int, content: bytes, how: int) -> None:
         with _opened(self._at(number), os.O_WRONLY | how) as file:
-            rest = memoryview(content)
-            while rest:
-                rest = rest[os.write(file, rest) :]
+            _write_all(file, content)
 
     async def sync(self, number: int) -> None:
         """Return once all of a segment is on the disk."""
         await self._in_thread(partial(self._sync, self._at(number)))
 
-    def _sync(self, path: Path) -> None:
+    def _sync(self, path: str) -> None:
         with _opened(path, os.O_RDONLY) as file:
             sync_file(file)
+
+    async def append_and_sync(self, number: int, content: bytes) -> float:
+        """Add to a segment, and sync it. Returns the seconds that the sync alone has taken."""
+        return await self._in_thread(partial(self._append_and_sync, number, content))
+
+    def _append_and_sync(self, number: int, content: bytes) -> float:
+        # The file is opened each time, so that a segment which has vanished is an error.
+        with _opened(self._at(number), os.O_WRONLY | os.O_APPEND) as file:
+            _write_all(file, content)
+            began = time.perf_counter()
+            sync_file(file)
+            return time.perf_counter() - began
 
     def _sync_names(self) -> None:
         sync_directory(self._path)
 
     async def delete(self, number: int) -> None:
         """Delete a segment; returns once that is on the disk."""
-        await self._in_thread(partial(self._at(number).unlink, missing_ok=True))
+        await self._in_thread(partial(Path(self._at(number)).unlink, missing_ok=True))
         await self._in_thread(self._sync_names)
 
     async def set_aside(self, number: int, why: str) -> None:
         """Rename a segment so that it ends with `.` and `why`, and is not read again."""
-        path = self._at(number)
+        path = Path(self._at(number))
         await self._in_thread(partial(path.rename, path.with_name(f"{path.name}.{why}")))
         await self._in_thread(self._sync_names)
 
-    def _at(self, number: int) -> Path:
-        return self._path / f"journal-{number:010}"
+    def _at(self, number: int) -> str:
+        """Return the path of a segment, as a text: a `Path` costs more than a small write."""
+        return f"{self._path}/journal-{number:010}"
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
         """Access the disk in a thread, which is abandoned if the caller is cancelled.
@@ -188,8 +202,14 @@ class Directory:
             self.disk_s += time.perf_counter() - began
 
 
+def _write_all(file: int, content: bytes) -> None:
+    rest = memoryview(content)
+    while rest:
+        rest = rest[os.write(file, rest) :]
+
+
 @contextlib.contextmanager
-def _opened(path: Path, how: int) -> Iterator[int]:
+def _opened(path: str, how: int) -> Iterator[int]:
     file = os.open(path, how | os.O_CLOEXEC, 0o600)
     try:
         yield file

@@ -383,20 +383,26 @@ class Journal(Behaviour[JournalMessage]):
 
     async def _commit(self, contents: list[bytes]) -> None:
         """Write frames, and wait until the whole segment is on the disk."""
-        await self._append(contents)
-        before_s = self._files.disk_s
-        await self._files.sync(self._number)
-        self._sync_s.observe(self._files.disk_s - before_s)
+        data = await self._frames(contents)
+        sync_s = await self._files.append_and_sync(self._number, data)
+        self._note_written(data)
+        self._sync_s.observe(sync_s)
         self._upkeep.last_bytes, self._before_bytes = self._upkeep.sizes[self._number], None
 
     async def _append(self, contents: list[bytes]) -> None:
-        """Write frames to the current segment, or to a new one."""
-        upkeep = self._upkeep
+        """Write frames, and leave the sync to the end of the turn."""
+        data = await self._frames(contents)
+        await self._files.append(self._number, data)
+        self._note_written(data)
+
+    async def _frames(self, contents: list[bytes]) -> bytes:
+        """Return frames for the current segment, which is begun if there is none."""
         if not self._number:
             await self._begin_segment()
-        data = b"".join([framed(each, upkeep.last_bytes) for each in contents])
-        await self._files.append(self._number, data)
-        upkeep.sizes[self._number] += len(data)
+        return b"".join([framed(each, self._upkeep.last_bytes) for each in contents])
+
+    def _note_written(self, data: bytes) -> None:
+        self._upkeep.sizes[self._number] += len(data)
         self._written.value += len(data)
 
     @property

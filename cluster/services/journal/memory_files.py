@@ -175,6 +175,13 @@ class MemoryFiles:
         file = self._file(number)
         file.synced = len(file.data)
 
+    async def append_and_sync(self, number: int, content: bytes) -> float:
+        """Add to a segment, and sync it; the disk may fail or lose power between the two."""
+        await self.append(number, content)
+        before_s = self.disk_s
+        await self.sync(number)
+        return self.disk_s - before_s
+
     async def delete(self, number: int) -> None:
         """Delete a segment, and note its number in `deleted`."""
         await self._wait()
