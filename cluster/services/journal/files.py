@@ -14,12 +14,11 @@ from functools import partial
 from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
-import trio
-
 from cluster.core.journal.frames import Stored
 from cluster.errors import ConfigError
 from cluster.services.journal.paged_file import PagedFile
 from cluster.services.journal.syncing import sync_directory, sync_file
+from cluster.services.journal.threads import in_thread
 
 T = TypeVar("T")
 
@@ -192,7 +191,7 @@ class Directory:
         So a disk that hangs does not keep the process from ending. Late writes of such a thread do
         no harm: the next segment records how much of this one counts.
         """
-        return await trio.to_thread.run_sync(self._timed, work, abandon_on_cancel=True)
+        return await in_thread(partial(self._timed, work))
 
     def _timed(self, work: Callable[[], T]) -> T:
         began = time.perf_counter()  # not the environment's clock: this only measures a duration

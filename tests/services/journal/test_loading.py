@@ -1,5 +1,6 @@
 """Loading a journal, also damaged ones and those of other nodes."""
 
+import os
 import random
 from pathlib import Path
 
@@ -256,6 +257,21 @@ def test_a_file_is_no_directory(tmp_path):
     (tmp_path / "file").write_text("")
     with pytest.raises(ConfigError, match="file is a file, not a directory"):
         Directory(str(tmp_path / "file"))
+
+
+async def test_a_segment_is_synced_with_what_is_appended_unless_it_has_vanished(
+    tmp_path, monkeypatch
+):
+    directory, synced_sizes = Directory(str(tmp_path)), []
+    await directory.create(1, b"a")
+    monkeypatch.setattr(os, "fsync", lambda file: synced_sizes.append(os.fstat(file).st_size))
+    monkeypatch.delattr("fcntl.F_FULLFSYNC", raising=False)
+    await directory.append_and_sync(1, b"bc")
+    assert synced_sizes == [3]
+    (tmp_path / "journal-0000000001").unlink()
+    with pytest.raises(FileNotFoundError):
+        await directory.append_and_sync(1, b"d")
+    directory.close()
 
 
 async def test_segments_in_a_directory(tmp_path):
