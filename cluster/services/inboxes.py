@@ -36,7 +36,7 @@ from cluster.services.messages.front_door import (
 )
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, WaitDrained
 from cluster.services.messages.history import GetHistory
-from cluster.services.messages.journal import GetJournal, SaveNow
+from cluster.services.messages.journal import GetJournal
 from cluster.services.messages.link import (
     GetIntroduction,
     LinkDown,
@@ -234,7 +234,7 @@ ToPeers: TypeAlias = (
     | GetUnreachable
 )
 
-ToJournal: TypeAlias = ChangesToSave | SaveNow | GetJournal | Republish[ChangesSaved]
+ToJournal: TypeAlias = ChangesToSave | GetJournal | Republish[ChangesSaved]
 
 ToFrontDoor: TypeAlias = (
     PeerNews

@@ -16,7 +16,6 @@ from cluster.core.journal.turns import (
     BeginTurn,
     ChangesSaved,
     ChangesToSave,
-    GetCeiling,
     JournalQuestion,
     TurnStart,
 )
@@ -69,6 +68,7 @@ class JournalLedger:
             node has discarded.
         turn: number of the last turn in which the journal began to save what has changed.
         awaited_turn: the last one that replies wait for.
+        has_urgent_state: whether a vote or a report waits for the state that the next turn takes.
         is_strict: whether nothing is acknowledged before it is on the disk.
         complete_at: time at which a copy was last completed with records of other owners.
     """
@@ -91,6 +91,7 @@ class JournalLedger:
     complete_at: float = 0.0
     turn: int = 0
     awaited_turn: int = 0
+    has_urgent_state: bool = False
     is_strict: bool = False
     _portions: Iterator[Portion] = attrs.field(factory=lambda: iter(()))
     _asked: JournalQuestion | None = None
@@ -100,23 +101,38 @@ class JournalLedger:
         """Whether the disk is so far behind the memory that no owner may purge anything."""
         return now - self.saved.at > BEHIND_S or self.saved.at <= self.complete_at
 
-    def answer(self, question: JournalQuestion) -> ChangesToSave:
-        """Answer a question of the journal."""
-        if isinstance(question, GetCeiling):
+    def answer_at(self, question: JournalQuestion) -> float:
+        """Return the time until which a question of the journal is kept; 0: it is answered now."""
+        if isinstance(question, BeginTurn) and not self._is_turn_wanted:
+            return question.answer_by
+        return 0.0
+
+    @property
+    def _is_turn_wanted(self) -> bool:
+        """Whether a reply, a vote or a report waits for a turn that has not begun."""
+        return self.awaited_turn > self.turn or self.has_urgent_state
+
+    def answer(self, question: JournalQuestion, now: float, wall_ms: int) -> ChangesToSave:
+        """Answer a question of the journal. A turn begins only if it is wanted or due."""
+        if isinstance(question, BeginTurn) and now < question.due_at and not self._is_turn_wanted:
             return ChangesToSave(question, self.next_ceiling())
         assert self.clock is not None, "the ledger is attached"
         self._asked, self._answer = question, None
-        start = self._begin(question) if isinstance(question, BeginTurn) else None
+        start = self._begin(question, now, wall_ms) if isinstance(question, BeginTurn) else None
         portions, has_more = next_portions(self._portions)
-        now = self.next_ceiling(), self.clock.last, self.known_boots.as_rows()
-        self._answer = ChangesToSave(question, *now, start, portions, has_more, self.has_dropped)
+        current = self.next_ceiling(), self.clock.last, self.known_boots.as_rows()
+        self._answer = ChangesToSave(
+            question, *current, start, portions, has_more, self.has_dropped
+        )
         return self._answer
 
-    def answer_open(self, question: JournalQuestion) -> ChangesToSave | None:
+    def answer_open(
+        self, question: JournalQuestion, now: float, wall_ms: int
+    ) -> ChangesToSave | None:
         """Answer a question that was open when the replicator ended; None if it crashed on it."""
-        return self._answer if question is self._asked else self.answer(question)
+        return self._answer if question is self._asked else self.answer(question, now, wall_ms)
 
-    def _begin(self, asked: BeginTurn) -> TurnStart:
+    def _begin(self, asked: BeginTurn, now: float, wall_ms: int) -> TurnStart:
         """Take the unsaved keys, the partitions that are saved again, and the state, in one step.
 
         If all partitions are saved anyway, the earlier segments are not needed any more.
@@ -143,9 +159,10 @@ class JournalLedger:
             again_from = again.stop
         unsaved.begin()
         self.turn, self.has_dropped, self._portions = self.turn + 1, False, unsaved.portions(table)
+        self.has_urgent_state = False
         fences = tuple(boots.fences.items())
         state = SavedState(self.ring, self.copies(), self.vote, boots.changes, fences, self.roots)
-        return TurnStart(self.turn, state, begins_again, again_from, sets_aside)
+        return TurnStart(self.turn, now, wall_ms, state, begins_again, again_from, sets_aside)
 
     def note_saved(self, report: ChangesSaved) -> None:
         """Take a report of the journal."""

@@ -2,6 +2,9 @@
 
 They take the control lane, which refuses nothing and keeps their order. The replicator keeps the
 keys of a turn until it is reported as saved, so a question or an answer may be lost in a crash.
+
+The journal asks as soon as it is ready, and the replicator keeps that question until a turn is
+wanted or due. So changes for which a reply waits reach an idle journal in one message.
 """
 
 from collections.abc import Sequence
@@ -18,6 +21,8 @@ class BeginTurn:
     """Asks for the state of the node and the first changes; gives up a turn that is not saved.
 
     Attributes:
+        due_at: when the turn begins unless it is wanted earlier, on the node's clock; 0: at once.
+        answer_by: when to answer at the latest; with the ceiling alone, if no turn is due by then.
         journal_bytes: size of all segments.
         again_from: the next partition to save again; None if that is not under way.
         is_full: whether the last turn failed for lack of room.
@@ -25,6 +30,8 @@ class BeginTurn:
         has_set_aside: whether the journal has obeyed `TurnStart.sets_aside` in this boot.
     """
 
+    due_at: float = 0.0
+    answer_by: float = 0.0
     journal_bytes: int = 0
     again_from: int | None = None
     is_full: bool = False
@@ -37,12 +44,7 @@ class ContinueTurn:
     """Asks for the next changes of the turn under way."""
 
 
-@attrs.frozen
-class GetCeiling:
-    """Asks for the ceiling alone, between two turns."""
-
-
-JournalQuestion: TypeAlias = BeginTurn | ContinueTurn | GetCeiling
+JournalQuestion: TypeAlias = BeginTurn | ContinueTurn
 
 
 @attrs.frozen
@@ -51,6 +53,8 @@ class TurnStart:
 
     Attributes:
         turn: its number.
+        at: when its keys were taken, on the node's clock.
+        wall_ms: the wall clock at that time, or shortly before.
         state: ring, vote and copies at the moment at which its keys were taken.
         begins_again: whether it begins to save all partitions again, in a new segment.
         again_from: `BeginTurn.again_from` of the next turn.
@@ -58,6 +62,8 @@ class TurnStart:
     """
 
     turn: int
+    at: float
+    wall_ms: int
     state: SavedState
     begins_again: bool
     again_from: int | None
@@ -69,7 +75,7 @@ class ChangesToSave:
     """Answers `question`; for `clock`, `ceiling` and `known_boots`, see `Moment`.
 
     Attributes:
-        start: given in the answer to `BeginTurn`.
+        start: given in the answer to `BeginTurn`, unless that has only the ceiling.
         has_more: whether further portions may follow.
         is_void: whether copies were dropped since the turn began: its state would call them whole.
     """

@@ -4,11 +4,11 @@ Twice in each `--fsync-interval` it saves the keys that have changed since the l
 waits for that: the disk is only touched in a thread, and the replicator is asked for the changes in
 portions. Of a key that has changed often, only the last state is saved. So a slow disk delays the
 journal, and never the node. If the disk fails, the same keys are saved again later, in a new
-segment, and the room that the failed turn took is given back. The replicator asks for a turn at
+segment, and the room that the failed turn took is given back. The replicator begins a turn at
 once when a vote, a report or a reply about a reserved key waits for the disk.
 
 With an interval of 0, the replicator holds its replies until everything that they reveal is on the
-disk. Then the journal saves whenever it is asked to, and one turn serves all waiting replies. If
+disk. Then the journal saves whenever a reply waits, and one turn serves all waiting replies. If
 the disk fails, the node stops, since it could acknowledge nothing.
 
 The rules are in `core.journal`: the files in `frames`, their meaning in `replay`, their deletion in
@@ -33,7 +33,6 @@ from cluster.core.journal.turns import (
     BeginTurn,
     ChangesToSave,
     ContinueTurn,
-    GetCeiling,
     JournalQuestion,
     TurnStart,
 )
@@ -43,7 +42,7 @@ from cluster.core.values import COUNTER_BITS
 from cluster.services.inboxes import ToJournal
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import JournalFiles, old_ending
-from cluster.services.messages.journal import GetJournal, JournalStatus, SaveNow
+from cluster.services.messages.journal import GetJournal, JournalStatus
 from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
 
@@ -52,12 +51,6 @@ WRITTEN_AT_ONCE: Final = 1 << 20
 
 AGAIN: Final = ExponentialBackoff(0.5, 2.0)
 """Pauses before the journal tries again after its disk has failed."""
-
-
-@attrs.frozen
-class _Turn:
-    """Time to save what has changed."""
-
 
 SIGN_S: Final = 3.0
 """How often a frame shows that the journal is in use, though nothing has changed. Without this it
@@ -72,13 +65,9 @@ STRICT_PAUSE_S: Final = 0.5
 LOOK_S: Final = 0.5
 """Longest pause between two checks whether the ceiling has to be raised."""
 
-TIMER_SLACK_S: Final = 0.001
-"""A turn that is due within this time begins now."""
-
 RAISED_BY: Final = CEILING_MS * 6 // 10 << COUNTER_BITS
 """A ceiling that is higher by this much is worth a write of its own."""
 
-_TURN: Final = _Turn()
 _GOES_ON: Final = Moment(goes_on=True)
 
 
@@ -110,11 +99,10 @@ class JournalOptions:
     inherit: Callable[[], JournalLedger]
 
 
-JournalMessage: TypeAlias = ToJournal | _Turn
-_Context: TypeAlias = Context[JournalMessage]
+_Context: TypeAlias = Context[ToJournal]
 
 
-class Journal(Behaviour[JournalMessage]):
+class Journal(Behaviour[ToJournal]):
     """The actor that saves the records of this node on its disk; see the module."""
 
     def __init__(self, node: NodeContext, upkeep: Upkeep, options: JournalOptions) -> None:
@@ -127,11 +115,11 @@ class Journal(Behaviour[JournalMessage]):
         self._answered = trio.Event()
         self._options: Final = options
         self._files: Final = options.files
-        self._saving: Final = trio.Lock()
+        self._stop_began: Final = trio.Event()
+        self._turns_ended: Final = trio.Event()
         self._is_strict: Final = not options.interval_s
-        self._is_turning = self._is_asked = False
         self._due_at = 0.0
-        """When the next turn is due, on the node's clock."""
+        """When the next turn is due, on the node's clock; 0: at once."""
         self._written_at = self._boots_saved_at = self._listed_at = -math.inf
         self._end_ms = options.end_ms
         """The wall clock of the last frame. It never goes back, see `known_boots`."""
@@ -182,34 +170,27 @@ class Journal(Behaviour[JournalMessage]):
         return max(0.0, self._node.environment.now() - self._upkeep.saved.at)
 
     async def started(self, ctx: _Context) -> None:
-        """Begin a segment, which records that this boot has begun, and set the timer for saving."""
+        """Begin a segment, which records that this boot has begun, and begin to take turns."""
         self._report(at=self._upkeep.saved.at or ctx.now())
         self._node.refs.ring_keeper.tell_control(self._upkeep.saved)
-        self._is_asked = ctx.incarnation > 1  # a `SaveNow` may be lost with the crash
         try:
             await self._begin_segment()
             await self._files.sync(self._number)
         except OSError as error:
             self._on_failure(error)
-        self._plan_turn()
-        self._wait(ctx)
+        if ctx.incarnation == 1:  # after a crash, replies may wait for a turn that was lost
+            self._plan_turn(ctx)
+        ctx.start_task(self._take_turns, ctx)
 
-    def _plan_turn(self) -> None:
-        pause_s = AGAIN.pause_s(self._failures - 1) if self._failures else 0.0
-        pause_s = pause_s or self._options.interval_s / 2 or STRICT_PAUSE_S
-        self._due_at = self._node.environment.now() + pause_s
+    def _plan_turn(self, ctx: _Context) -> None:
+        self._due_at = ctx.now() + (self._options.interval_s / 2 or STRICT_PAUSE_S)
 
-    def _wait(self, ctx: _Context) -> None:
-        ctx.set_timer("turn", min(LOOK_S, max(0.0, self._due_at - ctx.now())), _TURN)
-
-    def receive(self, ctx: _Context, message: JournalMessage) -> None:
-        """Begin a turn, which runs beside the mailbox, or pass an answer on to it."""
+    def receive(self, ctx: _Context, message: ToJournal) -> None:
+        """Pass an answer on to the turns, which run beside the mailbox, or tell their state."""
         upkeep = self._upkeep
         match message:
             case ChangesToSave():
                 if message.question is self._question:  # else it was asked before a crash
-                    # A turn covers all that the replicator has asked for before it began.
-                    self._is_asked = self._is_asked and message.start is None
                     self._answer = message
                     self._answered.set()
             case GetJournal():
@@ -222,45 +203,44 @@ class Journal(Behaviour[JournalMessage]):
                 ctx.reply(JournalStatus(*status))
             case Republish():
                 message.to.tell_control(upkeep.saved, cause=ctx.message_id)
-            case SaveNow() | _Turn():
-                self._is_asked = self._is_asked or message is not _TURN
-                if not self._is_turning:
-                    self._is_turning = True
-                    ctx.start_task(self._turn, ctx)
             case _:
                 assert_never(message)
 
-    async def _turn(self, ctx: _Context) -> None:
-        async with self._saving:
-            is_due = ctx.now() + TIMER_SLACK_S >= self._due_at
-            if not (is_due or self._is_asked):
-                await self._raise_ceiling(ctx)
-            while self._inherited is None and (is_due or (self._is_asked and not self._failures)):
-                await self._save(ctx, is_last=False)
-                self._plan_turn()
-                is_due = False
-        self._is_turning = False
-        self._wait(ctx)
+    async def _take_turns(self, ctx: _Context) -> None:
+        """Save one turn after the other, until the actor stops."""
+        await self._pause_if_failing()
+        while self._inherited is None:
+            await self._save(ctx, is_last=False)
+            await self._pause_if_failing()
+        self._turns_ended.set()
+
+    async def _pause_if_failing(self) -> None:
+        if self._failures:
+            with trio.move_on_after(AGAIN.pause_s(self._failures - 1)):
+                await self._stop_began.wait()
 
     async def stopping(self, ctx: _Context) -> None:
         """Save the rest. The replicator has ended, so its ledger answers in its place."""
-        ctx.cancel_timer("turn")
         ledger = self._options.inherit()
         if ledger.is_open:
             self._inherited = ledger
             ledger.note_saved(self._upkeep.saved)
             self._answered.set()
-            async with self._saving:
-                await self._save(ctx, is_last=True)
+            self._stop_began.set()
+            await self._turns_ended.wait()
+            self._due_at = 0.0
+            await self._save(ctx, is_last=True)
 
     async def _ask(self, ctx: _Context, question: JournalQuestion) -> ChangesToSave | None:
         """Ask the replicator. Returns None if it has crashed on the question."""
         if self._inherited is None:
             self._question, self._answered = question, trio.Event()
-            self._node.refs.replicator.tell_control(question, cause=ctx.message_id)
+            self._node.refs.replicator.tell_control(question)
         await self._answered.wait()  # `stopping` sets it for good
         answer, self._answer = self._answer, None
-        return answer if self._inherited is None else self._inherited.answer_open(question)
+        if self._inherited is None:
+            return answer
+        return self._inherited.answer_open(question, ctx.now(), self._node.environment.wall_ms())
 
     def _report(self, **changes: Any) -> None:
         """Report what is on the disk: to the replicator, and to the ring keeper if it matters."""
@@ -273,33 +253,27 @@ class Journal(Behaviour[JournalMessage]):
         if (before.state.vote, before.failure) != (saved.state.vote, saved.failure):
             self._node.refs.ring_keeper.tell_control(saved)
 
-    async def _raise_ceiling(self, ctx: _Context) -> None:
+    async def _raise_ceiling(self, ceiling: int) -> None:
         """Save a higher ceiling between two turns that are far apart, if it is time."""
-        told = None if self._failures or not self._number else await self._ask(ctx, GetCeiling())
-        if told is None or told.ceiling < self._upkeep.saved.ceiling + RAISED_BY:
-            return
-        try:
-            await self._commit([packed(Moment(goes_on=True, ceiling=told.ceiling), Portion())])
-        except OSError as error:
-            await self._give_up(error)
-            self._plan_turn()
-            return
-        self._report(ceiling=told.ceiling)
+        if ceiling >= self._upkeep.saved.ceiling + RAISED_BY:
+            await self._commit([packed(Moment(goes_on=True, ceiling=ceiling), Portion())])
+            self._report(ceiling=ceiling)
 
     # ------------------------------------------------------------------ one turn
 
     async def _save(self, ctx: _Context, *, is_last: bool) -> None:
-        """Save what has changed. If the disk fails, it is saved in a later turn."""
+        """Wait for a turn and save it. If it fails or does not count, the next one has its keys."""
         try:
-            while not await self._write(ctx, is_last=is_last):
-                pass
+            is_saved = await self._write(ctx, is_last=is_last)
         except OSError as error:
             await self._give_up(error)
             return
-        self._on_success()
-        await self._delete()
+        if is_saved:
+            self._on_success()
+            await self._delete()
+            self._plan_turn(ctx)
 
-    async def _first_question(self) -> BeginTurn:
+    async def _first_question(self, ctx: _Context) -> BeginTurn:
         """End a full segment, and check whether any have vanished: the disk may be a new one."""
         upkeep = self._upkeep
         if self._number and upkeep.is_full(self._number):
@@ -307,7 +281,10 @@ class Journal(Behaviour[JournalMessage]):
         if not self._number:
             there = {number for number, _ in await self._files.sizes()}
             upkeep.is_incomplete = upkeep.is_incomplete or not there.issuperset(upkeep.sizes)
+            self._due_at = 0.0  # a loss between this check and the new segment would go unnoticed
         return BeginTurn(
+            due_at=self._due_at,
+            answer_by=min(self._due_at, ctx.now() + LOOK_S),
             journal_bytes=upkeep.bytes,
             again_from=upkeep.again_from,
             is_full=self._is_full,
@@ -326,15 +303,16 @@ class Journal(Behaviour[JournalMessage]):
             upkeep.has_set_aside = True
 
     async def _write(self, ctx: _Context, *, is_last: bool) -> bool:
-        """Write a turn and report it. Returns False if it does not count, and has to be redone."""
-        question = await self._first_question()
-        began_at, began_ms = ctx.now(), self._node.environment.wall_ms()
-        told = await self._ask(ctx, question)
+        """Write a turn and report it. Returns False if none has begun, or it does not count."""
+        told = await self._ask(ctx, await self._first_question(ctx))
         if told is None:
             return False
-        assert told.start is not None, "that was the question"
-        self._note_start(told.start)
-        turn, state, is_empty = told.start.turn, told.start.state, not told.portions
+        if told.start is None:
+            await self._raise_ceiling(told.ceiling)
+            return False
+        self._due_at = 0.0  # if this turn does not count, the next one follows at once
+        start, state, is_empty = told.start, told.start.state, not told.portions
+        self._note_start(start)
         waiting = [packed(_GOES_ON, each) for each in told.portions]
         size = sum(map(len, waiting))
         while told.has_more:
@@ -352,11 +330,11 @@ class Journal(Behaviour[JournalMessage]):
         is_same = self._number and (state, is_last) == (self._in_segment, self._was_last)
         is_recent = now < self._written_at + SIGN_S and told.ceiling < ceiling + RAISED_BY
         if not (is_empty and self._is_sealed and is_same and is_recent):
-            moment = self._moment(state, began_ms, told, is_last=is_last)
+            moment = self._moment(state, start.wall_ms, told, is_last=is_last)
             self._written_at, ceiling = now, moment.ceiling
             await self._commit([*waiting, packed(moment, Portion())])
             self._is_sealed, self._in_segment, self._was_last = is_empty, state, is_last
-        self._report(turn=turn, at=began_at, state=state, ceiling=ceiling, failure="")
+        self._report(turn=start.turn, at=start.at, state=state, ceiling=ceiling, failure="")
         return True
 
     def _moment(

@@ -25,8 +25,3 @@ class JournalStatus:
 @attrs.frozen
 class GetJournal(Request[JournalStatus]):
     """Asks `journal` for its status."""
-
-
-@attrs.frozen
-class SaveNow:
-    """Asks the journal to save what has changed, since replies or votes wait for it."""

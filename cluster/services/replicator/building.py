@@ -61,7 +61,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     metrics = ReplicatorMetrics(node, coordinator.counters, coordinator.output.early_sessions)
     spans = None if node.spans is None else RequestSpans(node.spans)
     reply_routes = ReplyRoutes()
-    held, reserved = _build_held_replies(node, time, copies, ledger)
+    held, reserved = _build_held_replies(time, copies, ledger)
     outbox = ReplicatorOutbox(
         node,
         time,
@@ -84,6 +84,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
             ledger,
             node.refs.journal,
             held,
+            time,
             on_saved=recovering.on_saved,
             send_released=outbox.send_released,
         )
@@ -158,7 +159,7 @@ def _build_coordinator(node: NodeContext, options: ReplicatorOptions) -> Coordin
 
 
 def _build_held_replies(
-    node: NodeContext, time: BatchTime, copies: OwnCopies, ledger: JournalLedger | None
+    time: BatchTime, copies: OwnCopies, ledger: JournalLedger | None
 ) -> tuple[HeldReplies | None, ReservedReplies | None]:
     """Return the place where replies wait for a disk, and the part that picks which of them do.
 
@@ -166,8 +167,7 @@ def _build_held_replies(
     """
     if ledger is None:
         return None, None
-    assert node.refs.journal is not None, "it saves the ledger"
-    held = HeldReplies(ledger, node.refs.journal)
+    held = HeldReplies(ledger)
     if ledger.is_strict:
         return held, None
     return held, ReservedReplies(ledger, held, time, copies)

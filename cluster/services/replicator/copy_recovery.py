@@ -27,7 +27,6 @@ from cluster.core.replicator.recovery.recovery import PullVerdict
 from cluster.core.ring.ring import RingView
 from cluster.core.values import COUNTER_BITS
 from cluster.services.decisions import DecisionSums, SumsDue, record_decision
-from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
@@ -225,7 +224,7 @@ class CopyRecovery:
             self._on_change()
 
     def _save_soon(self) -> None:
-        """Ask the journal to save now if a state that peers wait for has changed."""
+        """Have the next turn begin at once if a state that peers wait for has changed."""
         journal = self._journal
         disk = self.recovery.disk
         if journal is None or disk is None:
@@ -243,8 +242,7 @@ class CopyRecovery:
         )
         if state != self._to_save:
             self._to_save = state
-            assert self._node.refs.journal is not None, "it saves the ledger"
-            self._node.refs.journal.tell_control(SaveNow())
+            journal.has_urgent_state = True
 
     def end_wait_for_owners(self) -> None:
         """Note that the other owners have had their time to start."""

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import attrs
 
-from actors import Ref, TraceLog
+from actors import TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import ClientRequest, ReplicaWrite, Settled, chain_of
 from cluster.core.replicator.common.batch_time import BatchTime
@@ -28,7 +28,6 @@ from cluster.core.replicator.common.output import Effects, NodeReply, NodeReques
 from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
-from cluster.services.messages.journal import SaveNow
 
 HELD_MAX_S: Final = 60.0
 """How long replies are held: as long as a request may take."""
@@ -92,15 +91,9 @@ class ReplyBatch:
 class HeldReplies:
     """The replies of one node that wait for its disk."""
 
-    def __init__(self, ledger: JournalLedger, journal: Ref[SaveNow]) -> None:
-        """Start without replies.
-
-        Args:
-            ledger: contains the number of the last turn that is on the disk.
-            journal: the actor that saves changes.
-        """
+    def __init__(self, ledger: JournalLedger) -> None:
+        """Start without replies. The ledger has the number of the last turn that is on the disk."""
         self._ledger: Final = ledger
-        self._journal: Final = journal
         self._held = deque[ReplyBatch]()
 
     def __len__(self) -> int:
@@ -134,15 +127,13 @@ class HeldReplies:
         return True
 
     def save(self, turn: int) -> None:
-        """Ask the journal for a turn, if it has not been asked yet.
+        """Have a turn begin after this batch of mail, or as soon as the journal is ready.
 
-        This is done before messages leave, so that all owners of a key save at the same time.
+        This is done when requests leave, too, so that all owners of a key save at the same time.
         """
         ledger = self._ledger
         if turn > max(ledger.awaited_turn, ledger.saved.turn):
             ledger.awaited_turn = turn
-            if turn > ledger.turn:  # else the journal has begun that turn already
-                self._journal.tell_control(SaveNow())
 
     def release(self, turn: int) -> list[ReplyBatch]:
         """Take the replies that waited for this turn or an earlier one."""

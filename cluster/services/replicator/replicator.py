@@ -15,7 +15,7 @@ import attrs
 
 from actors import Behaviour, Context, Reply
 from cluster.core.identity.fair_line import FINISHING_S
-from cluster.core.journal.turns import BeginTurn, ChangesSaved, ContinueTurn, GetCeiling
+from cluster.core.journal.turns import BeginTurn, ChangesSaved, ContinueTurn
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.decisions import SumsDue
@@ -76,7 +76,7 @@ from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.memory_manager import Evict, MemoryManager
 from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.messaging.client_frames import ClientFrames
-from cluster.services.replicator.messaging.journal_exchange import JournalExchange
+from cluster.services.replicator.messaging.journal_exchange import JournalExchange, _AnswerDue
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox
 from cluster.services.replicator.messaging.peer_frames import PeerFrames
 from cluster.services.replicator.messaging.popularity_reports import PopularityReports, _Report
@@ -129,7 +129,16 @@ class ReplicatorParts:
 
 
 ReplicatorMessage: TypeAlias = (
-    ToReplicator | _Tick | _Expire | Evict | _Report | _Tell | _Gone | DigestTimer | RecoveryTimer
+    ToReplicator
+    | _Tick
+    | _Expire
+    | Evict
+    | _Report
+    | _Tell
+    | _Gone
+    | DigestTimer
+    | RecoveryTimer
+    | _AnswerDue
 )
 _Context: TypeAlias = Context[ReplicatorMessage]
 
@@ -193,12 +202,14 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 self._routes.known_boots.note_proven(message.node_id, message.boot)
 
             # The journal.
-            case BeginTurn() | ContinueTurn() | GetCeiling():
+            case BeginTurn() | ContinueTurn():
                 self._journal.keep_question(ctx, message)
+            case _AnswerDue():
+                self._journal.on_timer()
             case ChangesSaved():
                 self._journal.on_saved(ctx, message)
             case VoteCast():
-                self._journal.save_vote(ctx, message)
+                self._journal.save_vote(message)
             case RootsChanged():
                 if parts.journal is not None:  # roots come here only to be saved
                     parts.journal.note_roots(message)
@@ -306,6 +317,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._phase = _Phase.IDLE
         if reached is not _Phase.CHANGING:
             self._parts.outbox.flush(ctx)
+            if self._parts.journal is not None:  # a read may wait for changes of an earlier batch
+                self._parts.journal.answer_question(ctx)
             return
         while self._coordinator.flush():  # true while large writes remain to be applied here
             self._parts.outbox.flush(ctx)  # the other owners work on them meanwhile
@@ -347,7 +360,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         if self._announcer.has_news:
             self._parts.recovering.settled(ctx)
         if self._parts.journal is not None:
-            self._parts.journal.answer_question()
+            self._parts.journal.answer_question(ctx)
         # The rows stay the same object until a boot changes.
         if self._routes.known_boots.as_rows() is not self._boots_told:
             self._tell_new_boots()

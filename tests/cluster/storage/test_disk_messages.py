@@ -1,6 +1,7 @@
 """Journal, replicator and ring keeper talk by messages, whichever of them crashes or is late."""
 
 import errno
+import random
 from unittest.mock import patch
 
 import pytest
@@ -8,12 +9,12 @@ import trio
 
 from actors.testing import virtual
 from actors.tracing import TraceRecord
+from cluster.core.journal import upkeep
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.turns import ChangesSaved, ChangesToSave
 from cluster.core.storage import unsaved
-from cluster.services.journal.journal import Journal
+from cluster.services.journal.journal import STRICT_PAUSE_S, Journal
 from cluster.services.journal.loading import load_journal
-from cluster.services.messages.journal import SaveNow
 from cluster.services.ring_keeper.ring_keeper import RingKeeper
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.cluster.kit.ring_changes import ring_of
@@ -61,22 +62,58 @@ async def test_the_trace_shows_what_a_reply_has_waited_for():
         records = [TraceRecord(*each) for each in cluster["n1"].ring]
         sent = [each.type for each in records if each.kind == "send"]
         assert sent[sent.index("ClientBatch") + 1 : sent.index("Replies")] == [
-            *("SaveNow", "BeginTurn", "ChangesToSave"),
+            "ChangesToSave",
             *("ContinueTurn", "ChangesToSave") * 2,
-            "ChangesSaved",
+            *("ChangesSaved", "BeginTurn"),
         ]
 
 
-@pytest.mark.parametrize("lost", [(SaveNow, 1), *((ChangesToSave, each) for each in (1, 2, 3))])
+@pytest.mark.parametrize("lost", [1, 2, 3])
 @virtual()
 async def test_a_write_is_acknowledged_once_a_crashed_journal_has_saved_it(lost):
     async with memory_cluster(1, data_dir="disk", fsync_interval_s=0) as cluster:
         node = cluster["n1"].node
         async with cluster.client() as cache:
-            with crashing(Journal, *lost):
+            with crashing(Journal, ChangesToSave, lost):
                 await cache.set_many(VALUES)
             assert len((await on_disk(cluster, node.config)).loaded) == len(VALUES)
         assert node.system.cell("journal").crashes == 1
+
+
+@virtual()
+async def test_a_direct_read_begins_the_turn_that_it_waits_for():
+    async with (
+        memory_cluster(3, data_dir="disk", fsync_interval_s=0) as cluster,
+        cluster.client(direct=True) as cache,
+    ):
+        node = cluster["n1"].node
+        await cache.set("key", "value")
+        await trio.sleep(1)
+        began_at, direct = trio.current_time(), cache.statistics().direct
+        for _ in range(3):
+            node.journal.ledger.unsaved.note([b"swept"])
+            assert await cache.get("key", consistency="ALL") == "value"
+            assert not node.unsaved
+        assert cache.statistics().direct == direct + 3
+        assert trio.current_time() - began_at < STRICT_PAUSE_S
+
+
+@virtual()
+async def test_a_disk_that_is_replaced_after_a_full_segment_gets_everything(monkeypatch):
+    monkeypatch.setattr(upkeep, "SEGMENT_BYTES", 20_000)
+    async with memory_cluster(1, data_dir="disk") as cluster:
+        node = cluster["n1"].node
+        async with cluster.client() as cache:
+            await cache.set("key", random.Random(0).randbytes(30_000))
+        for _ in range(30):
+            await trio.sleep(0.1)
+            if not node.unsaved:
+                break
+        assert node.journal.upkeep.is_full(1)
+        await trio.sleep(0.1)  # well before the next turn is due
+        cluster.disks["n1"].lose()
+        await trio.sleep(10)
+        assert len((await on_disk(cluster, node.config)).loaded) == 1
 
 
 @pytest.mark.parametrize("actor", ["journal", "replicator"])

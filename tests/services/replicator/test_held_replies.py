@@ -1,9 +1,8 @@
 from actors import TraceLog
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.journal.turns import ChangesSaved
+from cluster.core.journal.turns import BeginTurn, ChangesSaved
 from cluster.core.messages.operations import ReplicaWriteReply
 from cluster.core.storage.unsaved import Unsaved
-from cluster.services.messages.journal import SaveNow
 from cluster.services.replicator.held_replies import HELD_MAX_S, HeldReplies
 
 
@@ -12,10 +11,10 @@ class Journal:
 
     def __init__(self):
         self.ledger = JournalLedger(Unsaved(256))
-        self.mail = []
 
-    def tell_control(self, message):
-        self.mail.append(message)
+    @property
+    def is_answered_now(self):
+        return not self.ledger.answer_at(BeginTurn(due_at=9.0, answer_by=9.0))
 
     def begin(self):
         self.ledger.unsaved.begin()
@@ -32,7 +31,7 @@ def released(held, turn):
 
 def test_replies_wait_for_the_turn_that_saves_what_they_tell():
     journal = Journal()
-    held, unsaved = HeldReplies(journal.ledger, journal), journal.ledger.unsaved
+    held, unsaved = HeldReplies(journal.ledger), journal.ledger.unsaved
     assert not held.hold_all({}, {1: ["read"]}, 0.0), "everything is saved"
     unsaved.note([b"a"])
     assert held.hold_all({}, {1: ["first"]}, 0.0)
@@ -46,24 +45,25 @@ def test_replies_wait_for_the_turn_that_saves_what_they_tell():
     assert not held
 
 
-def test_the_journal_is_asked_once_for_each_turn():
+def test_a_turn_is_wanted_until_it_has_begun():
     journal = Journal()
-    held, unsaved = HeldReplies(journal.ledger, journal), journal.ledger.unsaved
+    held, unsaved = HeldReplies(journal.ledger), journal.ledger.unsaved
     held.hold_all({}, {}, 0.0)
-    assert journal.mail == []
-    for key in (b"a", b"b"):
-        unsaved.note([key])
-        held.hold_all({}, {}, 0.0)
-    assert journal.mail == [SaveNow()]
+    assert not journal.is_answered_now
+    unsaved.note([b"a"])
+    held.hold_all({}, {}, 0.0)
+    assert journal.is_answered_now
     journal.begin()
+    held.hold_all({}, {1: ["read of a"]}, 0.0)
+    assert not journal.is_answered_now
     unsaved.note([b"c"])
     held.hold_all({}, {}, 0.0)
-    assert journal.mail == [SaveNow()] * 2
+    assert journal.is_answered_now
 
 
 def test_replies_that_nobody_waits_for_any_more_are_dropped():
     journal = Journal()
-    held = HeldReplies(journal.ledger, journal)
+    held = HeldReplies(journal.ledger)
     journal.ledger.unsaved.note([b"a"])
     for at in (0.0, 1.0, HELD_MAX_S + 0.5):
         held.hold_all({}, {1: [at]}, at)
@@ -74,7 +74,7 @@ def test_replies_that_nobody_waits_for_any_more_are_dropped():
 def test_only_the_time_that_the_disk_took_is_traced_as_the_disk():
     journal = Journal()
     journal.ledger.note_saved(ChangesSaved(disk_s=7.0))
-    held = HeldReplies(journal.ledger, journal)
+    held = HeldReplies(journal.ledger)
     held.hold(1, {"n2": [ReplicaWriteReply(5, 1, [])]}, {}, 0.0)
     trace = TraceLog("n1", prefix=1, clock=lambda: 1.0)
     held.release(1)[0].trace_wait(trace, "/n1/replicator", 1.0, 7.25)

@@ -15,12 +15,13 @@ from cluster.core.journal.turns import (
     ChangesSaved,
     JournalQuestion,
 )
+from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.ring.ring import RingView
 from cluster.services.inboxes import ToJournal
 from cluster.services.messages.front_door import RootsChanged
-from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.ring_keeper import VoteCast
 from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch
+from cluster.services.timer import Timer
 
 
 @attrs.frozen
@@ -31,6 +32,11 @@ class _OpenQuestion:
     message_id: int
 
 
+@attrs.frozen
+class _AnswerDue:
+    """The journal's question may have been kept for long enough."""
+
+
 class JournalExchange:
     """Answers the journal's questions, and releases what has waited for its reports."""
 
@@ -39,6 +45,7 @@ class JournalExchange:
         ledger: JournalLedger,
         journal: Ref[ToJournal],
         held: HeldReplies,
+        time: BatchTime,
         *,
         on_saved: Callable[[], None],
         send_released: Callable[[Context[Any], ReplyBatch, float], None],
@@ -49,12 +56,15 @@ class JournalExchange:
             ledger: knows what is saved, and what is not.
             journal: the actor that writes to the disk.
             held: the replies that wait for the disk.
+            time: the clocks of the current batch of mail.
             on_saved: called when the ledger has taken a report, before any reply leaves.
             send_released: sends replies whose wait is over; it also gets `ChangesSaved.disk_s`.
         """
         self._ledger: Final = ledger
         self._journal: Final = journal
         self._held: Final = held
+        self._time: Final = time
+        self._timer: Final = Timer(_AnswerDue())
         self._on_saved: Final = on_saved
         self._send_released: Final = send_released
         self._open_question: _OpenQuestion | None = None
@@ -82,14 +92,22 @@ class JournalExchange:
         """Keep a question until the batch of mail ends, so the journal never sees half of one."""
         self._open_question = _OpenQuestion(question, ctx.message_id)
 
-    def answer_question(self) -> None:
-        """Answer the journal, if it has asked during the batch of mail that ends now."""
+    def answer_question(self, ctx: Context[_AnswerDue]) -> None:
+        """Answer the journal at the end of a batch of mail, or set the timer if that can wait."""
         asked = self._open_question
         if asked is None:
             return
+        answer_at = self._ledger.answer_at(asked.question)
+        if self._time.now < answer_at:
+            self._timer.set_by(ctx, answer_at)
+            return
         self._open_question = None
-        answer = self._ledger.answer(asked.question)
+        answer = self._ledger.answer(asked.question, self._time.now, self._time.wall_ms)
         self._journal.tell_control(answer, cause=asked.message_id)
+
+    def on_timer(self) -> None:
+        """Note that the timer has fired; `answer_question` follows."""
+        self._timer.fired()
 
     def on_saved(self, ctx: Context[Any], report: ChangesSaved) -> None:
         """Note what the journal has saved, and send the replies that waited for it."""
@@ -111,7 +129,7 @@ class JournalExchange:
         """Have the roots of this node saved with the next turn."""
         self._ledger.note_roots(message.address, message.roots)
 
-    def save_vote(self, ctx: Context[Any], vote: VoteCast) -> None:
+    def save_vote(self, vote: VoteCast) -> None:
         """Have a vote on the next ring saved at once, since the ring keeper waits for that."""
         self._ledger.vote = vote.row
-        self._journal.tell_control(SaveNow(), cause=ctx.message_id)
+        self._ledger.has_urgent_state = True

@@ -2,10 +2,10 @@ from types import SimpleNamespace
 
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.turns import BeginTurn, ChangesSaved
+from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Unsaved
-from cluster.services.messages.journal import SaveNow
 from cluster.services.messages.ring_keeper import VoteCast
 from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
@@ -17,19 +17,29 @@ class Journal:
     def __init__(self):
         self.ledger = JournalLedger(Unsaved(256))
         self.ledger.attach(RecordTable(256), HybridClock(500))
-        self.held = HeldReplies(self.ledger, self)
+        self.held = HeldReplies(self.ledger)
+        self.time = BatchTime()
         self.mail = []
         self.events = []
         self.exchange = JournalExchange(
             self.ledger,
             self,
             self.held,
+            self.time,
             on_saved=lambda: self.events.append("saved"),
             send_released=lambda _ctx, batch, _disk_s: self.events.append(batch.replies),
         )
 
     def tell_control(self, message, cause=None):
         self.mail.append((message, cause))
+
+    def end_batch(self, now):
+        """Let a batch of mail end at this time. Returns the time for which it sets the timer."""
+        self.time.now, self.time.wall_ms = now, int(1000 * now)
+        delays = []
+        ctx = SimpleNamespace(now=lambda: now, set_timer=lambda _, s, __: delays.append(s))
+        self.exchange.answer_question(ctx)
+        return now + delays[0] if delays else None
 
 
 def context(message_id=0):
@@ -39,13 +49,42 @@ def context(message_id=0):
 def test_a_question_is_answered_once_with_all_of_its_batch():
     journal = Journal()
     journal.exchange.keep_question(context(1), BeginTurn())
-    journal.exchange.save_vote(context(2), VoteCast((7,)))
-    assert journal.mail == [(SaveNow(), 2)]
-    journal.exchange.answer_question()
-    journal.exchange.answer_question()
-    ((answer, cause),) = journal.mail[1:]
+    journal.exchange.save_vote(VoteCast((7,)))
+    assert journal.mail == []
+    journal.end_batch(0.0)
+    journal.end_batch(0.0)
+    ((answer, cause),) = journal.mail
     assert cause == 1
     assert answer.start.state.vote == (7,)
+
+
+def test_a_question_is_kept_until_its_turn_is_due():
+    journal = Journal()
+    journal.exchange.keep_question(context(), BeginTurn(due_at=2.0, answer_by=2.0))
+    assert journal.end_batch(1.0) == 2.0
+    assert journal.mail == []
+    journal.end_batch(2.5)
+    ((answer, _),) = journal.mail
+    assert (answer.start.turn, answer.start.at, answer.start.wall_ms) == (1, 2.5, 2500)
+
+
+def test_between_two_turns_that_are_far_apart_the_answer_has_only_the_ceiling():
+    journal = Journal()
+    journal.ledger.next_ceiling = lambda: 77
+    journal.exchange.keep_question(context(), BeginTurn(due_at=9.0, answer_by=2.0))
+    assert journal.end_batch(1.0) == 2.0
+    journal.end_batch(2.0)
+    ((answer, _),) = journal.mail
+    assert (answer.start, answer.ceiling, journal.ledger.turn) == (None, 77, 0)
+
+
+def test_a_vote_that_is_cast_during_a_turn_begins_one_more_at_once():
+    journal = Journal()
+    journal.exchange.save_vote(VoteCast((7,)))
+    for _ in range(2):
+        journal.exchange.keep_question(context(), BeginTurn(due_at=9.0, answer_by=9.0))
+        journal.end_batch(1.0)
+    assert [answer.start.state.vote for answer, _ in journal.mail] == [(7,)]
 
 
 def test_a_report_releases_only_the_replies_of_its_turn():
@@ -53,6 +92,6 @@ def test_a_report_releases_only_the_replies_of_its_turn():
     journal.held.hold(1, {}, {1: ["first"]}, 0.0)
     journal.held.hold(2, {}, {1: ["second"]}, 0.0)
     journal.exchange.keep_question(context(), BeginTurn())
-    journal.exchange.answer_question()
+    journal.end_batch(0.0)
     journal.exchange.on_saved(context(), ChangesSaved(turn=1))
     assert journal.events == ["saved", {1: ["first"]}]
