@@ -51,7 +51,7 @@ def test_answers_and_requests_for_a_peer_share_a_frame():
 def test_only_the_answer_waits_for_a_strict_disk():
     ledger = JournalLedger(Unsaved(256))
     ledger.unsaved.note([b"a"])
-    held = HeldReplies(ledger, Mock())
+    held = HeldReplies(ledger)
     outbox, frames = flush_request_and_answer(held)
     assert frames == [[REQUEST]]
     assert outbox.waits_for_disk
