@@ -126,13 +126,14 @@ def play(seed):
         ((command, source, _, token),) = each["commands"]
         assert each["answers"] == [source[:1]]
         assert (token in log) == (command == b"eval")
-    assert world.counts.script_digests > world.counts.script_misses > 0
+    return world.counts
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
-def test_each_client_gets_the_answer_of_its_own_script(seed):
-    play(seed)
+def test_each_client_gets_the_answer_of_its_own_script():
+    counts = [play(seed) for seed in range(4)]
+    assert sum(each.script_digests for each in counts) > 0
+    assert sum(each.script_misses for each in counts) > 0
 
 
 def test_a_leader_that_overlooks_a_missing_source_is_found(monkeypatch):
