@@ -17,13 +17,14 @@ CONFIGURATION = Path(__file__).parents[3] / "docs/deploy/haproxy/haproxy.cfg"
 
 
 @contextmanager
-def haproxy(nodes, folder, *, spreads=False):
+def haproxy(nodes, folder, *, spreads=False, text=None):
     """Run it with the addresses of the nodes; yields its port. Its log is the folder's `output`.
 
-    With `spreads`, it has the change that the manual gives for caches.
+    With `spreads`, it has the change that the manual gives for caches. A `text` takes the place of
+    the manual's file.
     """
     # A test stays with its own account, and looks up no names
-    text = re.sub("(user|group) haproxy|parse-resolv-conf", "", CONFIGURATION.read_text())
+    text = re.sub("(user|group) haproxy|parse-resolv-conf", "", text or CONFIGURATION.read_text())
     if spreads:
         text = re.sub("stick.*", "", text).replace("balance first", "balance leastconn")
     for node in nodes:

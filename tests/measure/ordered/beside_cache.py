@@ -1,6 +1,6 @@
 """Measures ordered databases beside an ordinary one, and Celery on them beside a real Redis.
 
-    python tests/measure/ordered.py [write] [crowd] [backlog] [celery] [--nodes 12] [--disk]
+    python -m tests.measure.ordered.beside_cache [write] [crowd] [backlog] [celery] [--disk]
 
 The loads of a part take turns in short slices, so that a busy machine slows them alike. For each
 it prints the wall time and the CPU time of all nodes for one command or task, and both as multiples
@@ -16,11 +16,7 @@ import sys
 import tempfile
 import time
 from contextlib import AsyncExitStack, ExitStack, contextmanager
-from functools import partial
 from hashlib import md5
-from pathlib import Path
-
-sys.path.insert(0, str(Path(__file__).parents[2]))
 
 import celery
 import trio
@@ -31,9 +27,12 @@ from cluster.bench.nodes.statistics import read_metrics
 from cluster.client import connect
 from cluster.launch import launch_cluster
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from tests.measure.ordered.comparing import Callers, add_slice_options, alternating, say
+from tests.measure.ordered.servers import TAKEOVERS
 from tests.redis.differential import real_redis
 
 CONNECTIONS = 50
+HAND_OVER_COMMITS = OrderedLimits(value_max=0, timeout_s=0).hand_over_commits
 BACKLOGS = {17: 100, 18: 100_000}
 """Elements, by the database that has them."""
 FILLED_AT_ONCE = 100
@@ -44,14 +43,14 @@ OPTIONS = (
     *("--resp", "127.0.0.1:0", "--request-timeout", "30s"),
     *("--probe-interval", "5s", "--probe-timeout", "5s"),
 )
-TAKEOVERS = "hypercache_dist_ordered_takeovers_total"
 INCR = [("INCR", "counter")]
 QUEUE = [("LPUSH", "queue", VALUE), ("RPOP", "queue")]
 BLOCKING_QUEUE = [("LPUSH", "queue", VALUE), ("BRPOP", "queue", 10)]
 
 
-def say(line):
-    print(line, flush=True)  # noqa: T201 - its output
+def repeating(clients, commands):
+    """Return a caller that goes through the connections and the commands again and again."""
+    return zip(itertools.cycle(clients), itertools.cycle(commands))
 
 
 class Bench:
@@ -69,7 +68,7 @@ class Bench:
     async def settle(self):
         """Use database 16 until its leader has had the time to hand over, and look for that."""
         client = await self.connection(self.nodes[0], 16)
-        for _ in range(2 * OrderedLimits(value_max=0, timeout_s=0).hand_over_commits):
+        for _ in range(2 * HAND_OVER_COMMITS):
             await client.ask({0: INCR})
         takeovers = await self.takeovers()
         self.nodes = sorted(self.nodes, key=lambda node: not takeovers[node.id])
@@ -84,18 +83,27 @@ class Bench:
     async def load(self, nodes, database, commands):
         """Return a load with a connection to each of these nodes, which repeats the commands."""
         clients = [await self.connection(node, database) for node in nodes]
-        return partial(send, clients, lambda: commands)
+        return Callers(*[repeating([client], commands) for client in clients])
+
+    async def sequential(self, node, database, commands):
+        """Return a load that repeats the commands at one node.
+
+        A few go to the leader, which would otherwise hand over to that node.
+        """
+        client = await self.connection(node, database)
+        at_leader = await self.connection(self.nodes[0], database)
+        return Callers(repeating([client] * (HAND_OVER_COMMITS // 2) + [at_leader], commands))
 
     async def compare(self, title, loads):
         """Run each load, a function of seconds that returns a count, and print what it took."""
         totals = {name: [0, 0.0, 0.0] for name in loads}
-        for turn in range(-1, self.given.slices):
-            for name in reversed(loads) if turn % 2 else loads:
-                began_s, cpu_s = time.perf_counter(), cpu_seconds(self.cluster.pids)
-                count = await loads[name](self.given.seconds)
-                took = count, time.perf_counter() - began_s, cpu_seconds(self.cluster.pids) - cpu_s
-                if turn >= 0:
-                    totals[name] = [*map(sum, zip(totals[name], took, strict=True))]
+        for load in loads.values():
+            await load(self.given.seconds)
+        for name in alternating(loads, self.given.slices):
+            began_s, cpu_s = time.perf_counter(), cpu_seconds(self.cluster.pids)
+            count = await loads[name](self.given.seconds)
+            took = count, time.perf_counter() - began_s, cpu_seconds(self.cluster.pids) - cpu_s
+            totals[name] = [*map(sum, zip(totals[name], took, strict=True))]
         say(f"\n{title:<44}a second   wall µs          CPU µs")
         each_us = {name: (1e6 * wall / n, 1e6 * cpu / n) for name, (n, wall, cpu) in totals.items()}
         first_wall, first_cpu = next(iter(each_us.values()))
@@ -105,30 +113,12 @@ class Bench:
             say(f"  {name:<42}{1e6 / wall:8,.0f}  {times}{share}")
 
 
-async def send(clients, next_commands, seconds):
-    """Let each client send one command after the other; returns how many were answered."""
-    count, until = 0, trio.current_time() + seconds
-
-    async def work(client):
-        nonlocal count
-        while trio.current_time() < until:
-            for command in next_commands():
-                (answer,) = await client.ask({0: [command]})
-                assert answer, f"{command[0]} found nothing"
-                count += 1
-
-    async with trio.open_nursery() as nursery:
-        for client in clients:
-            nursery.start_soon(work, client)
-    return count
-
-
 async def write(bench):
     for where, node in zip(("the leader's", "another"), bench.nodes, strict=False):
         loads = {
             "INCR, ordinary": await bench.load([node], 0, [("INCR", node.id)]),
-            "SET, ordered": await bench.load([node], 16, [("SET", "key", VALUE)]),
-            "LPUSH and RPOP, ordered": await bench.load([node], 16, QUEUE),
+            "SET, ordered": await bench.sequential(node, 16, [("SET", "key", VALUE)]),
+            "LPUSH and RPOP, ordered": await bench.sequential(node, 16, QUEUE),
         }
         await bench.compare(f"one connection at {where} node", loads)
 
@@ -149,9 +139,10 @@ def field(number):
     return md5(b"%d" % number).hexdigest()
 
 
-def replace_field(numbers, size):
-    oldest = next(numbers)
-    return [("HSET", "hash", field(oldest + size), VALUE), ("HDEL", "hash", field(oldest))]
+def replacing_fields(client, size):
+    for oldest in itertools.count():
+        yield client, ("HSET", "hash", field(oldest + size), VALUE)
+        yield client, ("HDEL", "hash", field(oldest))
 
 
 async def backlog(bench):
@@ -161,9 +152,8 @@ async def backlog(bench):
         for start in range(0, size, FILLED_AT_ONCE):
             pairs = [word for n in range(FILLED_AT_ONCE) for word in (field(start + n), VALUE)]
             await client.ask({0: [("LPUSH", "queue", *pairs[1::2]), ("HSET", "hash", *pairs)]})
-        lists[f"{size:,} elements"] = partial(send, [client], lambda: QUEUE)
-        commands = partial(replace_field, itertools.count(), size)
-        hashes[f"{size:,} fields"] = partial(send, [client], commands)
+        lists[f"{size:,} elements"] = Callers(repeating([client], QUEUE))
+        hashes[f"{size:,} fields"] = Callers(replacing_fields(client, size))
     await bench.compare("LPUSH and RPOP with a backlog", lists)
     await bench.compare("HSET and HDEL with a backlog", hashes)
 
@@ -195,7 +185,7 @@ def celery_load(url, workers):
     """Run workers with two processes each, and as many producers; yields their load."""
 
     def start(role, **pipes):
-        command = [sys.executable, __file__, role, url]
+        command = [sys.executable, "-m", __spec__.name, role, url]
         process = stack.enter_context(subprocess.Popen(command, text=True, bufsize=1, **pipes))
         stack.callback(process.terminate)
         return process
@@ -257,8 +247,7 @@ if __name__ == "__main__":
     parser.add_argument("parts", nargs="*", help=f"of {', '.join(PARTS)}; default: all")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--disk", action="store_true", help="give the nodes a --data-dir")
-    parser.add_argument("--slices", type=int, default=10, help="of each load, after one to warm up")
-    parser.add_argument("--seconds", type=float, default=0.5, help="of a slice")
+    add_slice_options(parser)
     parser.add_argument("--redis", default="redis-server", help="its path; default: from PATH")
     parser.add_argument("--workers", type=int, nargs="+", default=[1, 4], help="of Celery")
     parser.add_argument("--worker", help=argparse.SUPPRESS)
