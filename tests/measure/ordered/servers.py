@@ -21,6 +21,8 @@ OPTIONS = (
 """As in the files of `docs/deploy`, but with memory for a million sessions."""
 SYNCING = ("--appendonly", "yes", "--appendfsync", "always", "--auto-aof-rewrite-percentage", "0")
 """Redis does not rewrite its file, so the growth of that is all that it writes."""
+NO_HISTOGRAMS = ("--latency-tracking", "no")
+"""Redis would keep one for each command, which would count as the memory of the keys."""
 TO_PEERS = {"kind": "peer", "direction": "out"}
 LED = "hypercache_dist_ordered_led"
 TAKEOVERS = "hypercache_dist_ordered_takeovers_total"
@@ -128,6 +130,6 @@ async def open_redis(program, *, syncs):
     port = free_port()
     async with AsyncExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="hypercache-"))
-        options = ("--dir", folder, *(SYNCING if syncs else ()))
+        options = ("--dir", folder, *NO_HISTOGRAMS, *(SYNCING if syncs else ()))
         process = stack.enter_context(redis_process(program, port, *options))
         yield RedisServer(process.pid, f"127.0.0.1:{port}", stack)
