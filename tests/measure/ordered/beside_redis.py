@@ -11,12 +11,20 @@ import shutil
 
 import trio
 
-from tests.measure.ordered.comparing import add_slice_options, compare, print_head, print_row, rest
+from tests.measure.ordered.comparing import add_slice_options, compare, print_head, print_row
 from tests.measure.ordered.servers import open_nodes, open_redis
 from tests.measure.ordered.sessions import CONNECTIONS, fill, gets, session_keys, sets
 
 MEMBERS = 10
 COLLECTIONS_AT_ONCE = 500
+REMOVAL_S = 4
+"""The pages that a write has replaced take memory for up to three seconds."""
+
+
+async def bytes_of_each(count, before):
+    """Return the memory for each of so many new keys, given the earlier memory by its servers."""
+    await trio.sleep(REMOVAL_S)
+    return [(await servers.memory_bytes() - before[servers]) / count for servers in before]
 
 
 async def print_speed(title, loads, given):
@@ -54,8 +62,8 @@ async def growing_keys(given):
             await fill(all_servers, keys[filled:])
             filled = count
             print_head(f"{count:,} keys", "HyperCache", "Redis", "Redis, `appendfsync always`")
-            grown = [await servers.memory_bytes() - empty_bytes[servers] for servers in all_servers]
-            print_row("**memory** for a key at one server, bytes", *[it / count for it in grown])
+            key_bytes = await bytes_of_each(count, empty_bytes)
+            print_row("**memory** for a key at one server, bytes", *key_bytes)
             resident_mb = [servers.resident_bytes() / 1e6 for servers in all_servers]
             print_row("resident memory of the largest process, MB", *resident_mb)
             await print_commands(all_servers, keys, given)
@@ -88,25 +96,24 @@ def new_collections(kind, count):
     ]
 
 
-async def bytes_of_each(servers, database, commands):
-    """Send commands to an empty database; returns the memory that each has taken."""
+async def send_all(servers, database, commands):
     leader, *_ = await servers.addresses()
     client = await servers.connect(leader, database)
-    before = await servers.memory_bytes()
     for start in range(0, len(commands), COLLECTIONS_AT_ONCE):
         await client.ask({0: commands[start : start + COLLECTIONS_AT_ONCE]})
-    await rest([servers])
-    return (await servers.memory_bytes() - before) / len(commands)
 
 
 async def small_collections(given):
     async with open_nodes(has_disks=False) as nodes, open_redis(given.redis, syncs=False) as redis:
         title = f"bytes at one server, with {MEMBERS} members"
         print_head(title, "HyperCache", "Redis", "ratio")
+        both = nodes, redis
         for database, kind in enumerate(COLLECTIONS):
             commands = new_collections(kind, given.count)
-            ours = await bytes_of_each(nodes, database, commands)
-            theirs = await bytes_of_each(redis, database, commands)
+            before = {servers: await servers.memory_bytes() for servers in both}
+            for servers in both:
+                await send_all(servers, database, commands)
+            ours, theirs = await bytes_of_each(given.count, before)
             print_row(kind, ours, theirs, ours / theirs)
 
 
