@@ -1,4 +1,4 @@
-"""The calls and commands that docs/from-redis.md names exist, with these arguments."""
+"""The calls and commands that the pages on Redis name exist, with these arguments."""
 
 import ast
 import inspect
@@ -11,8 +11,10 @@ import pytest
 from cluster.cli.main import parse_line
 from cluster.client import blocking
 
-PAGE = (Path(__file__).parents[2] / "docs/from-redis.md").read_text()
-TEXT = re.sub(r"^```.*?^```$", "", PAGE, flags=re.MULTILINE | re.DOTALL)
+DOCS = Path(__file__).parents[2] / "docs"
+GUIDE = (DOCS / "redis.md").read_text()
+REFERENCE = (DOCS / "reference/redis.md").read_text()
+TEXT = re.sub(r"^```.*?^```$", "", GUIDE + REFERENCE, flags=re.MULTILINE | re.DOTALL)
 SPANS = sorted(set(re.findall(r"`([^`\n]+)`", TEXT)))
 CALLS = [span for span in SPANS if re.match(r"[a-z_]+\([^)]", span)]
 COMMANDS = [span for span in SPANS if span.startswith("hypercache ")]

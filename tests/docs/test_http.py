@@ -1,4 +1,4 @@
-"""The requests for data in docs/http.md do what the page says."""
+"""The requests for data in docs/reference/http.md do what the page says."""
 
 import json
 import re
@@ -8,7 +8,7 @@ from pathlib import Path
 from actors.testing import virtual
 from tests.management.http.test_batch_endpoints import asked
 
-PAGE = (Path(__file__).parents[2] / "docs" / "http.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "http.md").read_text()
 
 
 def request_of(line):

@@ -1,4 +1,4 @@
-"""docs/metrics.md names the values of labels, and the counters of the replicator."""
+"""docs/reference/metrics.md names the values of labels, and the counters of the replicator."""
 
 import re
 from pathlib import Path
@@ -8,7 +8,7 @@ from cluster.core.telemetry.metrics import COUNT_BOUNDS, SECONDS_BOUNDS, SERIES_
 from docs.site.reference import counters
 from tests.cluster.kit.memory_cluster import memory_cluster
 
-PAGE = (Path(__file__).parents[2] / "docs" / "metrics.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "metrics.md").read_text()
 CODE = re.compile(r"`(\w+)`")
 
 

@@ -1,4 +1,4 @@
-"""Uses django-redis and Celery as docs/from-redis.md sets them up; the arguments are the sentinels.
+"""Uses django-redis and Celery as docs/reference/redis.md says; the arguments are the sentinels.
 
 For each line of input, both store it, read the one before, and print the node that they use.
 """
@@ -15,7 +15,7 @@ from django.core.cache import cache
 from cluster.net.addresses import parse_address
 
 ATTEMPTS = 10
-MANUAL = (Path(__file__).parents[3] / "docs/from-redis.md").read_text()
+MANUAL = (Path(__file__).parents[3] / "docs/reference/redis.md").read_text()
 
 
 def repeated(function, *arguments):

@@ -16,8 +16,8 @@ from tests.process.kit.raw import UNHURRIED
 
 pytestmark = pytest.mark.process
 
-PAGE = (Path(__file__).parents[3] / "docs" / "redis.md").read_text()
-(READ_OWN_COPY,) = re.findall(r"^def read_own_copy.*?\n\n", PAGE, re.MULTILINE | re.DOTALL)
+PAGE = (Path(__file__).parents[3] / "docs" / "reference" / "redis.md").read_text()
+(READ_OWN_REPLICA,) = re.findall(r"^def read_own_replica.*?\n\n", PAGE, re.MULTILINE | re.DOTALL)
 TOKEN = "t" * 32
 IDENTITIES = f"""
 [[token]]
@@ -74,9 +74,10 @@ async def test_each_connection_gets_its_own_answers_until_a_clean_end(tmp_path):
 
     def use_redis_py():
         found = {}
-        exec(READ_OWN_COPY, found)
+        exec(READ_OWN_REPLICA, found)
         tls = {"ssl": True, "ssl_ca_certs": str(office.ca), "password": TOKEN}
-        with redis.Redis(host, port, redis_connect_func=found["read_own_copy"], **tls) as client:
+        on_connect = found["read_own_replica"]
+        with redis.Redis(host, port, redis_connect_func=on_connect, **tls) as client:
             assert client.client_info()["flags"] == "r"
             assert [client.incr("app:n"), client.get("app:n")] == [1, b"1"]
 
