@@ -9,8 +9,8 @@ from django.core.management import execute_from_command_line
 from django.http import HttpRequest, JsonResponse
 from django.urls import path
 
-NODES = os.environ.get("HYPERCACHE_NODES", "127.0.0.1:9946,127.0.0.1:9947,127.0.0.1:9948")
-URL = ";".join(f"sentinel://{node}/16" for node in NODES.split(","))
+NODES = os.environ.get("HYPERCACHE_NODES", "127.0.0.1:10946,127.0.0.1:10947,127.0.0.1:10948")
+URL = ";".join(f"sentinel://{node}/0" for node in NODES.split(","))
 SENTINELS = {"master_name": "mymaster", "sentinel_kwargs": {"socket_timeout": 1, "retry": None}}
 
 settings.configure(  # in a project, these stand in settings.py
@@ -42,7 +42,7 @@ def make_invoice(order: int) -> str:
 
 
 def place_order(_request: HttpRequest, order: int) -> JsonResponse:
-    """When `delay` returns, a majority of the owners has the task."""
+    """When `delay` returns, a majority of the replicas has the task."""
     return JsonResponse({"task": make_invoice.delay(order).id})
 
 

@@ -4,7 +4,7 @@ import sys
 
 from actors.tracing import TraceReader
 
-notes = []  # nodes write notes about each request; all of them have its chain id
+notes = []  # nodes write notes about each request; all of them have its trace id, `chain_id`
 for path in sys.argv[1:]:
     with TraceReader(path) as trace:
         node, anchor_s = trace.header.node, trace.header.anchor_s

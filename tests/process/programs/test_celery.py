@@ -17,7 +17,7 @@ from tests.process.kit.raw import PATIENCE_S, UNHURRIED, wait_gauge
 pytestmark = pytest.mark.process
 
 ROOT = Path(__file__).parents[3]
-OPTIONS = (*UNHURRIED, "--resp", "127.0.0.1:0")
+OPTIONS = (*UNHURRIED, "--resp-ordered", "127.0.0.1:0")
 TASKS = 5_000
 VICTIMS = ("n2", "n1", "n2", "n1")
 """The leader at first; then each time the node to which the clients have moved."""
@@ -38,7 +38,7 @@ assert browser.get(f"/tasks/{task}").json() == {"invoice": "invoice-7.pdf"}
 def program(cluster, folder, *arguments):
     variables = {
         "PYTHONPATH": os.pathsep.join([f"{ROOT}/docs/examples", f"{ROOT}/tests/process/kit"]),
-        "HYPERCACHE_NODES": ",".join(node.resp for node in cluster.nodes),
+        "HYPERCACHE_NODES": ",".join(node.resp_ordered for node in cluster.nodes),
     }
     with subprocess.Popen(
         [sys.executable, *arguments], cwd=folder, env=os.environ | variables,
@@ -69,7 +69,7 @@ async def test_no_task_is_lost_while_nodes_are_killed(tmp_path):
         launch_cluster(3, options=OPTIONS, log_dir=tmp_path) as cluster,
         connect(cluster.nodes[2].ws, timeout=PATIENCE_S) as cache,
     ):
-        with redis.from_url(f"redis://{cluster.node('n2').resp}/16") as first:
+        with redis.from_url(f"redis://{cluster.node('n2').resp_ordered}/0") as first:
             await trio.to_thread.run_sync(first.llen, "celery")
         with ExitStack() as stack:
 

@@ -1,4 +1,7 @@
-"""The code of docs/frameworks.md and the FastAPI example work with the real frameworks."""
+"""The code of docs/frameworks.md and the FastAPI example work with the real frameworks.
+
+The examples of a cached function and of a rate limit also work on their own.
+"""
 
 import os
 import re
@@ -15,7 +18,10 @@ pytestmark = pytest.mark.process
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "frameworks.md").read_text()
-BLOCKS = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+CODE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+CACHED = CODE.findall((ROOT / "docs" / "cached-functions.md").read_text())[0]
+LIMIT = CODE.findall((ROOT / "docs" / "locks.md").read_text())[-1]
+BLOCKS = [*CODE.findall(PAGE), CACHED, LIMIT]
 DJANGO_CALLS = BLOCKS.pop(1)
 EXAMPLE = (ROOT / "docs" / "examples" / "fastapi_app.py").read_text()
 ADDRESS = "127.0.0.1:7946"
@@ -89,7 +95,7 @@ CASES = {
 
 
 PASTED = [name for name in CASES if not name.startswith("fastapi")]
-"""The cases whose code is on the page, in its order."""
+"""The cases whose code is in `BLOCKS`, in their order."""
 
 
 async def paste(name, address, folder, script):

@@ -6,12 +6,12 @@ import shlex
 import pytest
 
 from cluster.launch import launch_cluster
-from tests.process.programs.test_tutorial import play
+from tests.process.programs.test_tutorial import REDIS_PORTS, play
 from tests.process.programs.test_your_project import CODE, ROOT, environment, run
 
 pytestmark = pytest.mark.process
 
-PAGES = ("client.md", "consistency.md", "read-levels.md", "redis.md")
+PAGES = ("client.md", "cached-functions.md", "locks.md", "guarantees.md", "redis.md")
 
 
 async def test_the_python_examples_print_what_they_say(tmp_path):
@@ -19,7 +19,7 @@ async def test_the_python_examples_print_what_they_say(tmp_path):
     text = "".join((ROOT / "docs" / page).read_text() for page in PAGES)
     program = "".join(CODE.findall(text))
     assert program.count("print(") > 30
-    async with launch_cluster(1, options=["--resp", "127.0.0.1:0"], log_dir=tmp_path) as cluster:
+    async with launch_cluster(1, options=REDIS_PORTS, log_dir=tmp_path) as cluster:
         await play(program, cluster.nodes[0])
 
 

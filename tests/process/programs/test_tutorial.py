@@ -17,19 +17,22 @@ pytestmark = pytest.mark.process
 ROOT = Path(__file__).parents[3]
 TUTORIAL = (ROOT / "docs/tutorial.md").read_text()
 STEP = re.compile(r"^```python\n(.*?)^```$|^((?:hypercache|kill) [^\n]*)", re.MULTILINE | re.DOTALL)
+REDIS_PORTS = ("--resp", "127.0.0.1:0", "--resp-ordered", "127.0.0.1:0")
+"""The options of a node at which `play` can run programs."""
 
 
 async def play(program, node):
     """Run a program at this node; the comment after each `print` is what it prints."""
-    port = node.resp.rpartition(":")[2]
-    moved = program.replace("127.0.0.1:7946", node.ws).replace("9946", port)
+    addresses = {"7946": node.ws, "9946": node.resp, "10946": node.resp_ordered}
+    ports = {shown: address.rpartition(":")[2] for shown, address in addresses.items()}
+    moved = re.sub(r"\b\d+\b", lambda number: ports.get(number[0], number[0]), program)
     done = await run("-c", moved, env=environment())
     printed = re.findall(r"print\(.*\)  # (.*)", program)
     assert (done.stdout.decode().splitlines(), done.stderr) == (printed, b"")
 
 
 async def test_the_tutorial_and_the_readme_print_what_they_say(tmp_path):
-    async with launch_cluster(3, options=["--resp", "127.0.0.1:0"], log_dir=tmp_path) as cluster:
+    async with launch_cluster(3, options=REDIS_PORTS, log_dir=tmp_path) as cluster:
         first, _, last = cluster.nodes
         shell = environment(HYPERCACHE_TARGET=first.ws, HYPERCACHE_TIMEOUT="20s")
         failed = []

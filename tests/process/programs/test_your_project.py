@@ -1,4 +1,4 @@
-"""The code of docs/your-project.md and docs/local.md works as it is pasted."""
+"""The code of docs/install.md and docs/testing.md works as it is pasted."""
 
 import os
 import re
@@ -15,10 +15,10 @@ from tests.process.kit.raw import PATIENCE_S, PATIENT
 pytestmark = pytest.mark.process
 
 ROOT = Path(__file__).parents[3]
-PAGE = (ROOT / "docs" / "your-project.md").read_text()
+PAGE = (ROOT / "docs" / "install.md").read_text()
 CODE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 [SERVICE] = CODE.findall(PAGE)
-*SCRIPTS, MORE_TESTS = CODE.findall((ROOT / "docs" / "local.md").read_text())
+MORE_TESTS, *SCRIPTS = CODE.findall((ROOT / "docs" / "testing.md").read_text())
 
 
 def environment(**variables):
