@@ -33,7 +33,7 @@ def build(source, site, *options):
 @pytest.mark.slow
 def test_every_link_leads_somewhere_and_every_page_is_in_the_navigation(tmp_path):
     code, warnings = build(ROOT, tmp_path, *ONLY_LINKS)
-    assert code == 0, f"{warnings}\nThe end of docs/README.md explains the navigation."
+    assert code == 0, f"{warnings}\nCONTRIBUTING.md explains the navigation."
 
 
 @pytest.mark.slow

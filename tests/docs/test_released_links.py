@@ -1,0 +1,60 @@
+"""The pages that the messages and deployment files of released versions name are still there."""
+
+import ast
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).parents[2]
+RELEASES = "a095549", "b9e35eb", "35fed48b", "2d5185de", "09a92d19", "d251ea40"
+SHIPPED = "actors", "chaos", "cluster", "docs/deploy"
+ADDRESS = re.compile(r"(docs/[\w/-]+\.md)(?:#([\w-]+)|, ([A-Z][a-z ]*[a-z])[:)])?")
+HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
+
+pytestmark = pytest.mark.slow
+
+
+def git(*arguments):
+    done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
+    if done.stderr:
+        pytest.skip(f"this is no full clone: {done.stderr}")
+    return done.stdout
+
+
+def messages_in(source):
+    """Return the strings of a Python module that are no docstrings."""
+    nodes = [*ast.walk(ast.parse(source))]
+    docstrings = {each.value for each in nodes if isinstance(each, ast.Expr)}
+    constants = [each for each in nodes if isinstance(each, ast.Constant)]
+    return [each.value for each in constants if isinstance(each.value, str) and each not in docstrings]
+
+
+def addresses_in(release):
+    """Return each page that a release names, with the heading in it or an empty string."""
+    found = set()
+    for file in git("grep", "-l", r"docs/.*\.md", release, "--", *SHIPPED).split():
+        source = git("show", file)
+        for text in messages_in(source) if file.endswith(".py") else [source]:
+            found.update((page, anchor or title) for page, anchor, title in ADDRESS.findall(text))
+    return found
+
+
+def anchor_of(heading):
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
+def is_there(page, heading):
+    if not (ROOT / page).exists():
+        return False
+    anchors = map(anchor_of, HEADING.findall((ROOT / page).read_text()))
+    return not heading or anchor_of(heading) in anchors
+
+
+def test_released_addresses_lead_somewhere():
+    addresses = {each for release in RELEASES for each in addresses_in(release)}
+    assert ("docs/alerts/HyperCacheNodeDown.md", "") in addresses
+    assert ("docs/redis.md", "Transactions") in addresses
+    missing = sorted(each for each in addresses if not is_there(*each))
+    assert missing == [], 'leave a page there that is titled "Moved", and links to the new one'
