@@ -34,10 +34,14 @@ WANTED = {
 OPERATIONS_MIN = 400
 """The fewest successful operations for a run to prove anything."""
 DOCS = Path(__file__).parent.parent.parent / "docs"
-PAGES = [*sorted((DOCS / "chaos").glob("*.md")), DOCS / "reference" / "simulation-details.md"]
+PAGES = [
+    *sorted((DOCS / "chaos").glob("*.md")),
+    *(DOCS / "internals" / name for name in ("checkers.md", "explorer.md", "swarm.md")),
+    DOCS / "reference" / "testing.md",
+]
 PAGE = "\n".join(page.read_text() for page in PAGES)
-CODE = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-EXAMPLES = CODE.findall((DOCS / "chaos" / "writing-scenarios.md").read_text())
+EXAMPLES = re.findall(r"^```python\n(NODES = .*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
+"""The scenarios without a file name in their first line; the others are part of a walk-through."""
 
 
 def told(violations):
@@ -46,6 +50,7 @@ def told(violations):
 
 def test_the_scenarios_that_there_have_to_be_are_there():
     assert set(NAMES) >= WANTED
+    assert len(EXAMPLES) >= 3
 
 
 AT_EACH_CHANGE = {
@@ -82,9 +87,10 @@ def test_every_other_scenario_of_the_docs_holds(number, tmp_path):
 
 
 def rows_of(heading):
-    """Return the cells of the table with these headings."""
-    table = PAGE[PAGE.index(heading) :].partition("\n\n")[0].splitlines()[2:]
-    return [[cell.strip() for cell in row.strip("|").split("|")] for row in table]
+    """Return the cells of all tables with these headings."""
+    tables = [each for each in PAGE.split("\n\n") if each.startswith(heading)]
+    rows = [row for table in tables for row in table.splitlines()[2:]]
+    return [[cell.strip() for cell in row.strip("|").split("|")] for row in rows]
 
 
 def names_in(cells):
@@ -92,7 +98,7 @@ def names_in(cells):
 
 
 def test_the_docs_name_every_property_and_every_kind_of_the_swarm():
-    properties = [name for name, _, _ in rows_of("| property | what it means |")]
+    properties = [row[0] for row in rows_of("| property | what it means |")]
     assert sorted(properties) == sorted(violation.PROPERTIES)
     kinds = [name for name, _ in rows_of("| kind of fault |")]
     assert names_in(kinds) == {*KINDS}
@@ -115,5 +121,5 @@ def test_all_that_the_docs_name_of_a_world_and_of_a_client_is_there():
     broken = names_in(row[0] for row in rows_of("| fault | what happens |"))
     broken |= names_in(row[0] for row in rows_of("| fault | simulated |"))
     assert {"drop", "isolate", "crash", "fill_mailbox"} < broken <= offered["world"]
-    of_client = set(re.findall(r"\bclient\.(?!md)(\w+)", PAGE))
+    of_client = set(re.findall(r"(?<![\w.])client\.(?!md)(\w+)", PAGE))
     assert {"new_value"} < of_client <= offered["client"]

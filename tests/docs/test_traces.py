@@ -10,7 +10,7 @@ from tests.kit.walk_through import check_walk_through, with_real_figures
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
-    ["README.md", "docs/trace/reading.md", "docs/trace/lost-write.md", "docs/operating/regions.md"],
+    ["README.md", "docs/traces.md", "docs/chaos/reports.md", "docs/operating/deploy.md"],
 )
 def test_a_walk_through_shows_real_output(name, tmp_path):
     check_walk_through(Path(__file__).parents[2] / name, tmp_path)

@@ -59,9 +59,13 @@ def _pattern(part, *, is_exact):
     )
 
 
-def check_walk_through(page, folder):
-    """Play a page in an empty folder; fail if it shows other output than the real one."""
+def check_walk_through(page, folder, *, start=""):
+    """Play a page in an empty folder; fail if it shows other output than the real one.
+
+    The part of the page before the text `start` is skipped.
+    """
     text, ids, commands = page.read_text(), {}, []
+    skipped = text[: text.index(start)]
 
     def play(step):
         command = re.sub(ID, lambda old: ids.get(old[0], old[0]), step[1])
@@ -82,7 +86,7 @@ def check_walk_through(page, folder):
         return textwrap.indent(f"```{language}\n{body}```", indent)
 
     with contextlib.chdir(folder):
-        renewed = BLOCK.sub(renew, text)
+        renewed = skipped + BLOCK.sub(renew, text.removeprefix(skipped))
     assert commands, f"{page} has no commands"
     if os.environ.get("REWRITE_MANUAL"):
         page.write_text(renewed)

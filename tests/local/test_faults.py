@@ -16,7 +16,7 @@ from tests.process.kit.raw import PATIENCE_S
 
 pytestmark = pytest.mark.process
 
-GUIDE = Path(__file__).parents[2] / "docs" / "chaos" / "your-application.md"
+GUIDE = Path(__file__).parents[2] / "docs" / "chaos" / "scenarios.md"
 
 
 def started(count, **options):

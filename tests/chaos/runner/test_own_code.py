@@ -16,7 +16,7 @@ from cluster.errors import ClusterError
 from tests.chaos.kit.playing import play
 from tests.kit.walk_through import check_walk_through
 
-MANUAL = Path(__file__).parents[3] / "docs" / "chaos"
+GUIDE = Path(__file__).parents[3] / "docs" / "chaos" / "scenarios.md"
 
 
 @pytest.fixture
@@ -34,10 +34,10 @@ def run(written, tmp_path, monkeypatch, capsys):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "page", ["your-application.md", pytest.param("README.md", marks=pytest.mark.nightly)]
+    "start", ["## Test your application", pytest.param("", id="all", marks=pytest.mark.nightly)]
 )
-def test_the_manual_shows_real_output(page, tmp_path):
-    check_walk_through(MANUAL / page, tmp_path)
+def test_the_manual_shows_real_output(start, tmp_path):
+    check_walk_through(GUIDE, tmp_path, start=start)
 
 
 def test_a_scenario_loads_as_a_script_does(written):
