@@ -275,7 +275,7 @@ def test_a_set_is_gone_if_it_or_its_account_was_deleted(
 
 
 def test_systemd_gives_a_node_its_directory_and_the_time_that_its_commands_take():
-    manual = (ROOT / "docs/operations.md").read_text()
+    manual = (ROOT / "docs/operating/deploy.md").read_text()
     [unit] = re.findall(r"^```ini\n(.*?)^```$", manual, re.MULTILINE | re.DOTALL)
     service = dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
     [toml] = re.findall(r"^```toml\n(.*?)^```$", manual, re.MULTILINE | re.DOTALL)

@@ -16,7 +16,7 @@ from tests.kit.certificates import Office
 from tests.prometheus.metrics import metrics_of_nodes
 
 DOCS = Path(__file__).parents[2] / "docs"
-SECTION = re.compile(r"^## Signals\n(.*)", re.MULTILINE | re.DOTALL)
+SECTION = re.compile(r"^## Metrics without an alert\n(.*?)^## ", re.MULTILINE | re.DOTALL)
 UNITS = ("_total", "_seconds", "_bytes", "_warming")
 NAME = re.compile(r"`([a-z_]+)(?:\{[^`]*\})?`")
 
@@ -33,7 +33,7 @@ def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_ide
     (tmp_path / "peer.secret").write_text("5" * 64)
     (tmp_path / "auth.toml").write_text('[peer]\nsecret_file = "peer.secret"\n')
     file = tmp_path / "node.toml"
-    file.write_text(block("operations.md", "toml"))
+    file.write_text(block("operating/deploy.md", "toml"))
 
     config = load(["--config", str(file)], {})
 
@@ -46,10 +46,20 @@ def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_ide
 
 
 @pytest.mark.parametrize(
-    "page", ["load", "logs", "monitoring", "outage", "restarts", "scaling", "tuning", "upgrading"]
+    "page",
+    [
+        "three-nodes",
+        "operating/deploy",
+        "operating/monitoring",
+        "operating/scaling",
+        "operating/sizing",
+        "operating/troubleshooting",
+        "operating/upgrading",
+        "reference/options",
+    ],
 )
 def test_the_commands_of_a_guide_have_valid_arguments(page):
-    text = (DOCS / "operating" / f"{page}.md").read_text().replace('"$node"', "n1")
+    text = (DOCS / f"{page}.md").read_text().replace('"$node"', "n1")
     lines = re.findall(r"^ *hypercache (.*?)(?: [#|&]| 2>|$)", text, re.MULTILINE)
     assert lines
     for command, *arguments in map(shlex.split, lines):

@@ -17,7 +17,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: hypercache, instance: "n1:8946"}
             exp_annotations:
-              summary: Writes may be lost, because too many owners of a key restarted at once
+              summary: Writes may be lost, because too many nodes that hold a key restarted at once
               description: Writes may be lost if they were made before this node started
               runbook: docs/alerts/HyperCacheDataLoss.md
       - {<<: *fires, eval_time: 26h}
@@ -43,7 +43,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: hypercache, instance: "n1:8946"}
             exp_annotations:
-              summary: Writes may be lost, because too many owners of a key restarted at once
+              summary: Writes may be lost, because too many nodes that hold a key restarted at once
               runbook: docs/alerts/HyperCacheDataLoss.md
               description: >-
                 Writes may be lost if they were made from 1970-01-01 02:46:40 +0000 UTC
@@ -55,7 +55,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: hypercache, instance: "n1:8946"}
             exp_annotations:
-              summary: Writes may be lost, because too many owners of a key restarted at once
+              summary: Writes may be lost, because too many nodes that hold a key restarted at once
               runbook: docs/alerts/HyperCacheDataLoss.md
               description: Writes may be lost if they were made at any time up to 1970-01-01 10:00:00 +0000 UTC
       - {<<: *any_age, eval_time: 33h}

@@ -102,7 +102,7 @@ def test_alerts_and_manual_have_the_limits_of_the_doctor():
     assert expressions["HyperCacheNoHeadroom"].endswith(f"> {BUSY_MAX}")
     assert expressions["HyperCacheContainerFull"].endswith(f"> {RESIDENT_SHARE_MAX}")
     assert f"> {UNLIMITED_SHARE_MAX}\n" in expressions["HyperCacheContainerFull"]
-    page = (DEPLOY.parent / "operating" / "load.md").read_text()
+    page = (DEPLOY.parent / "operating" / "sizing.md").read_text()
     sizes, shares = re.findall(r"^\| (?:nodes with an even|each may be) .*", page, re.MULTILINE)
     most = [BUSY_MAX / busy_after_loss([1.0], int(size)) for size in re.findall(r"\d+", sizes)]
     assert re.findall(r"\d+", shares) == [f"{100 * each:.0f}" for each in most]

@@ -26,7 +26,7 @@ spec:
     metadata: {labels: {app: hypercache}}
     spec:
       serviceAccountName: hypercache
-      terminationGracePeriodSeconds: 3600  # a node that leaves hands its copies over first
+      terminationGracePeriodSeconds: 3600  # a node that leaves hands its keys over first
       securityContext: {runAsNonRoot: true, fsGroup: 10001, seccompProfile: {type: RuntimeDefault}}
       topologySpreadConstraints:  # nodes that fail together should be few
         - maxSkew: 1

@@ -12,7 +12,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Some keys cannot be read or written, because a majority of their owners is missing
+          summary: Some keys cannot be read or written, because a majority of their replicas is missing
           runbook: docs/alerts/HyperCacheKeysUnavailable.md
 
       - alert: HyperCacheRequestsFail
@@ -47,7 +47,7 @@ groups:
             unless hypercache_dist_possible_data_loss_until_timestamp_seconds)
         labels: {severity: critical}
         annotations:
-          summary: Writes may be lost, because too many owners of a key restarted at once
+          summary: Writes may be lost, because too many nodes that hold a key restarted at once
           description: >-
             {{ with printf "hypercache_dist_possible_data_loss_from_timestamp_seconds{job=%q,instance=%q}"
             $labels.job $labels.instance | query -}}
@@ -132,7 +132,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: A node lacks copies of its keys, and receives none
+          summary: A node lacks replicas of its keys, and receives none
           runbook: docs/alerts/HyperCacheCopiesStuck.md
 
       - alert: HyperCacheLinkDown
@@ -210,11 +210,11 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: Two nodes have not compared their copies for 10 minutes
+          summary: Two nodes have not compared their replicas for 10 minutes
           runbook: docs/alerts/HyperCacheCopiesNotCompared.md
 
       - alert: HyperCacheEvictions
-        # Each eviction is counted at one node, but each key is a record at all of its owners.
+        # Each eviction is counted at one node, but each key is a record at all nodes that hold it.
         expr: |
           sum by (job) (increase(hypercache_dist_evicted_total[1h]))
             > 0.05 * sum by (job) (hypercache_dist_records)

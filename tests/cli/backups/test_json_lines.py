@@ -63,7 +63,7 @@ def test_each_kind_of_value_comes_back_byte_for_byte(body, kind):
 
 
 def test_the_lines_of_the_manual_are_read_and_written_as_they_stand():
-    page = (Path(__file__).parents[3] / "docs/reference/backups.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/reference/exports.md").read_text()
     (text,) = re.findall(r"^```json\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
     found, _ = read(text.encode())
     lines = [json_lines.line_of(key, record_of(*rest)) for key, *rest in found]

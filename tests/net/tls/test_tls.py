@@ -23,7 +23,7 @@ from cluster.net.websocket.transport import WebSocketTransport
 from tests.kit.certificates import LONG_AGO, Office
 from tests.net.worlds import DIAL_S, LIMITS, TEST_TIMEOUT_S, echo
 
-TLS_PAGE = Path(__file__).parents[3] / "docs" / "operating" / "tls.md"
+TLS_PAGE = Path(__file__).parents[3] / "docs" / "security.md"
 
 
 @pytest.fixture

@@ -82,7 +82,7 @@ async def test_the_set_up_of_the_page_works_as_pasted(tmp_path):
     shell(block("sh", "token ops"), tmp_path)
     async with cluster_of(tmp_path) as cluster:
         [node] = cluster.nodes
-        use = block("sh", "hypercache status").replace("127.0.0.1:8946", node.http)
+        use = block("sh", "hypercache set greeting").replace("127.0.0.1:8946", node.http)
         said = await trio.to_thread.run_sync(
             lambda: shell(use, tmp_path, HYPERCACHE_TARGET=node.ws)
         )

@@ -1,4 +1,4 @@
-"""The commands of docs/operating/cloning.md, with real nodes beside their running original."""
+"""The manual's commands for cloning, with real nodes beside their running original."""
 
 import re
 import shlex
@@ -19,8 +19,9 @@ from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
 pytestmark = pytest.mark.process
 
-PAGE = (Path(__file__).parents[3] / "docs" / "operating" / "cloning.md").read_text()
-COPY, START, CHECK = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
+PAGE = (Path(__file__).parents[3] / "docs" / "operating" / "backups.md").read_text()
+_, SECTION = PAGE.split("\n## Clone a cluster\n")
+COPY, START, CHECK = re.findall(r"```sh\n(.*?)```", SECTION, re.DOTALL)
 OPTIONS = (*UNHURRIED, "--resp", "127.0.0.1:0", "--resp-spread")
 
 
