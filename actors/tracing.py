@@ -1,6 +1,6 @@
 """The trace log: its records, its file format, and how to write and read files.
 
-`docs/trace/README.md` says how to record and read a trace. In a test:
+`docs/traces.md` says how to record and read a trace. In a test:
 
     system.trace.where(kind="handle", actor="/n1/replicator")
     system.trace.chain(chain_id)

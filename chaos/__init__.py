@@ -5,6 +5,6 @@
 * `clients` record their operations in the `history`; `checkers` judge it.
 * `runner` plays one scenario from a seed, `swarm` many random ones, and `report` draws a run.
 
-`docs/chaos/writing-scenarios.md` says how to write one. On the command line: `python -m chaos`.
+`docs/chaos/scenarios.md` says how to write one. On the command line: `python -m chaos`.
 Only `chaos.world` and the names of the scenarios are public.
 """

@@ -177,7 +177,7 @@ class World:
             method: Callable[..., object] | None = getattr(each, "do_" + name, None)
             if method is not None:
                 return method
-        raise ScheduleError(f"there is no step {name!r}: see docs/chaos/explorer.md")
+        raise ScheduleError(f"there is no step {name!r}: see docs/internals/explorer.md")
 
     def owners_of(self, key: str) -> list[str]:
         """Return the owners of a key in either table of the last ring, without placeholders."""

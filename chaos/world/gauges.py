@@ -1,7 +1,7 @@
 """Limits for what may wait in a node: mailboxes, rounds, sessions and the like.
 
 The limits are far above what a healthy cluster needs, and far below what an unbounded queue would
-reach. Where the product itself promises to refuse more (`docs/protocol/limits.md`), its own limit
+reach. Where the product itself promises to refuse more (`docs/reference/limits.md`), its own limit
 is used. Mailbox gauges show the fullest mailbox of the node: those of the replicator, of frames for
 a peer, and of replies for a client count.
 """

@@ -23,7 +23,7 @@ class MemoryOptions:
         "memory for records; 0: as much as the container has",
     )
     """Keys and values count, and 145 to 153 bytes for each record. The process takes more: see
-    docs/operating/memory.md. At least 16 times `--value-max`. With 0 the node evicts nothing, and
+    docs/operating/sizing.md. At least 16 times `--value-max`. With 0 the node evicts nothing, and
     refuses writes shortly before its memory runs out."""
 
     eviction: str = option(

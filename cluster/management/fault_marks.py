@@ -1,4 +1,4 @@
-"""Writes into a trace which messages a fault has hit; see `docs/trace/records.md`."""
+"""Writes into a trace which messages a fault has hit; see `docs/reference/traces.md`."""
 
 from typing import Any, Final
 

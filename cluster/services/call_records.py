@@ -1,4 +1,4 @@
-"""Writes calls into traces; `docs/trace/records.md` describes the records."""
+"""Writes calls into traces; `docs/reference/traces.md` describes the records."""
 
 from collections.abc import Iterable, Iterator
 from typing import Any, Final

@@ -103,11 +103,11 @@ def commands() -> Iterator[str]:
 def redis_commands() -> Iterator[str]:
     """Describe the commands of Redis that nodes serve, by group."""
     for group in dict.fromkeys(each.group for each in COMMANDS.values()):
-        yield f"## {REDIS_GROUPS.get(group, group.capitalize())}"
+        yield f"### {REDIS_GROUPS.get(group, group.capitalize())}"
         for each in COMMANDS.values():
             if each.group == group:
                 usage = " ".join([each.name.upper(), *each.syntax])
-                only = " Only in databases 16 to 31." * each.needs_order
+                only = " Only in ordered databases." * each.needs_order
                 yield f"* `{usage}`: {_sentence(each.summary)}{only}"
 
 

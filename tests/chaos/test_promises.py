@@ -1,4 +1,4 @@
-"""The guarantees of each level in docs/consistency.md, checked in simulated runs with faults.
+"""The guarantees of each level in docs/guarantees.md, checked in simulated runs with faults.
 
 For every level there is a load that uses it, the properties that its row stands for, and the same
 faults: lost, late and repeated frames, partitions, a paused node, clocks that differ, and a node

@@ -17,7 +17,9 @@ pytestmark = pytest.mark.slow
 
 
 def git(*arguments):
-    done = subprocess.run(["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        ["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False
+    )
     if done.stderr:
         pytest.skip(f"this is no full clone: {done.stderr}")
     return done.stdout
@@ -28,7 +30,9 @@ def messages_in(source):
     nodes = [*ast.walk(ast.parse(source))]
     docstrings = {each.value for each in nodes if isinstance(each, ast.Expr)}
     constants = [each for each in nodes if isinstance(each, ast.Constant)]
-    return [each.value for each in constants if isinstance(each.value, str) and each not in docstrings]
+    return [
+        each.value for each in constants if isinstance(each.value, str) and each not in docstrings
+    ]
 
 
 def addresses_in(release):

@@ -65,13 +65,13 @@ def test_the_markdown_has_the_whole_reference():
     source = "".join(path.read_text() for path in (ROOT / "cluster").rglob("*.py"))
     metrics = set(re.findall(r'"(hypercache_dist_\w*_(?:total|seconds|bytes))"', source))
     assert len(metrics) > 30
-    assert metrics <= words("metrics")
+    assert metrics <= words("reference/metrics")
     assert {each.flag for each in options_of(Config)} <= words("reference/options")
     assert {*PROGRAMS, *sum(MODULES.values(), ())} <= words("reference/commands")
-    assert {name.upper() for name in COMMANDS} <= words("reference/redis-commands")
-    assert "requests_repeated" in words("metrics")
-    assert set(FIELDS) <= words("trace/records")
-    assert built_in().keys() <= words("chaos/scenarios")
+    assert {name.upper() for name in COMMANDS} <= words("reference/redis")
+    assert "requests_repeated" in words("reference/metrics")
+    assert set(FIELDS) <= words("reference/traces")
+    assert built_in().keys() <= words("reference/testing")
     assert {each.name for each in FailureCode} <= words("protocol/messages")
     tags = re.findall(r"^(\d+) (\w+)\(", text("protocol/messages"), re.MULTILINE)
     assert {int(tag): name for tag, name in tags} == {
@@ -79,11 +79,11 @@ def test_the_markdown_has_the_whole_reference():
     }
     routes = re.findall(
         r"^([A-Z]+) (/[\w/{}.]+)(?: \(topic (\w+)\))?",
-        text("http").partition("generated: routes")[2],
+        text("reference/http").partition("generated: routes")[2],
         re.MULTILINE,
     )
     assert set(routes) == {(each.method, each.path, each.topic) for each in ENDPOINTS}
-    api = words("reference/client", "reference/testing", "reference/actors")
+    api = words("reference/client", "reference/testing", "internals/actors")
     assert {name for name in LISTED if name != "cluster"} <= api
     assert "Cache.get_many" in api
     assert not api & {"attr_dict", "TIMEOUT_S_DEFAULT", "World.hasten_sweeps"}

@@ -2,7 +2,7 @@
 
     {"key": "user:1", "value": {"name": "Ada"}, "expires_at": 1767225600.5}
 
-`type` says how to store a value that JSON cannot tell from others; see docs/reference/backups.md.
+`type` says how to store a value that JSON cannot tell from others; see docs/reference/exports.md.
 A value is written in a readable form only if that gives the same bytes again.
 
 This is stored data: every later release has to read it.

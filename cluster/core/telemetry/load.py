@@ -1,8 +1,8 @@
 """How loaded a node has been, and how loaded the others would be without it.
 
 A node works in one thread, so it is saturated when that thread is busy all the time. `busy` is that
-share of the time, from 0 to 1. docs/reference/load.md explains the estimate, and has the
-measurements behind it. The alert HyperCacheNoHeadroom computes the same estimate.
+share of the time, from 0 to 1. docs/alerts/HyperCacheNoHeadroom.md explains the estimate, and
+has the measurements behind it. The alert HyperCacheNoHeadroom computes the same estimate.
 """
 
 from collections.abc import Collection, Sequence

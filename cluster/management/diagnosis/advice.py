@@ -182,5 +182,5 @@ def for_founding(situation: Situation) -> str:
         mount,
         "if the cluster has more nodes, start these or mend their network",
         f"if it has not, start all nodes again with --bootstrap-expect {len(situation.nodes)} "
-        "(docs/operating/outage.md)",
+        "(docs/operating/troubleshooting.md#after-a-full-outage)",
     )

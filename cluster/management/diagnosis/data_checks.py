@@ -303,7 +303,7 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
     return judged(
         "certificates last",
         wrong,
-        "renew them (docs/operating/tls.md), and nothing has to be restarted; nodes and "
+        "renew them (docs/security.md#tls), and nothing has to be restarted; nodes and "
         "clients refuse a node whose certificate has expired",
         "valid for a week at least" if left_s else "there are none",
         headline=f"A certificate {when}",

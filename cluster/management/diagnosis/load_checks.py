@@ -44,7 +44,7 @@ def _refusals(nodes: Sequence[NodeAnswers]) -> Finding:
         "no requests are refused for overload",
         named(f"{node_id} refused {count:,} in {when}" for node_id, count in shed.items()),
         "hypercache top shows the busiest clients: slow them down, or add nodes "
-        "(docs/operating/load.md)",
+        "(docs/operating/sizing.md#headroom-for-the-loss-of-a-node)",
         "in the last ten minutes, by the nodes that count them",
         headline=headline,
         is_warning=not now,
@@ -85,7 +85,7 @@ def _headroom(nodes: Sequence[NodeAnswers]) -> Finding:
         check,
         seen if after > BUSY_MAX else "",
         "add nodes, give them more CPU time, or slow down the busiest clients, which hypercache "
-        "top shows (docs/operating/load.md)",
+        "top shows (docs/operating/sizing.md#headroom-for-the-loss-of-a-node)",
         seen,
         headline=headline,
         is_warning=True,
@@ -114,7 +114,7 @@ def _containers(situation: Situation) -> Finding:
         with_restarts(
             situation,
             "give these containers or machines more memory, or set a lower --memory-max "
-            "(docs/operating/memory.md)",
+            "(docs/operating/sizing.md#memory)",
         ),
         "none is near its limit",
         headline=nodes_that(

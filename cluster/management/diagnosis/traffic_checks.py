@@ -142,7 +142,7 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
     ]
     advice = (
         "let programs keep one client for each process, add nodes, or let these open more files "
-        "(docs/operating/memory.md)"
+        "(docs/operating/sizing.md#memory)"
     )
     headline = "Connection slots are running out"
     return _warning("there is room for connections", seen, advice, "at all nodes", headline)
@@ -158,7 +158,7 @@ def _pops(situation: Situation) -> Iterator[Finding]:
     advice = with_restarts(
         situation,
         "if they take tasks that may run twice (Huey, taskiq, RQ with several queues), give all "
-        "nodes --resp-redeliver all (docs/ordered-databases.md)",
+        "nodes --resp-redeliver all (docs/queues.md)",
     )
     if seen:
         yield _warning("popped tasks are kept", seen, advice, "", "A task can be lost with a node")

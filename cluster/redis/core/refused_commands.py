@@ -41,10 +41,10 @@ ADVICE: Final = {
     RefusalReason.TOO_LARGE: "on all nodes, raise the limit that their log names; for large "
     "values, --value-max 16MiB is enough by itself",
     RefusalReason.UNKNOWN: "turn off the feature of the program that needs the command, or keep a "
-    "Redis for it (docs/reference/redis-commands.md)",
+    "Redis for it (docs/reference/redis.md#all-commands)",
     RefusalReason.UNSUPPORTED: "the log says what is missing: if it names a node of an earlier "
     "release, upgrade that; otherwise turn off the feature of the program that needs it, or keep a "
-    "Redis for it (docs/reference/redis-details.md#refused-commands)",
+    "Redis for it (docs/reference/redis.md#refused-commands)",
 }
 ERROR_CHARS_MAX: Final = 1024
 """How much of an error is searched. A script can return errors of any length."""

@@ -158,7 +158,7 @@ groups:
           runbook: docs/alerts/HyperCacheNodeSlow.md
 
       - alert: HyperCacheNoHeadroom
-        # The estimate of docs/reference/load.md: the busiest node, plus what the second one has
+        # The estimate of docs/alerts/HyperCacheNoHeadroom.md: the busiest node, plus what the second one has
         # above the median, plus a share of the median. Nodes of 0.3.0 do not say how busy they
         # are, but take their share. A single node has no alert.
         expr: |

@@ -1,4 +1,4 @@
-"""The stories of simulated runs; `docs/trace/incidents.md` has two more."""
+"""The stories of simulated runs; `docs/traces.md` has two more."""
 
 import json
 from collections import Counter

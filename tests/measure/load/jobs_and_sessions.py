@@ -38,7 +38,7 @@ from tests.redis.differential import free_port, redis_process
 from tests.redis.programs.run import process_group
 
 BUSY_SHARE = 0.4
-"""Of a core. It is the limit that docs/operating/load.md gives for three nodes."""
+"""Of a core. It is the limit that docs/operating/sizing.md gives for three nodes."""
 WARM_UP_S = 2
 ROUNDS = 3
 CALLERS = 5

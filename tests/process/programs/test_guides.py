@@ -11,7 +11,10 @@ from tests.process.programs.test_your_project import CODE, ROOT, environment, ru
 
 pytestmark = pytest.mark.process
 
-PAGES = ("client.md", "cached-functions.md", "locks.md", "guarantees.md", "redis.md")
+PAGES = (
+    *("client.md", "cached-functions.md", "locks.md", "guarantees.md"),
+    *("redis.md", "queues.md", "reference/redis.md"),
+)
 
 
 async def test_the_python_examples_print_what_they_say(tmp_path):
@@ -25,7 +28,7 @@ async def test_the_python_examples_print_what_they_say(tmp_path):
 
 @pytest.mark.nightly
 async def test_the_commands_print_what_they_say(tmp_path):
-    page = (ROOT / "docs/cli.md").read_text()
+    page = (ROOT / "docs/reference/commands.md").read_text()
     examples = re.findall(r"^hypercache (.*)  # (.*\n)", page, re.MULTILINE)
     assert examples
     async with launch_cluster(1, log_dir=tmp_path) as cluster:

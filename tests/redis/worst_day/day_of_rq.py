@@ -15,7 +15,7 @@ queue = Queue(connection=client)
 
 
 class Moving(redis.SentinelManagedSSLConnection if tasks.TLS else redis.SentinelManagedConnection):
-    """As in docs/from-redis.md: redis-py itself repeats a command at the same address."""
+    """As in docs/redis.md: redis-py itself repeats a command at the same address."""
 
     def send_packed_command(self, *arguments, **options):
         self.connect()

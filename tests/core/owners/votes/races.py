@@ -1,4 +1,4 @@
-"""Plays scripted races in the explorer's world. docs/chaos/explorer.md lists the steps."""
+"""Plays scripted races in the explorer's world. docs/internals/explorer.md lists the steps."""
 
 from chaos.explore.history import WRITES
 from chaos.explore.replay import make_world
