@@ -7,7 +7,7 @@ x-node: &node
   pull_policy: never  # `identities` builds it; several builds of one tag would race
   restart: unless-stopped
   depends_on: {identities: {condition: service_completed_successfully}}
-  stop_grace_period: 30s  # a clean shutdown takes up to 20 s
+  stop_grace_period: 45s  # a clean shutdown takes up to about 35 s
   mem_limit: 1024m  # one and a half times HYPERCACHE_MEMORY_MAX, and 200 MiB
   healthcheck:  # healthy: ready to serve
     test: [CMD, python, -c, "import urllib.request as web; web.urlopen('http://127.0.0.1:8946/readyz')"]

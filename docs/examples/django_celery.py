@@ -9,7 +9,7 @@ from django.core.management import execute_from_command_line
 from django.http import HttpRequest, JsonResponse
 from django.urls import path
 
-NODES = os.environ.get("HYPERCACHE_NODES", "127.0.0.1:10946,127.0.0.1:10947,127.0.0.1:10948")
+NODES = os.environ.get("BROKER_NODES", "127.0.0.1:10946,127.0.0.1:10947,127.0.0.1:10948")
 URL = ";".join(f"sentinel://{node}/0" for node in NODES.split(","))
 SENTINELS = {"master_name": "mymaster", "sentinel_kwargs": {"socket_timeout": 1, "retry": None}}
 

@@ -1,4 +1,4 @@
-"""Prints the way of the slowest request in the trace files that are given as arguments."""
+"""Prints the path of the slowest request in the trace files that are given as arguments."""
 
 import sys
 

@@ -1,6 +1,7 @@
 """The files under docs/deploy, and the service of the manual: nodes accept what these give them."""
 
 import base64
+import inspect
 import json
 import os
 import re
@@ -16,8 +17,10 @@ from unittest.mock import patch
 import pytest
 import yaml
 
+from actors import ActorSystem
+from cluster.assembly import node
 from cluster.cli.main import parse_line
-from cluster.config import load
+from cluster.config import load, refuse_unknown_variables
 from cluster.core.storage.memory.limit import HARD_TENTHS
 from cluster.core.storage.memory.sizing import OWN_BYTES, left_for_clients, planned_bytes
 from cluster.management.http.actor import HEALTH_CHECKS
@@ -29,6 +32,16 @@ DEPLOY = ROOT / "docs/deploy"
 DOCKERFILE = (DEPLOY / "Dockerfile").read_text()
 IMAGE = dict(re.findall(r"(HYPERCACHE_\w+)=(\S+)", DOCKERFILE))
 ASKED = re.compile(r"://127\.0\.0\.1:(\d+)(/\w+)")
+LONGEST_STOP_S = (
+    node.REDIS_TIMEOUT_S
+    + 3 * node.DRAIN_TIMEOUT_S
+    + node.PART_TIMEOUT_S
+    + node.HINTS_TIMEOUT_S
+    + node.RING_TIMEOUT_S
+    + node.LEAVE_TIMEOUT_S
+    + inspect.signature(ActorSystem).parameters["stop_timeout_s"].default
+)
+"""The steps of `Node.stop`, and then the stop of all actors, in which the journal saves the rest."""
 
 
 def test_the_image_has_all_packages_and_asks_for_the_health_of_its_node():
@@ -70,6 +83,7 @@ def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
         config = configs[name] = load([], IMAGE | given)
         assert config.node_id == name
         check_for_applications(config, int(service["mem_limit"].removesuffix("m")))
+        assert duration_s(service["stop_grace_period"]) > LONGEST_STOP_S
         assert config.advertise in config.seeds
         identities = f"auth:{Path(config.auth_file).parent}:ro"
         assert service["volumes"] == [f"{name}:{config.data_dir}", identities]
@@ -284,7 +298,14 @@ def test_systemd_gives_a_node_its_directory_and_the_time_that_its_commands_take(
     assert service["After"] == service["Wants"] == "network-online.target"
     _, _, stop = service["ExecStop"].partition("hypercache ")
     [drain_time] = parse_line(stop.split()).timeout_s
-    assert duration_s(service["TimeoutStopSec"]) > duration_s(drain_time)
+    assert duration_s(service["TimeoutStopSec"]) > duration_s(drain_time) + LONGEST_STOP_S
+
+    _, _, from_file = manual.partition(f"# {service['EnvironmentFile']}")
+    variables = dict(re.findall(r"^(\w+)=(.*)$", from_file.partition("```")[0], re.MULTILINE))
+    assert stop.split()[:2] == ["drain", "${NODE}"], "the unit is the same on all machines"
+    assert variables["NODE"] == tomllib.loads(toml)["node_id"]
+    assert variables["HYPERCACHE_TARGET"] == tomllib.loads(toml)["advertise"]
+    refuse_unknown_variables(variables)  # the node gets them, too
 
 
 def test_the_nodes_of_a_machine_share_a_zone_and_nothing_else():
@@ -301,7 +322,7 @@ def test_the_nodes_of_a_machine_share_a_zone_and_nothing_else():
         stop = service["ExecStop"].replace("${HYPERCACHE_ADVERTISE}", config.advertise).split()[1:]
         assert stop[:2] == ["drain", config.node_id]
         [drain_time] = parse_line(stop).timeout_s
-        assert duration_s(service["TimeoutStopSec"]) > duration_s(drain_time)
+        assert duration_s(service["TimeoutStopSec"]) > duration_s(drain_time) + LONGEST_STOP_S
         own += [config.node_id, config.data_dir, config.bind, config.http, config.resp_ordered]
     assert len(set(own)) == len(own)
 
@@ -309,4 +330,5 @@ def test_the_nodes_of_a_machine_share_a_zone_and_nothing_else():
 def test_kubernetes_gives_a_node_the_time_that_its_commands_take():
     spec, _, _ = pod_of("kubernetes/hypercache.yaml", **FIELDS)
     [drain_time] = re.findall(r'"--timeout", "(\w+)"', (DEPLOY / "kubernetes/pod.py").read_text())
-    assert spec["template"]["spec"]["terminationGracePeriodSeconds"] > duration_s(drain_time)
+    grace_s = spec["template"]["spec"]["terminationGracePeriodSeconds"]
+    assert grace_s > duration_s(drain_time) + LONGEST_STOP_S

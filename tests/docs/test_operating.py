@@ -21,11 +21,10 @@ UNITS = ("_total", "_seconds", "_bytes", "_warming")
 NAME = re.compile(r"`([a-z_]+)(?:\{[^`]*\})?`")
 
 
-def block(page, language):
-    """Return the only code block of a page in this language."""
+def blocks(page, language):
+    """Return the code blocks of a page in this language, as one text."""
     text = (DOCS / page).read_text()
-    (found,) = re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
-    return found
+    return "".join(re.findall(rf"^ *```{language}\n(.*?)^ *```$", text, re.MULTILINE | re.DOTALL))
 
 
 def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_identities(tmp_path):
@@ -33,11 +32,12 @@ def test_a_node_accepts_the_complete_configuration_with_its_certificates_and_ide
     (tmp_path / "peer.secret").write_text("5" * 64)
     (tmp_path / "auth.toml").write_text('[peer]\nsecret_file = "peer.secret"\n')
     file = tmp_path / "node.toml"
-    file.write_text(block("operating/deploy.md", "toml"))
+    file.write_text(blocks("operating/deploy.md", "toml"))
 
     config = load(["--config", str(file)], {})
 
     assert (config.node_id, config.founders, len(config.seeds)) == ("n1", 3, 2)
+    assert (config.resp_ordered, config.resp_redeliver) == ("0.0.0.0:6379", "all")
     assert config.openness() == config.doubt() == ""
     files = TlsFiles(config.tls_cert, config.tls_key, config.tls_ca)
     name, _, _ = config.advertise.partition(":")

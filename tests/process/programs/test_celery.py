@@ -38,7 +38,7 @@ assert browser.get(f"/tasks/{task}").json() == {"invoice": "invoice-7.pdf"}
 def program(cluster, folder, *arguments):
     variables = {
         "PYTHONPATH": os.pathsep.join([f"{ROOT}/docs/examples", f"{ROOT}/tests/process/kit"]),
-        "HYPERCACHE_NODES": ",".join(node.resp_ordered for node in cluster.nodes),
+        "BROKER_NODES": ",".join(node.resp_ordered for node in cluster.nodes),
     }
     with subprocess.Popen(
         [sys.executable, *arguments], cwd=folder, env=os.environ | variables,
