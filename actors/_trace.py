@@ -90,10 +90,10 @@ class TraceRecord:
         at: The time on its monotonic clock, which is virtual in a simulation.
         kind: See `Kind`.
         actor: The path of the actor that the record is about; for a `send`, the receiver.
-        incarnation: Of that actor.
+        incarnation: The incarnation of that actor.
         message_id: Unique over all nodes.
         cause_id: The message that was being handled when this one was sent.
-        chain_id: The client's request that this belongs to; 0 for none.
+        chain_id: The trace id of the client's request that this belongs to; 0 for none.
         type: The class name of the message.
         queue_len: Messages in the actor's mailbox.
         waited: Time in the mailbox; for an ask, since it was sent; for a restart, the backoff.

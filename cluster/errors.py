@@ -2,8 +2,8 @@
 
 Each kind of failure has its own channel: bugs of HyperCache fail assertions, nodes refuse requests
 by replies (`core.messages.operations.Failure`, `Refused`), and callers get these exceptions. A
-message names what happened, at which level, how many owners have answered, and what to do. It names
-no key or value: programs log messages, and a key may be the id of a session.
+message names what happened, at which level, how many replicas have answered, and what to do. It
+names no key or value: programs log messages, and a key may be the id of a session.
 """
 
 import re
@@ -50,11 +50,11 @@ class ClusterError(Exception):
     effect: Effect = Effect.NONE
     """How much of the operation was done."""
     executed: bool | None = False
-    """The older form of `effect`: False for `NONE`, else None."""
+    """A shorter form of `effect`: False for `NONE`, else None."""
     detail: int = 0
     """The `FailureDetail` of a node's refusal; 0 for other errors."""
     chain: int = 0
-    """The id of the failed call in traces; 0 if no request has failed, as for a bad argument."""
+    """The trace id of the failed call; 0 if no request has failed, as for a bad argument."""
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
@@ -74,7 +74,7 @@ class ClusterError(Exception):
         return self
 
     def with_chain(self, chain: int) -> Self:
-        """Set `chain` unless it is set, name it in tracebacks, and return this error."""
+        """Set the trace id unless it is set, name it in tracebacks, and return this error."""
         if chain and not self.chain:
             self.chain = chain
             self.add_note(f"chain {chain:x} in the traces of the nodes")
@@ -82,10 +82,11 @@ class ClusterError(Exception):
 
 
 class Unavailable(ClusterError):
-    """Too few owners of the key are reachable for the level, or no node at all.
+    """Too few replicas of the key are reachable for the level, or no node at all.
 
-    Or other clients kept changing the key, so that the operation never had its turn. It has had no
-    effect, unless it works in several steps, like `clear`: then see `effect`.
+    It is also raised if other clients kept changing the key, so that the operation did not get
+    through. The operation has had no effect, unless it works in several steps, like `clear`: then
+    see `effect`.
     """
 
 
@@ -99,7 +100,7 @@ class Timeout(ClusterError):
 
 
 class Contended(ClusterError):
-    """Other clients were faster until the time limit.
+    """The time limit passed while other clients were using the key.
 
     Other clients held the lock, kept changing the key, or were loading it. Nothing was done; try
     again, or set a longer timeout.
@@ -131,12 +132,12 @@ class ClockSkew(ClusterError):
     """A clock was further ahead than `--clock-offset-max`.
 
     Nothing was attempted; set the clocks of the nodes. Callers usually get a `Timeout` instead,
-    whose message names the owner that refused.
+    whose message names the node that refused.
     """
 
 
 class Draining(ClusterError):
-    """The node is leaving and takes no new requests. Nothing was attempted; another node will."""
+    """The node is shutting down. Nothing was attempted; another node can take the request."""
 
 
 class NotOwner(ClusterError):
@@ -161,22 +162,23 @@ class ValueTooLarge(ClusterError):
 class StoreFull(ClusterError):
     """The node has no memory left for a write (`--memory-max`, `--eviction`).
 
-    It may not evict, or cannot evict as fast as clients write. Nothing was attempted. Deleting,
-    reading and making values shorter still work.
+    It is not allowed to evict, or cannot evict as fast as clients write. Nothing was attempted.
+    Deleting, reading and making values shorter still work.
     """
 
 
 class LevelConflict(ClusterError):
-    """The key was written at level LINEARIZABLE, and a write at a lower one was asked for.
+    """A node refused a write below level LINEARIZABLE to a key that was written at that level.
 
-    Only nodes of older releases refuse that, and the client then writes at LINEARIZABLE by itself.
+    Programs need not catch it: the client then writes at LINEARIZABLE by itself. See
+    docs/operating/upgrading.md for the nodes that refuse such writes.
     """
 
     effect = Effect.UNKNOWN
 
 
 class WrongValue(ClusterError):
-    """What a key holds does not allow the operation: it is no integer, or the sum has no room.
+    """The value does not allow the operation: it is not an integer, or the sum would overflow.
 
     Nothing was changed.
     """
@@ -185,9 +187,10 @@ class WrongValue(ClusterError):
 class WrongContext(ClusterError):
     """A client was used where it cannot work.
 
-    In a kind of program that it is not for (the message says what to import); in another event loop
-    than that of `connect`; in a process that was forked off since; or in a signal handler that has
-    interrupted it. Or a lock was used for a second block. Nothing was attempted.
+    It may be the wrong client for this kind of program; the message then says what to import. Or it
+    was used in another event loop than that of `connect`, in a process that was forked since, or in
+    a signal handler that has interrupted it. The error is also raised if a lock is used for a
+    second block. Nothing was attempted.
     """
 
 
@@ -200,21 +203,21 @@ class InternalError(ClusterError):
 class ProtocolError(ClusterError):
     """The other side sent what the protocol does not allow.
 
-    The connection ends, nothing else does.
+    Only that connection ends.
     """
 
 
 class HandshakeRefused(ClusterError):
     """The other side refused the connection.
 
-    Another cluster name, protocol version or number of partitions.
+    It has another cluster name, protocol version or number of partitions.
     """
 
 
 class Unauthorized(HandshakeRefused):
     """The cluster admits only clients with an identity, and does not know the token or certificate.
 
-    Nothing was attempted; `connect(token=...)`, see docs/security.md.
+    Nothing was attempted. Give `connect` a valid `token`; see docs/security.md.
     """
 
 
@@ -241,7 +244,7 @@ class ConfigError(ClusterError):
 
 
 class NodeFailed(ClusterError):
-    """A part of this node could not start, or failed for good; the node ends."""
+    """A part of this node could not start, or failed for good; the node stops."""
 
 
 class BatchError(ClusterError):

@@ -223,8 +223,8 @@ class Client(RecordingClient):
     async def hit(self, name: str, limit: int, per_s: float) -> bool:
         """Count a hit of a `RateLimit`, and return whether it is allowed.
 
-        The history gets an increment that begins a window of `per_s`. A refused hit does not tell
-        its count, so the limit works on a cache that notes it.
+        The history gets an increment that begins a window of `per_s`. A refused hit does not return
+        its count, so the limit uses a cache that records the count.
         """
         key = f"{name}:-:rate"
         noting = _NotingCache(self.cache)

@@ -64,8 +64,8 @@ class WorkloadPlan:
         mix: kinds of operations and their relative frequency: get, set, set_ttl, delete, touch,
             expire, get_many, set_many, delete_many, add, add_ttl, replace, keep_ttl, incr,
             incr_ttl, and hit, which counts against a rate limit.
-        levels: each client has one of these, in turn; one such as `ONE+QUORUM` draws a level for
-            each operation. Adds, replaces and increments are of level LINEARIZABLE.
+        levels: each client gets the next of these; one such as `ONE+QUORUM` draws a level for each
+            operation. Adds, replaces and increments are of level LINEARIZABLE.
         ttl_s: lowest and highest ttl in seconds. Counters and rate limits get the highest.
         batch: lowest and highest number of keys of a batch.
         timeout_s: timeout of every operation.
@@ -81,7 +81,7 @@ class WorkloadPlan:
         redis: whether they are Redis clients; see `chaos.clients.redis.client`. These have no
             levels, near cache, tasks, touch or hit.
         subscribers: how many further Redis clients listen to what these publish.
-        readonly: whether Redis clients mostly ask for the copy of their node, by READONLY, and
+        readonly: whether Redis clients mostly read the replica at their node, by READONLY, and
             often read a key right after they have written it.
     """
 

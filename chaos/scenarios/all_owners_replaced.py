@@ -1,6 +1,6 @@
 """Three other nodes replace all three nodes in one change, and the next change reverses it.
 
-No key keeps an owner, so every copy has to move while clients keep working.
+No key stays on its nodes, so every replica has to move while clients keep working.
 """
 
 from chaos.world import World

@@ -1,6 +1,6 @@
-"""Clients read at ONE, from any owner, what was written at ALL.
+"""Clients read at ONE, from any replica, what was written at ALL.
 
-A write at ALL is complete when every owner has it. So any owner can answer a read, even in a
+A write at ALL is complete when every replica has it. So any replica can answer a read, even in a
 session that has not seen the write. Frames are lost, delayed and duplicated meanwhile.
 """
 

@@ -1,4 +1,4 @@
-"""Many clients write and read one key at once, while an owner is down, recovers and is replaced.
+"""Many clients write and read one key at once, while a replica is down, recovers or is replaced.
 
 Clocks differ and nodes are busy, so writes refuse each other. They have one order all the same.
 A majority is healthy throughout, so every operation succeeds.

@@ -1,8 +1,8 @@
-"""All owners are to be replaced.
+"""All nodes are to be replaced.
 
 The change is cancelled just before its end, and begun again later.
 
-The new owners must then pull all copies again, with everything written in between; no repair fills
+The new nodes must then pull all replicas again, with everything written in between; no repair fills
 gaps.
 """
 

@@ -1,6 +1,6 @@
 """The wall clocks of the nodes differ, first by less and then by more than nodes accept.
 
-QUORUM does not depend on clocks: a new stamp is higher than all stamps seen before, and owners
+QUORUM does not depend on clocks: a new stamp is higher than all stamps seen before, and replicas
 refuse a stamp from too far ahead. Keys with a time to live expire by the clock of their
 coordinator.
 """

@@ -1,6 +1,7 @@
 """Copies of all disks start on other hosts, and their clients delete keys.
 
-The original loses none, also while one of its nodes is down, whose copy could take its place.
+The original cluster loses no key, even while one of its nodes is down and its clone could take its
+place.
 """
 
 from chaos.world import World

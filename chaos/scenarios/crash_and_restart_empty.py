@@ -1,9 +1,9 @@
 """A node is killed, and comes back without its records.
 
-The other two owners have everything that was acknowledged, so operations continue. Writes that the
-node had acknowledged must survive its return, though it has forgotten them.
+The other two replicas have everything that was acknowledged, so operations continue. Writes that
+the node had acknowledged must survive its return, though it has forgotten them.
 
-They do because an empty node has no vote until it has pulled its copies from the others.
+They do because an empty node counts towards no quorum until it has pulled its replicas back.
 """
 
 from chaos.world import World

@@ -1,7 +1,7 @@
-"""Keys are deleted and expire while one node is unreachable, and then their owners change.
+"""Keys are deleted and expire while one node is unreachable, and then their replicas move.
 
-Hints, tombstones and copies from before the change must not bring deleted or expired values back:
-neither at new owners, nor at one that owned a key, lost it, and owns it again.
+Hints, tombstones and replicas from before the change must not bring deleted or expired values back:
+neither at nodes that are new to a key, nor at one that held the key, lost it, and holds it again.
 """
 
 from chaos.world import World

@@ -1,9 +1,9 @@
 """A node with a role in a ring change is killed in the middle of it, and never comes back.
 
-The roles are: the change driver, which was asked for it; an owner that stays; the node that leaves;
-and the one that joins. Each is killed once before any copy has moved, and once when only the last
-decision is missing. The operator cancels the change, and replaces the dead node by the one that was
-to join.
+The roles are: the change driver, which was asked for it; a node that stays; the node that leaves;
+and the one that joins. Each is killed once before any replica has moved, and once when only the
+last decision is missing. The operator cancels the change, and replaces the dead node by the one
+that was to join.
 """
 
 from chaos.world import World

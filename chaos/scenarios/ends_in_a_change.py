@@ -1,6 +1,6 @@
 """A node with a role in a ring change crashes during it, and comes back empty.
 
-The roles are: the node that joins, the one that leaves, the change driver, and an owner that stays.
+The roles are: the node that joins, the one that leaves, the change driver, and a node that stays.
 The change continues each time. Only a joining node that does not come back ends the change: then
 the ring stays as it was.
 """

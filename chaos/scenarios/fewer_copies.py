@@ -1,6 +1,6 @@
-"""Five nodes with five copies of every key become four, and three; then their weights change.
+"""Five nodes with five replicas of every key become four, and three; then their weights change.
 
-This leaves fewer copies than configured, so the changes need `force`.
+This leaves fewer replicas than configured, so the changes need `force`.
 """
 
 from chaos.world import World

@@ -1,8 +1,8 @@
 """Every node loses its memory, one after the other, while clients increment counters.
 
-A node that comes back empty has forgotten its promises and the records that it accepted. It has no
-vote until it has recovered both from the others. Otherwise an increment could be lost, or counted
-twice.
+A node that comes back empty has forgotten its promises and the records that it accepted. It counts
+towards no quorum until it has recovered both from the others. Otherwise an increment could be lost,
+or counted twice.
 """
 
 from chaos.world import World

@@ -1,8 +1,8 @@
 """Nodes are killed between the two rounds of a proposal, at level LINEARIZABLE.
 
-Owners have promised, or a minority has accepted, and then the proposer is killed. The next proposer
-for the key finds what is left, and continues from there. So acknowledged operations stay, and the
-others take effect once or never.
+Replicas have promised, or a minority has accepted, and then the proposer is killed. The next
+proposer for the key finds what is left, and continues from there. So acknowledged operations stay,
+and the others take effect once or never.
 """
 
 from chaos.world import World

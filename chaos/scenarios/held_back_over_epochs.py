@@ -1,7 +1,7 @@
-"""A node that owns nothing coordinates requests, and is cut off or paused during ring changes.
+"""A node without replicas coordinates requests, and is cut off or paused during ring changes.
 
-The requests that it had begun, and its messages on the way, arrive when the owners have changed.
-They must not count there, and no client may be told that they do.
+The requests that it had begun, and its messages on the way, arrive after the replicas have moved.
+They must not count any more, and no client may be told that they do.
 """
 
 from itertools import cycle

@@ -1,7 +1,7 @@
-"""Writes at ONE have only one copy, and the node that holds it leaves the ring.
+"""Writes at ONE reach only one replica, and the node that holds it leaves the ring.
 
 n1 takes the writes while it reaches no other node, and no repair copies them. It may only leave
-once the other owners have them.
+once the other replicas have them.
 """
 
 from chaos.world import World

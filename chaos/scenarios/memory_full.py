@@ -1,6 +1,6 @@
 """Clients write more than the nodes have memory for, and the least popular records are evicted.
 
-Evicted keys may read as absent, but no others. An evicted counter starts at 0 again. Copies stay
+Evicted keys may read as absent, but no others. An evicted counter starts at 0 again. Replicas stay
 equal, since an eviction is a write like any other. One node is cut off for a while, during which
 the others continue to evict.
 """

@@ -1,6 +1,6 @@
-"""A coordinator does not learn that all owners were replaced.
+"""A coordinator does not learn that all nodes of the ring were replaced.
 
-It sends the writes of its client to the former owners. They must refuse them, since no reader asks
+It sends the writes of its client to the former nodes. They must refuse them, since no reader asks
 them any more.
 """
 

@@ -1,4 +1,4 @@
-"""Clients use two ordered databases while each node in turn is paused, cut off and restarted.
+"""Clients use two ordered databases while one node after another is paused, cut off and restarted.
 
 So each of these faults strikes a leader, which goes on later as if nothing had happened.
 """

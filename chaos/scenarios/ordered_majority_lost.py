@@ -1,4 +1,4 @@
-"""Most owners of an ordered database lose their memory at once, and have no disks.
+"""Most nodes that hold an ordered database lose their memory at once, and have no disks.
 
 Commits may be lost then, and commands that need lost pages fail until `FLUSHDB`. But no client may
 see a part of a transaction.

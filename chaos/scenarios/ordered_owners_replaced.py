@@ -1,6 +1,7 @@
-"""Three new nodes replace all owners of an ordered database, under load. Nothing is broken.
+"""Three new nodes replace all nodes that hold an ordered database, under load. Nothing is broken.
 
-No transaction may fail, no pop may sleep beside an element, and a client that has left gets none.
+No transaction may fail, no pop may stay blocked while there is an element for it, and a client that
+has left gets no element.
 """
 
 from chaos.world import World

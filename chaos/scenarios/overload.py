@@ -1,7 +1,8 @@
 """Calls of `get` and `set` arrive at 2 and then at 5 times the capacity of three slow nodes.
 
-Most of the capacity has to succeed meanwhile, and calls are normal again 5 s later. Probes wait
-behind data, but no node may be taken for dead. A call that was refused has had no effect.
+Successful calls have to reach 80 % of the capacity meanwhile, and calls are normal again 5 s later.
+Probes wait behind data, but no node may be taken for dead. A call that was refused has had no
+effect.
 """
 
 from chaos.world import World

@@ -1,8 +1,8 @@
-"""Clients on the direct path lose an owner, in one direction or both, or are cut off themselves.
+"""Clients on the direct path are cut off from one replica, in one direction or both, or from all.
 
 If a client cannot complete a write, a node takes over, with the version that the client gave the
 write. So no write takes effect twice, and none is lost. A client that is cut off in the middle
-leaves the same as a dead one: a write that some owners have, until a read or a comparison repairs
+leaves the same as a dead one: a write that some replicas have, until a read or a comparison repairs
 it.
 """
 

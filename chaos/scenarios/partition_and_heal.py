@@ -1,7 +1,8 @@
 """The cluster splits into two parts and is joined again.
 
-With three copies, a key has its majority on one side. There it stays readable and writable. On the
-other side operations fail, and report that they had no effect. Healing loses no acknowledged write.
+With three replicas, a key has its majority on one side. There it stays readable and writable. On
+the other side operations fail, and report that they had no effect. Healing loses no acknowledged
+write.
 """
 
 from chaos.world import World

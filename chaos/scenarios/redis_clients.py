@@ -1,7 +1,8 @@
 """Redis clients use transactions, WATCH, scripts, pipelines and channels while nodes fail.
 
 Each key keeps one order, nil and refusals mean that nothing was written, and a subscriber gets
-every message or loses its connection. A client that reads the copy of its node sees its own writes.
+every message or loses its connection. A client that reads the replica at its node sees its own
+writes.
 """
 
 from chaos.world import World

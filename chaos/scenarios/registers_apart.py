@@ -1,6 +1,6 @@
 """The cluster splits into two parts while clients compare and set.
 
-Only the side with a majority of a key's owners can continue with the key. On the other side no
+Only the side with a majority of a key's replicas can continue with the key. On the other side no
 operation is answered, reads included, unless it fits into the one order of all operations.
 """
 

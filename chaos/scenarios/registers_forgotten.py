@@ -1,8 +1,8 @@
-"""Registers expire and are purged while their owners change, and ordinary writes meet them.
+"""Registers expire and are purged while their replicas move, and ordinary writes meet them.
 
-The marker of an expired register outranks every ordinary write. Its owners purge it one after the
-other, minutes after the expiry, and none does while a ring change gives the key new owners. No
-write acknowledged meanwhile may be lost to a remaining marker, and no expired value may come back.
+The marker of an expired register outranks every ordinary write. The replicas purge it one after the
+other, minutes after the expiry, and none does while a ring change moves the key. No write
+acknowledged meanwhile may be lost to a remaining marker, and no expired value may come back.
 """
 
 from chaos.world import World

@@ -1,7 +1,7 @@
-"""Counters and registers get new owners while clients compete for them and owners are restarted.
+"""Counters and registers move to other nodes while clients compete for them and nodes restart.
 
-An owner that has promised a ballot or accepted a record may have forgotten it, or no longer own the
-key.
+A node that has promised a ballot or accepted a record may have forgotten it, or may no longer hold
+the key.
 """
 
 from chaos.world import World

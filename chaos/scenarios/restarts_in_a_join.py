@@ -1,7 +1,7 @@
 """Every node is stopped and started again, empty, while a fourth one joins.
 
-A restarted node has to find out the current ring before it votes, to pull its copies back, and to
-pull the copies that the new ring gives it, too.
+A restarted node has to find out the current ring before it votes, to pull its replicas back, and to
+pull those that the new ring gives it, too.
 """
 
 from chaos.world import World

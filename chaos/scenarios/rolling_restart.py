@@ -1,9 +1,9 @@
 """Every node is shut down cleanly and started again, one after the other, as in an update.
 
-Two of three owners are up at any time, so every operation can succeed. After the last restart the
+Two of three replicas are up at any time, so every operation can succeed. After the last restart the
 cluster must still hold what was acknowledged before the first one.
 
-It does because an empty node has no vote until it has pulled its copies from the others.
+It does because an empty node counts towards no quorum until it has pulled its replicas back.
 """
 
 from chaos.world import World

@@ -1,6 +1,6 @@
 """One node gets little processor time: it runs for a moment and is then suspended for longer.
 
-It is neither dead nor healthy. It may be an owner or a coordinator, so some operations wait. None
+It is neither dead nor healthy. It may be a replica or a coordinator, so some operations wait. None
 may be answered wrongly because another node took it for dead.
 """
 

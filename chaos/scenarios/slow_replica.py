@@ -1,8 +1,8 @@
 """One node always answers late, and the others work as if it were absent.
 
-It owns every key, so clients and nodes ask it. A read asks another owner when an answer takes long,
-and soon asks the slow one last. This costs a hedged read now and then, but no read waits for the
-slow node.
+It holds every key, so clients and nodes ask it. A read asks another replica when an answer takes
+long, and soon asks the slow one last. This costs a hedged read now and then, but no read waits for
+the slow node.
 """
 
 from chaos.world import World

@@ -1,7 +1,7 @@
-"""A key moves away from an owner that is cut off, and back to it when that node returns.
+"""A key moves away from a node that is cut off, and back to it when that node returns.
 
-The old copy of n1 must not count any more, though the node owned the key then and owns it now: it
-has missed the writes in between.
+The old replica at n1 must not count any more, though the node held the key then and holds it now:
+it has missed the writes in between.
 """
 
 from chaos.world import World

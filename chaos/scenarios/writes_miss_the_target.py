@@ -1,7 +1,7 @@
-"""While three nodes replace three others, they receive no writes, but can pull copies.
+"""While three nodes replace three others, they receive no writes, but can pull replicas.
 
-n6 gets its copies last, and the change has to wait for it. A write that only the old owners have by
-then must not be acknowledged, because a moment later no reader asks them.
+n6 gets its replicas last, and the change has to wait for it. A write that only the old nodes have
+by then must not be acknowledged, because a moment later no reader asks them.
 """
 
 from chaos.world import World

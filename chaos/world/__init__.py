@@ -170,7 +170,7 @@ class World(OpenLoads, Changes, Settling):
         await self.confirmed()
 
     async def add_node(self, node: str = "") -> str:
-        """Start another node and return its name; it owns nothing until the ring changes.
+        """Start another node and return its name; it holds no keys until the ring changes.
 
         Args:
             node: its name; empty: `n` and the next number.

@@ -368,7 +368,7 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     async def recovering(self) -> list[str]:
-        """Return running nodes that are not ready: their lost copies may not be restored yet."""
+        """Return running nodes that are not ready: their lost replicas may not be restored yet."""
 
     @abc.abstractmethod
     async def confirmed(self) -> None:
@@ -427,7 +427,7 @@ class WorldBase(abc.ABC):
         raise NotPossible("only the sweeps of simulated nodes can be brought forward")
 
     async def copy_of(self, node: str, key: str) -> str | None:
-        """Return the version of a node's own copy of a key as text; None if it has none."""
+        """Return the version of a node's replica of a key as a string; None if it has none."""
         body = await self.ask(node, "record", key=key)
         return None if body is None else str(body["stamp"])
 

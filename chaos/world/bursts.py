@@ -37,10 +37,11 @@ class Bursts(Faults):
         """Let several callers write and read one new key at once, and wait until they are done.
 
         Args:
-            away: a node that is down, cut off, recovering or being replaced. It is an owner of
-                the key, and Redis clients connect to the other owners.
-            apart_ms: about how far the clocks and the links of the owners differ meanwhile.
-            is_steady: whether a majority of the owners is healthy and stays so. Then every
+            away: a node that is down, cut off, recovering or being replaced. It holds a replica of
+                the key, and Redis clients connect to the other nodes that hold one.
+            apart_ms: roughly how much the clocks and the latencies of the key's nodes differ
+                meanwhile.
+            is_steady: whether a majority of the replicas is healthy and stays so. Then every
                 operation has to succeed.
             options: fields of `chaos.clients.burst.BurstPlan`.
 

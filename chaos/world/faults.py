@@ -251,7 +251,7 @@ class Faults(WorldBase):
     def skew(self, node: str, ms: int) -> FaultHandle:
         """Set how far a node's wall clock is ahead.
 
-        Stopping the fault restores the error before.
+        Stopping the fault restores the previous offset.
         """
         return self._clock(node, f"skew {node} by {ms:+g} ms", ms - self._skews.get(node, 0))
 
@@ -288,7 +288,7 @@ class Faults(WorldBase):
         return self._on_disk(node, f"slow disk of {node}, {ms:g} ms", DiskFault(delay_s=ms * MS))
 
     def hang_disk(self, node: str) -> FaultHandle:
-        """Let no access to the disk of a node end until the fault does."""
+        """Let every access to the disk of a node hang until the fault ends."""
         return self._on_disk(node, f"the disk of {node} hangs", DiskFault(delay_s=math.inf))
 
     def full_disk(self, node: str) -> FaultHandle:

@@ -176,10 +176,10 @@ class OpenLoads(Bursts, Transacting):
     # ------------------------------------------------------------------ what must hold
 
     async def demand_recovery(self, load: OpenLoad, capacity: float) -> None:
-        """Overload the cluster, and report a violation unless it bends and recovers.
+        """Overload the cluster, and report a violation unless it keeps serving and recovers.
 
-        At 2 and at 5 times the capacity, 0.8 of it has to succeed. After 5 s at 0.7 of it, calls
-        have to be normal again; see `demand_normal`.
+        At 2 and at 5 times the capacity, successful calls have to reach 80 % of the capacity. After
+        5 s at 70 % of the capacity, calls have to be normal again; see `demand_normal`.
 
         Args:
             load: makes the calls.

@@ -236,7 +236,7 @@ class Transacting(Faults):
         return True
 
     async def demand_one_leader(self) -> None:
-        """Check that watches last while some nodes lose each other's messages about databases."""
+        """Check that `WATCH` survives while some nodes lose each other's database messages."""
         apart = (await self._ready())[:-1][:APART] if self._used else []
         for used in self._used.values() if apart[1:] else ():
             cut = self.drop(apart, apart, rate=1.0, message="OrderedPart")

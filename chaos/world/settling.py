@@ -102,7 +102,7 @@ class Settling(Transacting):
 
         Args:
             timeout: seconds to recover, and again for each convergence.
-            idle_s: seconds for which to check the silence; 0: do not.
+            idle_s: seconds for which to check that idle nodes are silent; 0: do not.
         """
         if not timeout > 0:
             raise ScenarioError(f"settle: a timeout above 0 seconds, not {timeout!r:.80}")

@@ -93,8 +93,8 @@ class ClientOptions:
         _url,
         "URL",
         None,
-        "nodes, TLS and token in one: hypercache[s]://[TOKEN@]HOST[:PORT],...; "
-        "better in HYPERCACHE_URL",
+        "nodes, TLS and token in one: hypercache[s]://[TOKEN@]HOST[:PORT],...; safer in the "
+        "variable HYPERCACHE_URL",
         unset="none",
     )
     """`client_options` puts its parts into the other fields."""
@@ -117,7 +117,8 @@ class ClientOptions:
         either({"system": ""}, path),
         "FILE",
         None,
-        "use TLS; FILE has the certificate authorities of the nodes; system: those of this machine",
+        "use TLS, and trust the certificate authorities in FILE; write system to trust those of "
+        "this machine",
         unset="no TLS",
         protects=True,
     )
@@ -140,7 +141,8 @@ class ClientOptions:
         _token,
         "TOKEN",
         None,
-        "token of your identity, if the cluster has access control; better in HYPERCACHE_TOKEN",
+        "token of your identity, if the cluster has access control; safer in the variable "
+        "HYPERCACHE_TOKEN",
         unset="none",
         is_secret=True,
     )

@@ -272,7 +272,7 @@ class Cache:
 
     @property
     def last_chain(self) -> int:
-        """The id in traces of the call that has ended last; 0: none."""
+        """The trace id of the call that has ended last; 0: none."""
         return self._session.last_chain
 
     def statistics(self) -> Statistics:
@@ -342,7 +342,7 @@ def connect(
         seeds: `host:port` of one or more nodes, or one URL with nodes, TLS and token, such as
             `hypercaches://TOKEN@n1:7946,n2:7946`. Without any, the URL is that of `HYPERCACHE_URL`.
         codec: `msgpack` or `json`, which is slower but readable on the wire.
-        consistency: how many owners of a key must answer, unless a call gives its own level.
+        consistency: how many replicas of a key must answer, unless a call gives its own level.
         read_consistency: the same for `get`, `get_many`, `get_entry`, `exists` and `ttl`; None:
             as `consistency`. Reads at ONE cost least, and may miss recent writes of other clients.
         timeout: seconds for connecting, and for each call that gives no `timeout`.
@@ -357,7 +357,7 @@ def connect(
         tls: encrypts connections. Give the path of a PEM file with the certificate authorities of
             the nodes, or an `ssl.SSLContext`, which may also hold a certificate of this client.
             None: connections are not encrypted.
-        direct: True: this client sends to the owners of a key and counts their answers itself.
+        direct: True: this client sends to the replicas of a key and counts their answers itself.
             False: a node does so for it. None: whichever is faster.
         mutual_auth: whether each node has to prove that it knows the token, too. A node without
             access control cannot do so, and is refused.

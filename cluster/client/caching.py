@@ -115,8 +115,8 @@ def cached(
             function's name and all arguments. If an argument then has an unknown type, the function
             is called each time.
         timeout: seconds for which a caller waits while another one computes the result; then
-            `Contended` is raised. None: a day. If a call takes 25 s, or 5 s less than a longer
-            `timeout`, one more caller begins to compute.
+            `Contended` is raised. None: a day. If a call takes 25 s, one more caller begins to
+            compute. With a `timeout` above 30 s, that happens after `timeout` minus 5 s.
 
     Raises:
         InvalidValue: `ttl`, `refresh` or `timeout` is not allowed.

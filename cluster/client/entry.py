@@ -25,18 +25,18 @@ _TEXT_CHARS: Final = 2 * _HALF_DIGITS + 1
 class Stamp(bytes):
     """The stamp of a record: 16 bytes. Of two writes the one with the higher stamp wins.
 
-    The text form is `<clock>-<boot>`, 16 hexadecimal digits each. Texts sort in the same order as
-    the stamps.
+    As a string it is `<clock>-<boot>`, with 16 hexadecimal digits each. These strings sort in the
+    same order as the stamps.
     """
 
     __slots__ = ()
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Make a stamp from its text form.
+        """Make a stamp from its form as a string.
 
         Raises:
-            InvalidValue: the text is not a stamp.
+            InvalidValue: the string is not a stamp.
         """
         clock, dash, boot = text.partition("-")
         if len(text) != _TEXT_CHARS or len(clock) != _HALF_DIGITS or not dash:
@@ -82,9 +82,9 @@ class Entry:
         stamp: of the record.
         expires_at: when the value expires, in seconds since the epoch; None: never.
         level: the consistency level of the read.
-        asked: how many owners were asked, by a coordinator or by this client.
+        asked: how many replicas were asked, by a coordinator or by this client.
         answered: how many of them had answered when the outcome was known.
-        epoch: the epoch of the ring by which the owners were chosen.
+        epoch: the epoch of the ring by which the replicas were chosen.
     """
 
     value: Any

@@ -62,7 +62,7 @@ class EncryptionOptions:
         one_of("require", "prefer"),
         "MODE",
         "require",
-        "require; or prefer: also accept connections without TLS, while a cluster changes to it",
+        "whether connections need TLS: require, or prefer while a cluster changes to TLS",
     )
     """With `prefer`, all ports accept connections with and without TLS, and nodes that cannot be
     dialled with TLS are dialled without. An attacker on the network can then read and change the

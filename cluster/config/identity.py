@@ -39,5 +39,6 @@ class IdentityOptions:
 
     insecure: bool = switch(
         "insecure",
-        "confirm that other machines may use this node without access control; ends the warning",
+        "confirm that other machines may use this node without access control; silences the "
+        "warning",
     )

@@ -24,9 +24,9 @@ class JoiningOptions:
         unset="host name and port of --bind",
         empty="",
     )
-    """The node owns its partitions under this name, also after a restart, and no other node of the
-    cluster may have it. 1 to 64 letters, digits and `. _ : -`. With port 0, the default has the
-    process id in place of the port."""
+    """The ring knows the node by this name, so keep it when the node restarts. No other node of the
+    cluster may have it. It has 1 to 64 letters, digits and `. _ : -`. With port 0, the default has
+    the process id in place of the port."""
 
     cluster_name: str = option("cluster-name", name, "NAME", "default", "name of the cluster")
     """The handshake refuses nodes with another cluster name, so that a mistyped seed never merges
@@ -71,9 +71,11 @@ class JoiningOptions:
         "1",
         str(MEMBERS_MAX),
         None,
-        "create a new cluster once N members know each other",
-        unset="without seeds, create one alone; else join theirs",
+        "wait until N nodes have met, and create a new cluster with them",
+        unset="look for a running cluster at --seed; without a seed, create a cluster of one node",
     )
+    """Give all the first nodes the same N, which has to be their exact number. A node that finds a
+    running cluster does not create another one."""
 
     join: bool = switch("join", "take a share of the keys in the running cluster of --seed")
     """Without it, a node that finds a cluster holds no keys until a user adds it to the ring, and

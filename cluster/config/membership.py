@@ -47,9 +47,9 @@ class MembershipOptions:
         "0",
         str(MEMBERS_MAX),
         "0",
-        "random members to probe in each interval; 0: one, in turn",
+        "random members to probe in each interval; 0: one, going through all in rotation",
     )
-    """A member that was not chosen is never suspected for that."""
+    """A member is never suspected just because it was not probed."""
 
     remove_dead_after_s: float | None = option(
         "remove-dead-after",
@@ -58,5 +58,6 @@ class MembershipOptions:
         "never",
         "remove members that were unreachable for this long, unless data would be lost",
     )
-    """Other nodes then hold its copies, and it no longer belongs to the ring when it comes back. So
-    set this to more than any repair takes of a machine that keeps its name."""
+    """Other nodes take over the replicas of a removed member, and it is no longer in the ring when
+    it comes back. So choose a time that is longer than any repair after which a machine returns
+    under the same name."""

@@ -1,4 +1,4 @@
-"""Options for the placement of copies."""
+"""Options for the placement of replicas."""
 
 from typing import ClassVar, Final
 
@@ -14,15 +14,15 @@ REPLICATION_FACTOR_MAX: Final = 16
 
 @attrs.frozen(kw_only=True, slots=False)
 class PlacementOptions:
-    """The number of copies, and this node's share of them."""
+    """The number of replicas, and this node's share of them."""
 
     TITLE: ClassVar[str] = "Copies and their placement"
 
     replication_factor: int = count(
-        "replication-factor", "1", str(REPLICATION_FACTOR_MAX), "3", "copies of every key"
+        "replication-factor", "1", str(REPLICATION_FACTOR_MAX), "3", "replicas of every key"
     )
-    """Each replica is on another node, so there are fewer while there are fewer members. A quorum
-    is a majority of the replicas. The handshake refuses nodes with another factor."""
+    """Each replica is on another node, so a cluster with fewer than N nodes has fewer replicas. A
+    quorum is a majority of the replicas. The handshake refuses nodes with another factor."""
 
     virtual_nodes: int = option(
         "virtual-nodes",
@@ -31,15 +31,16 @@ class PlacementOptions:
         str(VIRTUAL_NODES_DEFAULT),
         "partitions of the whole cluster, a power of two",
     )
-    """256 to 65,536, and the same on all nodes. Balance is within 5 % as long as each node gets a
-    few dozen copies: partitions times replicas, divided by nodes."""
+    """256 to 65,536, and the same on all nodes. The shares of the nodes are even within 5 %, as
+    long as each node holds a few dozen partitions. That number is the partitions times the
+    replication factor, divided by the nodes."""
 
     zone: str = option(
         "zone",
         either({"": ""}, name),
         "NAME",
         "",
-        "failure domain, such as a data centre; copies go to different zones",
+        "failure domain, such as a data centre; replicas go to different zones",
     )
 
     weight: float = option(
@@ -49,4 +50,5 @@ class PlacementOptions:
         "1.0",
         "share of the keys, relative to the other nodes",
     )
-    """A node of weight 2 owns twice the copies of one of weight 1, up to one copy per partition."""
+    """A node of weight 2 holds twice as many replicas as one of weight 1, but never more than one
+    replica of a partition."""

@@ -44,7 +44,7 @@ class RedisOptions:
         either(OFF, completed(host_port, 6379)),
         "HOST:PORT",
         None,
-        "also serve clients of Redis, at this address",
+        "address of the cache port, for Redis clients that only need a large cache",
         unset="off",
     )
     """It needs the extra `redis`."""
@@ -54,10 +54,12 @@ class RedisOptions:
         either(OFF, completed(host_port, 6379)),
         "HOST:PORT",
         None,
-        "serve applications of Redis at this address, where every database is ordered",
+        "address of the ordered port, which Redis applications use",
         unset="off",
     )
-    """Its database n is database 16 + n of `--resp`. It needs the extra `redis`."""
+    """Each of its 16 databases behaves as one Redis does, with transactions, scripts and blocking
+    pops on any keys. Metrics, identities, backups and the cache port number these databases 16 to
+    31. It needs the extra `redis`."""
 
     resp_master: str = option(
         "resp-master",
@@ -71,9 +73,13 @@ class RedisOptions:
     """Give it to all nodes, and only if every client can reach the Redis ports of each."""
 
     resp_request_max_bytes: int = size(
-        "resp-request-max", "1MiB", "64GiB", "512MiB", "most memory of a Redis command or MULTI"
+        "resp-request-max",
+        "1MiB",
+        "64GiB",
+        "512MiB",
+        "most memory for one Redis command or transaction",
     )
-    """It counts as 256 times `--value-max` if it is less. It also limits the subscriptions and the
+    """The limit is never below 256 times `--value-max`. It also limits the subscriptions and the
     watched keys of a connection, and the commands that wait at the node."""
 
     resp_redeliver: str = option(
@@ -81,10 +87,11 @@ class RedisOptions:
         one_of("kombu", "all", "none"),
         "WHICH",
         "kombu",
-        "whose pops are undone if this node dies before their clients go on",
+        "which popped jobs to put back if the node of their worker dies: kombu, all or none",
     )
-    """Such an element may be delivered twice, but is never lost. `kombu` means the queues of kombu
-    and Celery, which expect that."""
+    """A job is put back if the node died before the worker went on with it. It may then be
+    delivered twice, but is never lost. `kombu` means only the queues of kombu and Celery, which
+    expect that."""
 
     notify_keyspace_events: str | None = option(
         "notify-keyspace-events",
@@ -94,8 +101,8 @@ class RedisOptions:
         "keyspace events of ordered databases, in the letters of Redis, such as KEA",
         unset="off",
     )
-    """Give all nodes the same. It counts until a client sends `CONFIG SET notify-keyspace-events`,
-    which the cluster stores."""
+    """Give all nodes the same letters. If a client sends `CONFIG SET notify-keyspace-events`, the
+    cluster stores that setting, and uses it instead."""
 
     @property
     def resp_addresses(self) -> dict[PortKind, str]:

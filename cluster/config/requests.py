@@ -58,20 +58,26 @@ class RequestOptions:
         "1000",
         "10000000000",
         "10000000",
-        "most work of an ordered transaction",
+        "most steps of a transaction, command or script in an ordered database",
     )
-    """Also of a command or script. A step is a row or KiB that it reads or writes, or 50
-    instructions of Lua. The value of the node that leads the database counts."""
+    """A step is a row or KiB that is read or written, or 50 instructions of Lua. The setting of the
+    database's leader applies."""
 
     ordered_bytes_max: int = size(
-        "ordered-bytes-max", "1MiB", "1GiB", "512MiB", "most bytes of an ordered transaction"
+        "ordered-bytes-max",
+        "1MiB",
+        "1GiB",
+        "512MiB",
+        "most bytes of a transaction in an ordered database",
     )
-    """For its writes, its answers, the reads of one command, and the memory of Lua, each."""
+    """The limit applies separately to its writes, its answers, the reads of one command, and the
+    memory of Lua."""
 
     script_steps_max: int = count(
-        "script-steps-max", "1000", "200000", "20000", "most work of a script in databases 0 to 15"
+        "script-steps-max", "1000", "200000", "20000", "most steps of a script at the cache port"
     )
-    """Such a script holds up its node, for at most 0.1 s with the default."""
+    """It applies to databases 0 to 15 of that port. Such a script holds up its node, with the
+    default for at most 0.1 s."""
 
     frame_max_bytes: int = size(
         "frame-max",
@@ -89,8 +95,8 @@ class RequestOptions:
     )
     """Beyond that, its stamps are refused. A client's clock may be ahead by half as much."""
 
-    no_hedging: bool = switch("no-hedging", "do not ask a further owner when a read is slow")
-    """A read then asks another owner only when it resends its first message, after 200 ms."""
+    no_hedging: bool = switch("no-hedging", "do not ask a further replica when a read is slow")
+    """A read then asks another replica only when it resends its first message, after 200 ms."""
 
     codec: str = option(
         "codec",

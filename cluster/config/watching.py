@@ -29,10 +29,10 @@ class WatchingOptions:
         between(number, "0", "1"),
         "SHARE",
         "1.0",
-        "share of request chains written to --trace",
+        "share of requests written to --trace",
     )
-    """0 to 1. They are chosen by a hash of the chain id, so that all nodes choose the same. Slow
-    and failed calls are always written."""
+    """0 to 1. Requests are chosen by a hash of their trace id, so that all nodes choose the same.
+    Slow and failed calls are always written."""
 
     trace_max_bytes: int = size(
         "trace-max", "1MiB", "1024GiB", "4GiB", "room for --trace; the oldest records are dropped"

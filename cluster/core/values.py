@@ -66,7 +66,7 @@ class InvalidNodeIdError(CoreError):
 
 
 class Consistency(enum.IntEnum):
-    """How many owners of a key must answer: ONE, QUORUM (a majority) or ALL.
+    """How many replicas of a key must answer: ONE, QUORUM (a majority) or ALL.
 
     At level LINEARIZABLE a majority agrees on one order of all operations on the key. The level is
     set per request or for a whole cache.
@@ -76,7 +76,7 @@ class Consistency(enum.IntEnum):
     QUORUM = 2
     ALL = 3
     LINEARIZABLE = 4
-    """A quorum, by `core.replicator.paxos.acceptor`: all operations on a key have one order."""
+    """A majority agrees, by Paxos, on one order of all operations on a key."""
 
     def needed(self, owners: int) -> int:
         """How many answers this level needs if a key has `owners` owners, reachable or not."""

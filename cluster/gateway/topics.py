@@ -76,17 +76,20 @@ _NAMES: Final = {"type": "array", "items": {"type": "string", "minLength": 1}}
 _CHANGE: Final = (
     Parameter("join", "nodes that join the ring", schema=_NAMES),
     Parameter("leave", "nodes that leave it", schema=_NAMES),
-    Parameter("remove", "dead nodes that it no longer names", schema=_NAMES),
-    Parameter("replace", "the node that takes the place of another one, by the other", "object"),
-    Parameter("weights", "weights by node; null: as it was started", "object"),
+    Parameter("remove", "dead nodes to remove from it", schema=_NAMES),
+    Parameter("replace", "maps each old node to the new one that takes its place", "object"),
+    Parameter("weights", "weights by node; null: the node's own --weight", "object"),
     Parameter("accept_data_loss", "go on even if writes may be lost", "boolean"),
     _FORCE,
 )
 
 ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
-    "ring": _key("show the owners of this key"),
+    "ring": _key("show the nodes that hold this key"),
     "plan": _CHANGE,
-    "change": (*_CHANGE, Parameter("epoch", "only if the ring still has it", "integer")),
+    "change": (
+        *_CHANGE,
+        Parameter("epoch", "begin only if the ring still has this epoch", "integer"),
+    ),
     "record": _key("the key, percent-encoded"),
     "keys": (
         _CURSOR,
@@ -115,20 +118,22 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "drain": (_FORCE,),
     "hints_drained": (Parameter("node", "wait only for the hints for this peer"),),
     "trace": (
-        Parameter("chain", "hexadecimal id of the request", required=True),
-        _whole("since_ms", "also the holds from this time of the wall clock on", 0, NUMBER_MAX),
-        _whole("until_ms", "the end of that time", 0, NUMBER_MAX),
+        Parameter("chain", "the trace id of the request, in hexadecimal", required=True),
+        _whole(
+            "since_ms", "also the node's own delays from this wall clock time on", 0, NUMBER_MAX
+        ),
+        _whole("until_ms", "up to which time these delays are included", 0, NUMBER_MAX),
     ),
     "events": (Parameter("after", "only events with a greater number", "integer"),),
     "report": (_whole("after", "only samples with a greater number", 0, NUMBER_MAX),),
-    "overview": (Parameter("history_of", "a member: `history` is about it alone"),),
+    "overview": (Parameter("history_of", "limit `history` to this member"),),
     "slow_requests": (_LIMIT,),
     "queues": (_LIMIT,),
     "hot_keys": (_LIMIT,),
     "busiest_clients": (_LIMIT,),
     "large_keys": (_LIMIT,),
     "sequence": (
-        Parameter("chain", "hexadecimal id of a request that a client has made"),
+        Parameter("chain", "the trace id of a client's request, in hexadecimal"),
         *_key("a key: the node reads it, and shows this request"),
     ),
     "publish": (

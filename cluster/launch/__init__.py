@@ -55,8 +55,8 @@ class NodeProcess:
         id: node id.
         ws: websocket address `host:port`, once it listens; the same after a restart.
         http: HTTP address; empty if HTTP is off.
-        resp: address for clients of Redis, the same after a restart; empty if there is none.
-        resp_ordered: the same for `--resp-ordered`.
+        resp: address of the cache port, the same after a restart; empty if there is none.
+        resp_ordered: the same for the ordered port.
         out_path: file with its standard output, from all its boots.
         log_path: file with its log, from all its boots.
         seeds: websocket addresses that the next start uses as seeds.

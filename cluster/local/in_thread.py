@@ -37,8 +37,8 @@ class ThreadNode:
         id: node id.
         address: `host:port` for `connect`. All addresses stay the same after `stop` and `start`.
         http_address: of the management port; empty if that is off.
-        resp_address: for clients of Redis; empty if they are not served.
-        resp_ordered_address: the same for the port at which every database is ordered.
+        resp_address: of the cache port; empty if that is off.
+        resp_ordered_address: of the ordered port; empty if that is off.
     """
 
     def __init__(self, config: Config, log: bool) -> None:
@@ -56,12 +56,12 @@ class ThreadNode:
 
     @property
     def redis_url(self) -> str:
-        """The URL for clients of Redis; raises `ConfigError` without the option `resp`."""
+        """The URL of the cache port; raises `ConfigError` without the option `resp`."""
         return redis_url("resp", self.resp_address, is_encrypted=self._config.tls_cert is not None)
 
     @property
     def ordered_redis_url(self) -> str:
-        """The URL at which every database is ordered; it needs the option `resp_ordered`."""
+        """The URL of the ordered port; it needs the option `resp_ordered`."""
         is_encrypted = self._config.tls_cert is not None
         return redis_url("resp_ordered", self.resp_ordered_address, is_encrypted=is_encrypted)
 
@@ -296,7 +296,7 @@ def node(*, log: bool = False, **options: object) -> ThreadNode:
 def nodes(count: int = 3, *, log: bool = False, **options: object) -> ThreadCluster:
     """Start a cluster of nodes in threads; returns when all serve.
 
-    The arguments and errors are those of `node`. In the text of an option, `{node}` stands for the
+    The arguments and errors are those of `node`. In the value of an option, `{node}` stands for the
     id of each node, as in `data_dir="data/{node}"`.
     """
     if count < 1:

@@ -71,7 +71,7 @@ class SharedNode:
 
     @property
     def url(self) -> str:
-        """Address and token in one text, for `connect` and `HYPERCACHE_URL`."""
+        """Address and token in one string, for `connect` and `HYPERCACHE_URL`."""
         return f"hypercache{'s' * ('tls_cert' in self._options)}://{self.token}@{self.address}"
 
     @property
@@ -81,12 +81,12 @@ class SharedNode:
 
     @property
     def redis_url(self) -> str:
-        """The URL for clients of Redis; raises `ConfigError` without the option `resp`."""
+        """The URL of the cache port; raises `ConfigError` without the option `resp`."""
         return self._redis_url("resp")
 
     @property
     def ordered_redis_url(self) -> str:
-        """The URL at which every database is ordered; it needs the option `resp_ordered`."""
+        """The URL of the ordered port; it needs the option `resp_ordered`."""
         return self._redis_url("resp_ordered")
 
     def _redis_url(self, option: str) -> str:
@@ -95,7 +95,7 @@ class SharedNode:
         return redis_url(option, address, is_encrypted=is_encrypted, token=self.token)
 
     def start(self) -> Self:
-        """Make this process a user, and wait until the node serves; it is started if need be.
+        """Begin to use the node, start it if necessary, and wait until it serves.
 
         Raises:
             ConfigError: the directory cannot be used, or an option is wrong.
@@ -105,7 +105,7 @@ class SharedNode:
         return self
 
     def close(self) -> None:
-        """Stop being a user, as at the exit of the process. The last one waits for the node's end.
+        """Stop using the node, as at exit. Its last user waits until it has stopped.
 
         Raises:
             NodeFailed: the node did not end in time.
@@ -255,13 +255,13 @@ class SharedNode:
 
 
 def shared(directory: str | os.PathLike[str], **options: object) -> SharedNode:
-    """Return the node that all processes share that name this directory.
+    """Return the node of a directory; all processes that name this directory share it.
 
     Nothing happens before its first use, so this may stand in the settings of a program.
 
     Args:
         directory: on a local disk; it is created if there is none.
-        options: as for `node`. Those of the process that starts the node count.
+        options: as for `node`. Only the options of the process that starts the node apply.
 
     Raises:
         ConfigError: no directory is named, or an option is one that the directory decides.

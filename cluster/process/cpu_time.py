@@ -31,7 +31,7 @@ def show_cpu_time(registry: Registry) -> None:
     registry.counter(
         BUSY_SECONDS,
         "Time in which the node worked or waited for a core. With a CPU quota, at least its CPU "
-        "time divided by that. A rate of 1 means that the node is saturated.",
+        "time divided by the quota. A rate of 1 means that the node is saturated.",
     ).follow(BusyTime().seconds)
 
 

@@ -106,12 +106,13 @@ def add_commands(commands: Commands) -> None:
         "--database",
         type=checked(between(whole, "0", str(DATABASES[-1]))),
         metavar="N",
-        help="store the keys of one database of Redis in this one; task queues need 16 to 31",
+        help="store the keys of one Redis database in database N; 16 to 31 are the ordered ones, "
+        "which task queues need",
     )
     load.add_argument(
         "--ordered",
         action="store_true",
-        help="store the databases of Redis where clients of --resp-ordered find them: n in 16 + n",
+        help="store each Redis database under the same number at the ordered port (--resp-ordered)",
     )
     load.add_argument(
         "--from-byte",
@@ -124,7 +125,7 @@ def add_commands(commands: Commands) -> None:
     restore = commands.add(
         "restore",
         _restore,
-        "add the keys that the cluster lacks from records that nodes have set aside (.old files)",
+        "bring back missing keys from the records that nodes have set aside (.old files)",
         without_level="it writes each key at LINEARIZABLE",
     )
     restore.add_argument(
@@ -132,7 +133,8 @@ def add_commands(commands: Commands) -> None:
         type=checked(path),
         metavar="DIR",
         nargs="+",
-        help="a --data-dir, or a copy of its .old files; of several, the newest state counts",
+        help="a --data-dir, or a copy of its .old files; if several have a key, its newest state "
+        "counts",
     )
     restore.add_argument(
         "--to-file",
@@ -141,7 +143,7 @@ def add_commands(commands: Commands) -> None:
         help="write the keys into a new export instead, and leave the cluster alone",
     )
     for each in (export, load, restore):
-        text = "only keys that begin with this text"
+        text = "only keys that begin with this string"
         each.add_argument("--prefix", type=unquoted, metavar="TEXT", default=b"", help=text)
 
 

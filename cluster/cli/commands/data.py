@@ -46,7 +46,7 @@ def add_commands(commands: Commands) -> None:
     get = commands.add("get", _get, "print the value of a key")
     get.add_argument("key", type=unquoted, metavar="KEY")
 
-    put = commands.add("set", _set, "set a key to a text, or to standard input")
+    put = commands.add("set", _set, "set a key to a string, or to standard input")
     _add_item(put)
 
     _add_atomic(commands)
@@ -58,7 +58,7 @@ def add_commands(commands: Commands) -> None:
     mget = commands.add("mget", _mget, "print the values of several keys")
     _add_keys(mget)
 
-    mset = commands.add("mset", _mset, "set several keys to texts")
+    mset = commands.add("mset", _mset, "set several keys to strings")
     mset.add_argument(
         "pairs",
         metavar="KEY=VALUE",
@@ -68,7 +68,9 @@ def add_commands(commands: Commands) -> None:
     _add_ttl(mset, "expire after this time (default: never)")
 
     touch = commands.add(
-        "touch", _touch, "extend the time to live of a key; prints unchanged if it lives that long"
+        "touch",
+        _touch,
+        "extend the time to live of a key; prints unchanged if it is long enough",
     )
     touch.add_argument("key", type=unquoted, metavar="KEY")
     _add_ttl(touch, "time to live from now", required=True)
@@ -99,12 +101,12 @@ def _add_clear(commands: Commands) -> None:
     clear.add_argument(
         "--prefix",
         metavar="TEXT",
-        help="only keys that begin with this text; redis-db2: is database 2 of the Redis port",
+        help="only keys that begin with this string; redis-db2: is database 2 of the cache port",
     )
     clear.add_argument(
         "--all",
         action="store_true",
-        help="every key, also in Redis databases 0 to 15, but none in the ordered ones",
+        help="every key, also in databases 0 to 15 of the cache port, but no ordered database",
     )
 
 
@@ -115,7 +117,9 @@ def _add_atomic(commands: Commands) -> None:
     replace = commands.add("replace", _replace, "set a key if it exists", without_level=ONE_ORDER)
     _add_item(replace)
     replace.add_argument("--expected", metavar="STAMP", help=HAS_STAMP)
-    replace.add_argument("--expected-value", metavar="TEXT", help="only if this text is its value")
+    replace.add_argument(
+        "--expected-value", metavar="TEXT", help="only if its value is this string"
+    )
 
     for name, run, does in (("incr", _incr, "add to"), ("decr", _decr, "subtract from")):
         text = f"{does} the number of a key, 0 if absent; print the result"
@@ -138,7 +142,7 @@ def _add_item(command: Command) -> None:
         "value",
         metavar="VALUE",
         nargs="?",
-        help="stored as text; - stores standard input, as bytes",
+        help="stored as a string; - stores standard input, as bytes",
     )
     command.add_argument("--stdin", action="store_true", help="the same as - for VALUE")
     _add_ttl(command, "expire after this time (default: never)")

@@ -95,8 +95,8 @@ def add_commands(commands: Commands) -> None:
         type=checked(between(whole, "0", str(PORT_MAX - RESP_OFFSET - NODES_MAX))),
         metavar="PORT",
         default=BASE_PORT,
-        help=f"port of the first node, the others follow; HTTP {HTTP_OFFSET} above; "
-        f"0: free ports (default: {BASE_PORT})",
+        help="port of the first node; the others have the next ones, and the HTTP ports are "
+        f"{HTTP_OFFSET} higher; 0: free ports (default: {BASE_PORT})",
     )
     dev.add_argument(
         "--tls", action="store_true", help="encrypt, with a certificate made for this cluster"
@@ -104,8 +104,8 @@ def add_commands(commands: Commands) -> None:
     dev.add_argument(
         "--resp",
         action="store_true",
-        help=f"fail if clients of Redis cannot be served, {RESP_OFFSET} above the websocket port "
-        "(default: serve them if possible)",
+        help=f"fail if the cache port for Redis clients, {RESP_OFFSET} above each node's port, "
+        "cannot be opened (default: open it if possible)",
     )
     dev.add_argument(
         "--keep",

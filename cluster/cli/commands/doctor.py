@@ -41,7 +41,7 @@ def add_commands(commands: Commands) -> None:
     commands.add(
         "acknowledge-loss",
         _acknowledge_loss,
-        "end the finding and the alert that writes may be lost, on all members",
+        "clear the doctor's finding and the alert that writes may be lost, on all members",
         without_level=EACH_BY_ITSELF,
     )
 

@@ -43,13 +43,13 @@ def add_commands(commands: Commands) -> None:
         "nodes",
         metavar="NODE",
         nargs="+",
-        help="their ids; for weight such as n1=2.0, or n1 for the --weight of the node",
+        help="their ids; for weight, write n1=2.0, or just n1 to use the --weight of that node",
     )
     plan.add_argument("--with", dest="successor", metavar="NODE", help="for replace: the new node")
     plan.add_argument(
         "--commit",
         action="store_true",
-        help="begin the change, and wait until all copies have moved",
+        help="begin the change, and wait until all replicas have moved",
     )
     plan.add_argument(
         "--wait", action="store_true", help="if it cannot begin now, wait until it can"
@@ -57,10 +57,10 @@ def add_commands(commands: Commands) -> None:
     plan.add_argument(
         "--accept-data-loss",
         action="store_true",
-        help="remove nodes even if writes are lost that only they have",
+        help="remove nodes even if this loses writes that only they have",
     )
     plan.add_argument(
-        "--force", action="store_true", help="accept fewer copies, or too little memory"
+        "--force", action="store_true", help="accept fewer replicas, or too little memory"
     )
     commands.add("cancel", _cancel, "cancel the current ring change", without_level=NO_LEVEL)
 

@@ -50,7 +50,11 @@ def add_commands(commands: Commands) -> None:
         without_level=EACH_BY_ITSELF,
     )
     ring.add_argument(
-        "key", type=unquoted, metavar="KEY", nargs="?", help="also show the owners of this key"
+        "key",
+        type=unquoted,
+        metavar="KEY",
+        nargs="?",
+        help="also show the nodes that hold this key",
     )
 
     keys = commands.add(
@@ -62,7 +66,7 @@ def add_commands(commands: Commands) -> None:
         type=unquoted,
         metavar="TEXT",
         default=b"",
-        help="only keys that begin with this text",
+        help="only keys that begin with this string",
     )
     keys.add_argument("--match", metavar="GLOB", default="", help="only keys like this: * ? [a-z]")
     keys.add_argument(

@@ -27,7 +27,7 @@ def add_commands(commands: Commands) -> None:
     sync = commands.add(
         "sync",
         _sync,
-        "compare the copies of all members now, and repair differences",
+        "compare the replicas of all members now, and repair differences",
         without_level=EACH_BY_ITSELF,
     )
     sync.add_argument(

@@ -75,14 +75,14 @@ def add_commands(commands: Commands) -> None:
         action="append",
         metavar="TEXT",
         default=[],
-        help="only keys that begin with this text; repeatable (default: all keys)",
+        help="only keys that begin with this string; repeatable (default: all keys)",
     )
     token.add_argument(
         "--expires",
         type=checked(_day),
         metavar="DAY",
         default=None,
-        help="day from which on the token is invalid, as in 2030-01-31 (default: never)",
+        help="first day on which the token is invalid, as in 2030-01-31 (default: never)",
     )
     token.add_argument(
         "--file",

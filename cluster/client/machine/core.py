@@ -72,8 +72,8 @@ class ClientCore:
         bundle: whether small requests to the same node are sent as one.
         prefer_owners: whether requests for single keys go to their owners; if not, they go to any
             node.
-        direct: whether the client uses the direct path: it sends to the owners of a key and counts
-            their answers itself. None: where that is faster.
+        direct: whether the client uses the direct path: it sends to the replicas of a key and
+            counts their answers itself. None: where that is faster.
         session_id: 64 random bits that identify this client to nodes.
         members: addresses of the nodes by id, from an earlier session; they are dialled besides the
             seeds.

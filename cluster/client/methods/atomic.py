@@ -119,9 +119,9 @@ class AtomicCache(DataCache):
     ) -> int:
         """Add to the integer that a key holds; returns the sum.
 
-        An absent key counts as 0. Digits that were stored as text or bytes count as their number,
-        and the key holds an integer afterwards. After a `Timeout` it is unknown whether the amount
-        was added.
+        An absent key counts as 0. Digits that were stored as a string or bytes count as their
+        number, and the key holds an integer afterwards. After a `Timeout` it is unknown whether the
+        amount was added.
 
         Args:
             key: `str` or `bytes`.
@@ -178,7 +178,7 @@ class AtomicCache(DataCache):
             timeout: seconds during which further attempts are made; also the limit for each request
                 to the nodes.
             keep_ttl: whether a key that exists keeps its expiry, so that `ttl` is only for an
-                absent one. Nodes up to release 0.2.0 refuse that with `InvalidValue`.
+                absent one.
 
         Raises:
             Contended: other clients changed the key at every attempt. Nothing was written.

@@ -61,7 +61,7 @@ class Cache(AtomicCache):
     `connect`. Methods that read and write in one atomic step take no `consistency`: they are always
     LINEARIZABLE. Every time is seconds or a `timedelta`.
 
-    Besides the errors that it lists, every method may raise `Unavailable` (too few owners, or no
+    Besides the errors that it lists, every method may raise `Unavailable` (too few replicas, or no
     node, could be reached; nothing was done), `Timeout` (the outcome is unknown), `Overloaded`,
     `ClockSkew`, `Draining` and `InternalError`. If only some keys of a batch succeed, `BatchError`
     is raised with the results and the errors by key.
@@ -105,9 +105,8 @@ class Cache(AtomicCache):
         A lock cannot stop a process that was paused and resumes after the lock has expired. So the
         protected resource should refuse tokens (`Lock.token`) below the highest that it has seen.
 
-        The lock is not reentrant. Waiting callers get it in turn, roughly in the order in which
-        they came. It is stored as the key `<name>:lock`, and its next waiter as
-        `<name>:lock:next:lock`.
+        The lock is not reentrant. Waiting callers get it roughly in the order in which they came.
+        It is stored as the key `<name>:lock`, and its next waiter as `<name>:lock:next:lock`.
 
         Args:
             name: any key; a value stored under the same key is not affected.
@@ -144,7 +143,7 @@ class Cache(AtomicCache):
         """Return the value of a key; if it has none, call `loader` and store what it returns.
 
         The value is stored only if the key was not written or deleted while the loader ran, and
-        only if later callers would read the same, also in type.
+        only if later callers would read an equal value of the same type.
 
         One caller in the whole cluster loads at a time, and the others wait for the value. If the
         process of that caller ends, another caller loads a few seconds later. If the loader raises,
@@ -164,8 +163,8 @@ class Cache(AtomicCache):
                 the value in a task of the client, and all others get the old value at once. The
                 caller that reloads gets the old value, too, if its loader fails or takes longer
                 than a second. All callers of a key should give the same `stale`.
-            timeout: seconds to wait for another caller that is loading the value. If a loader
-                takes 5 s less than this, and at least 25 s, one more caller begins to load.
+            timeout: seconds to wait for another caller that is loading the value. If the loader has
+                run for this time minus 5 s, and for at least 25 s, one more caller begins to load.
             strict: whether errors of the cluster are raised, instead of loading without the
                 cluster.
 
@@ -192,7 +191,7 @@ class Cache(AtomicCache):
 
         Args:
             key: `str` or `bytes`.
-            every: seconds after which it reads again although no node has told of a change.
+            every: seconds after which it reads again, even if no node has reported a change.
             timeout: seconds that each step waits for a new state; None: no limit.
 
         Raises:
@@ -234,12 +233,13 @@ class Cache(AtomicCache):
     ) -> AsyncIterator[Key]:
         """Return an iterator over keys, for `async for`. It asks for a page of them at a time.
 
-        Each key that exists all the time comes exactly once, in no useful order. A key that was
-        deleted before does not come. Keys that are written or deleted meanwhile may come or not.
+        Each key that exists during the whole listing is yielded exactly once, in no useful order. A
+        key that was deleted before is not. Keys that are written or deleted meanwhile may be
+        yielded or not.
 
         Args:
-            prefix: of the wanted keys. If it is `bytes`, so are the keys. It is no pattern: a
-                `str` that ends with `*` is refused.
+            prefix: the beginning of the wanted keys. If it is `bytes`, so are the keys. It is not a
+                pattern: a `str` that ends with `*` is refused.
             match: a pattern for the whole key, with `*`, `?` (one byte), `[a-z]` and `[!a-z]`.
                 Unlike in Redis, `^` and the backslash are ordinary characters.
             timeout: seconds for each request.
@@ -260,8 +260,7 @@ class Cache(AtomicCache):
     ) -> None:
         """Delete every key that begins with a prefix, including locks; `""`: all of this client.
 
-        This is no single step: keys that are written meanwhile may stay. `timeout` is for each
-        request.
+        This is not atomic: keys that are written meanwhile may stay. `timeout` is for each request.
 
         Raises:
             InvalidKey: `prefix` is not allowed.
@@ -301,7 +300,7 @@ class Cache(AtomicCache):
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
         **arguments: str | float | bool,
     ) -> Any:
-        """Send a question or order to a node by the control protocol, for tools.
+        """Send a request of the control protocol to a node; this is meant for tools.
 
         Args:
             topic: `status`, `members`, `ring`, `stats`, ...
@@ -321,7 +320,7 @@ class Cache(AtomicCache):
 
     @property
     def last_chain(self) -> int:
-        """The id in traces of the call that has ended last; 0: none.
+        """The trace id of the call that has ended last; 0: none.
 
         It is meant for callers that make one call at a time. Reading it makes the client report
         that call to a node, as it does with slow and failed ones.

@@ -150,7 +150,7 @@ class DataCache(Calls):
             value: `bytes`, `str`, or anything that msgpack or the serializer of `connect` can
                 encode.
             ttl: seconds until the value expires; None: it never expires.
-            consistency: how many owners must have stored the value before this returns; None: as
+            consistency: how many replicas must have stored the value before this returns; None: as
                 given to `connect`.
             timeout: seconds.
 
@@ -252,14 +252,13 @@ class DataCache(Calls):
         Args:
             key: `str` or `bytes`.
             ttl: seconds until the key expires; None: it never expires.
-            consistency: how many owners must have stored the new expiry before this returns; None:
-                as given to `connect`.
+            consistency: how many replicas must have stored the new expiry before this returns;
+                None: as given to `connect`.
             timeout: seconds.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: the ttl is not allowed.
-            Unavailable: as for all methods, and also if the nodes run a release without `expire`.
         """
         level, deadline = self._how(consistency, timeout)
         operation = ExpireOperation(level, deadline, [self._key(key)], ttl_to_ms(ttl))

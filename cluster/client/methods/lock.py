@@ -46,7 +46,7 @@ class Lock:
     Attributes:
         name: of the lock.
         token: higher than the tokens of all earlier holders. Tokens have the same order as bytes
-            and as text.
+            and as strings.
     """
 
     name: Key

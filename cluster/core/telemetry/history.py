@@ -37,15 +37,15 @@ class Sample:
 
     Attributes:
         number: the wall clock at its end, in steps since the epoch.
-        seconds: how long it covers; longer than a step after a pause of the process.
+        seconds: the time that it covers; longer than a step after a pause of the process.
         requests: requests of clients that were coordinated and answered, and reads at ONE.
         failures: how many of them failed.
-        direct_reads: reads on the direct path: each is counted by a majority of the owners.
-        direct_writes: writes on the direct path: each is counted by all owners.
+        direct_reads: reads on the direct path: each is counted by a majority of the replicas.
+        direct_writes: writes on the direct path: each is counted by all replicas.
         hits: keys that were read and had a value.
         misses: keys that were read and had none.
         evicted: records evicted.
-        repaired: records that an owner lacked, and got by a read or a comparison of copies.
+        repaired: records that a replica lacked, and got by a read or a comparison of replicas.
         hints: hints that wait for peers, at its end.
         memory_bytes: memory of the records at its end.
         latency: time from reading a request to answering it, unless it was refused as unavailable.
@@ -53,7 +53,7 @@ class Sample:
         cpu_s: CPU time of the process.
         resident_bytes: resident memory of the process at its end.
         shed: requests that were refused as overloaded.
-        waits: how long requests waited for their turn.
+        waits: how long requests waited before the node began to serve them.
         syncs: how long the disk took for the syncs of the journal.
     """
 

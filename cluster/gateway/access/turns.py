@@ -95,7 +95,7 @@ class ClientTurns:
         self._log: Final = ThrottledLog()
         waits = registry.histogram(
             WAIT_SECONDS,
-            "How long requests waited for their turn at this node; a sample of one in 17.",
+            "How long requests waited before this node began to serve them; a sample of one in 17.",
             ("port",),
         )
         shed = registry.counter(
@@ -107,7 +107,8 @@ class ClientTurns:
         self._shed: Final = {port: shed.labels(port) for port in PORTS}
         self._paused_s: Final = registry.counter(
             "hypercache_dist_client_pauses_seconds_total",
-            "Time for which connections of clients waited for their turn, added up.",
+            "Time for which connections of clients waited while the node served other clients, "
+            "added up.",
         ).labels()
 
     async def wait(self, account: FairAccount, place: LinePlace, *, is_again: bool = False) -> None:

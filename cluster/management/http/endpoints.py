@@ -57,12 +57,12 @@ def _order(path: str, summary: str, topic: str) -> Endpoint:
 
 _CONSISTENCY: Final = Parameter(
     "consistency",
-    "how many owners have to answer; without, or empty: as the node is configured",
+    "how many replicas have to answer; if missing or empty, as the node is configured",
     schema={"enum": ["ONE", "QUORUM", "ALL", "LINEARIZABLE", ""]},
 )
 _SECONDS: Final = {"minimum": 0.001, "maximum": 3_153_600_000}
 _TTL: Final = Parameter(
-    "ttl", "seconds until it expires; without: never", schema={"type": "number", **_SECONDS}
+    "ttl", "seconds until it expires; if missing, never", schema={"type": "number", **_SECONDS}
 )
 _TTL_OR_NULL: Final = Parameter(
     "ttl", "seconds until it expires; null: never", schema={"type": ["number", "null"], **_SECONDS}
@@ -118,10 +118,12 @@ ENDPOINTS: Final = (
     _question("/cluster/members", "Every member as this node sees it.", "members"),
     _question(
         "/cluster/ring",
-        "The share of the ring that each node owns; with a key also its partition and owners.",
+        "Each node's share of the ring; with a key, also its partition and the nodes that hold it.",
         "ring",
     ),
-    _question("/cluster/partitions", "The ring with the owners of every partition.", "partitions"),
+    _question(
+        "/cluster/partitions", "The ring, with the nodes that hold each partition.", "partitions"
+    ),
     _question(
         "/cluster/overview",
         "The whole cluster: what is wrong and what to do, the members, the last ten minutes.",
@@ -155,7 +157,9 @@ ENDPOINTS: Final = (
     ),
     _question("/dist/large_keys", "The largest records of this node.", "large_keys"),
     _question("/dist/databases", "The ordered databases that were used.", "databases"),
-    _question("/dist/queues", "The longest queues of the databases that it leads.", "queues"),
+    _question(
+        "/dist/queues", "The longest queues of the databases that this node leads.", "queues"
+    ),
     _question("/dist/clients", "The clients that are connected to this node.", "clients"),
     _question(
         "/dist/busiest_clients",
@@ -171,11 +175,11 @@ ENDPOINTS: Final = (
         method="POST",
         body=None,
     ),
-    _order("/dist/sync", "Compares copies with all peers now, and repairs what differs.", "sync"),
+    _order("/dist/sync", "Compares replicas with all peers now, and repairs what differs.", "sync"),
     _order(
         "/dist/drain",
-        "Shuts this node down cleanly, as SIGTERM does, if the others can do without it or with "
-        "`force`.",
+        "Shuts this node down cleanly, as SIGTERM does, if the others can do without it, or if "
+        "`force` is set.",
         "drain",
     ),
     _order(
@@ -185,7 +189,7 @@ ENDPOINTS: Final = (
     ),
     _order(
         "/dist/plan",
-        "The effects of a ring change: copies that move, and the load of each node.",
+        "The effects of a ring change: replicas that move, and the load of each node.",
         "plan",
     ),
     _order(
@@ -196,7 +200,7 @@ ENDPOINTS: Final = (
     _order("/dist/cancel", "Cancels the current ring change; the ring stays as it was.", "cancel"),
     Endpoint(
         "/internal/get",
-        "This node's own copy of a key: the raw value; for debugging.",
+        "This node's replica of a key: the raw value; for debugging.",
         parameters=ARGUMENTS["record"],
         content=ANY,
         failures=(400, 404),
@@ -204,7 +208,7 @@ ENDPOINTS: Final = (
     _question("/internal/keys", "A page of this node's own keys.", "keys"),
     _question(
         "/internal/merkle",
-        "Digests of this node's own copies, by which owners compare them.",
+        "Digests of this node's replicas, by which nodes compare them.",
         "merkle",
     ),
     _question("/actors", "The tree of actors: states, queues, times.", "actors"),
@@ -290,7 +294,8 @@ ENDPOINTS: Final = (
     ),
     Endpoint(
         "/v1/expire/{key}",
-        "Lets a key end in `ttl` seconds, sooner or later than it would; null: never.",
+        "Lets a key expire in `ttl` seconds, whether that is sooner or later than before; null: "
+        "never.",
         body=(attrs.evolve(_TTL_OR_NULL, required=True), _CONSISTENCY),
         failures=(400, 404, 413, 503),
         method="POST",

@@ -18,38 +18,59 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     "unknown": (*_FAILED, "outcome", "unknown"),
     "overdue": (
         "ordered_overdue",
-        "Writes of this node's clients that have waited beyond their deadline for a true answer.",
+        "Writes of this node's clients that have waited beyond their deadline for their outcome.",
     ),
     "commits": ("ordered_commits", "Commits of this node as the leader of ordered databases."),
-    "takeovers": ("ordered_takeovers", "Times that this node has become such a leader."),
-    "relayed": ("ordered_relayed", "Messages that it has relayed between a leader and a node."),
-    "repeats": ("ordered_repeats", "Batches that it has answered again without executing them."),
-    "slices": ("ordered_slices", "Slices in which it has executed long commands and scripts."),
-    "checkpoints": ("ordered_checkpoints", "Times that it has written recent commits into pages."),
+    "takeovers": (
+        "ordered_takeovers",
+        "Times that this node has become the leader of an ordered database.",
+    ),
+    "relayed": (
+        "ordered_relayed",
+        "Messages that this node has relayed between a leader and a node.",
+    ),
+    "repeats": (
+        "ordered_repeats",
+        "Repeated batches that this node has answered without executing them again.",
+    ),
+    "slices": (
+        "ordered_slices",
+        "Slices in which this node has executed long commands and scripts.",
+    ),
+    "checkpoints": (
+        "ordered_checkpoints",
+        "Times that this node has written recent commits into pages.",
+    ),
     "pages_loaded": (*_PAGES, "action", "loaded"),
     "pages_written": (*_PAGES, "action", "written"),
     "pages_removed": (*_PAGES, "action", "removed"),
-    "refused_full": ("ordered_refused_full", "Commands that it has refused for lack of memory."),
+    "refused_full": (
+        "ordered_refused_full",
+        "Commands of ordered databases that this node has refused for lack of memory.",
+    ),
     "memory_waits": (
         "ordered_memory_waits",
-        "Times that its large commands and pages have waited for those of other databases.",
+        "Times that large commands and pages waited for memory that other databases were using.",
     ),
     "redelivered": (
         "ordered_redelivered",
-        "Popped elements that it has put back, since their clients may not have got them.",
+        "Popped elements that this node has put back, since their clients may not have got them.",
     ),
     "record_checks": (
         "ordered_record_checks",
-        "Times that it has asked a node whether workers have failed to record their tasks there.",
+        "Times that this node has asked a node whether its workers failed to record their tasks.",
     ),
-    "events": ("ordered_events", "Keyspace events that it has committed and sent to all nodes."),
+    "events": (
+        "ordered_events",
+        "Keyspace events that this node has committed and sent to all nodes.",
+    ),
     "event_overflows": (
         "ordered_event_overflows",
-        "Its commits that had too many keyspace events to send them.",
+        "Commits of this node that had too many keyspace events to send them.",
     ),
     "unprotected_pops": (
         "ordered_unprotected_pops",
-        "Elements that its clients have popped, and that only --resp-redeliver all would put back.",
+        "Elements popped by this node's clients that only `--resp-redeliver all` would put back.",
     ),
 }
 

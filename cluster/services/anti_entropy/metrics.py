@@ -21,7 +21,7 @@ _BYTES: Final = (
     "direction",
 )
 _OF_RESULTS: Final = {
-    "divergent": ("repair_divergent_keys", "Keys of which an owner was behind."),
+    "divergent": ("repair_divergent_keys", "Keys of which a comparison found an outdated replica."),
     "pulled": (*_KEYS, "in"),
     "pushed": (*_KEYS, "out"),
     "bytes_in": (*_BYTES, "in"),
@@ -54,7 +54,7 @@ class AntiEntropyMetrics:
         self._of_results: Final = registry.counters(_OF_RESULTS)
         self.marked: Final = registry.counter(
             "hypercache_dist_repair_marked_total",
-            "Partitions marked for an early comparison, since an owner may lack a write.",
+            "Partitions marked for an early comparison, since a replica may lack a write.",
         ).labels()
         self.refused: Final = registry.counter(
             "hypercache_dist_repair_refused_total",

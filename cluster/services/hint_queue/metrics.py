@@ -21,7 +21,7 @@ _BY_LABEL: Final = {
     ),
     "dropped": (
         "hints_dropped",
-        "Hints dropped; comparisons of copies repair what they were for.",
+        "Hints dropped; comparisons of replicas repair what they were for.",
         "reason",
     ),
 }

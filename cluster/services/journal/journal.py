@@ -160,7 +160,7 @@ class Journal(Behaviour[JournalMessage]):
         )
         registry.gauge(
             "hypercache_dist_journal_damaged",
-            "1 if the journal was damaged at the start, so that other owners sent a part.",
+            "1 if the journal was damaged at the start, so that other nodes sent a part.",
         ).follow(lambda: int(options.is_damaged))
         registry.gauge(
             "hypercache_dist_journal_set_aside_bytes",

@@ -64,15 +64,15 @@ FREE_PAUSE_BUSY_S: Final = 0.01
 _COUNTERS: Final = {
     "copies_dropped": (
         "copies_dropped",
-        "Partitions whose copy was dropped because other nodes own them.",
+        "Replicas of partitions that were dropped because they have moved to other nodes.",
     ),
     "copies_without_all_owners": (
         "copies_without_all_owners",
-        "Copies that got their votes from a majority of disks, while other owners were absent.",
+        "Replicas that were recovered from a majority of disks, while other replicas were absent.",
     ),
     "copies_superseded": (
         "copies_superseded",
-        "Copies that were discarded and pulled again, since other owners had gone on without them.",
+        "Replicas that were discarded and pulled again, since the others had gone on without them.",
     ),
 }
 
@@ -129,8 +129,8 @@ class CopyRecovery:
         self._show_copies()
         self._lost: Final = node.registry.counter(
             "hypercache_dist_possible_data_loss_total",
-            "Partitions of this node that vote again although writes may be lost: too many "
-            "owners had restarted at once.",
+            "Partitions of this node that count towards quorums again although writes may be lost: "
+            "too many of their nodes had restarted at once.",
         ).labels()
         self._show_loss()
         self._has_begun_wait = False
@@ -160,12 +160,12 @@ class CopyRecovery:
         registry = self._node.registry
         registry.gauge(
             "hypercache_dist_partitions_recovering",
-            "Partitions of this node without a vote, because their copies are being recovered; "
-            "all, while it has no ring.",
+            "Partitions whose replicas this node is recovering, so that they do not count towards "
+            "quorums; all, while it has no ring.",
         ).follow(lambda: self.voting.recovering_count)
         registry.gauge(
             "hypercache_dist_partitions_unsynced",
-            "Partitions that this node will own after the ring change, and has not pulled yet.",
+            "Partitions that this node will hold after the ring change, and has not pulled yet.",
         ).follow(lambda: self.voting.unsynced_count)
         registry.gauge(
             "hypercache_dist_partitions_without_quorum",
@@ -179,7 +179,8 @@ class CopyRecovery:
         judge = self.recovery.judge
         registry.gauge(
             "hypercache_dist_possible_data_loss_from_timestamp_seconds",
-            "Writes from before this time are not lost; 0: there is no loss, or it has no bound.",
+            "Writes from this time on may be lost; 0: there is no loss, or its beginning is "
+            "unknown.",
         ).follow(lambda: judge.loss.from_ms / 1000 if judge.loss else 0)
         registry.gauge(
             "hypercache_dist_possible_data_loss_until_timestamp_seconds",

@@ -39,7 +39,7 @@ class Evict:
 
 
 _EVICTED: Final = {
-    "evicted": ("evicted", "Records that this node evicted; all owners remove them."),
+    "evicted": ("evicted", "Records that this node evicted; all replicas remove them."),
     "forgotten": (
         "markers_dropped",
         "Markers of evicted and expired records that were dropped to free memory.",

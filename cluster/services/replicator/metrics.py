@@ -19,25 +19,25 @@ OPERATION_SECONDS: Final = "hypercache_dist_operation_seconds"
 _HEDGES: Final = (
     "read_hedges",
     (
-        "Slow reads: one more owner was asked (sent), and answered first (won); or there "
-        "had been too many such reads (refused)."
+        "Slow reads: one more replica was asked (sent), and answered first (won); or there had "
+        "been too many such reads (refused)."
     ),
     "outcome",
 )
 _REPAIRS: Final = (
     "read_repairs",
     (
-        "Keys of which a read found an owner behind. The newest record was written before "
-        "the answer (written_back), after it (sent), or not yet (dropped). Does not rise in"
-        " a healthy cluster."
+        "Keys of which a read found an outdated replica. The newest record was written before the "
+        "answer (written_back), after it (sent), or not yet (dropped). Does not rise in a healthy "
+        "cluster."
     ),
     "outcome",
 )
 _DIRECT: Final = (
     "direct_requests",
     (
-        "Requests that clients sent to this node as an owner, without a coordinator. A read"
-        " is counted by a majority of the owners, a read_at_one by one, a write by all."
+        "Requests that clients sent straight to this node's replicas, without a coordinator. A "
+        "read is counted by a majority of the replicas, a read_at_one by one, a write by all."
     ),
     "access",
 )
@@ -45,7 +45,7 @@ _SECOND_ROUNDS: Final = (
     "second_rounds",
     (
         "Keys for which this coordinator needed another round trip: a write asked for stamps "
-        "first, since an owner was away or in trouble (asked_first); a write met a newer one and "
+        "first, since a replica was away or in trouble (asked_first); a write met a newer one and "
         "got a new stamp (restamped); or a read met newer writes and began again (reread)."
     ),
     "reason",

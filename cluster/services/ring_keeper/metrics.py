@@ -26,12 +26,12 @@ class RingKeeperMetrics:
         ).follow(member_count)
         registry.gauge(
             "hypercache_dist_ring_confirmed",
-            "1 once this node knows that no earlier boot of it used a later ring. Until then "
-            "its copies have no vote.",
+            "1 once this node knows that no earlier boot of it used a later ring. Until then its "
+            "replicas do not count towards quorums.",
         ).follow(lambda: int(is_confirmed()))
         registry.gauge(
             "hypercache_dist_members_void",
-            "Ring members whose copies are void, since they have been away for long.",
+            "Ring members whose replicas are void, since they have been away for long.",
         ).follow(void_count)
         self.voided: Final = registry.counter(
             "hypercache_dist_members_voided_total", "Times that a ring member has become void."

@@ -1,4 +1,4 @@
-"""The direct path: the client sends to the owners of a key and counts their answers itself.
+"""The direct path: the client sends to the replicas of a key and counts their answers itself.
 
 Without a coordinator each request saves one hop in each direction, and a batch takes half the work.
 A round (`rounds`) is one message to each node, with the keys that it owns. Single keys that wait at

@@ -18,35 +18,35 @@ class Counters:
         requests_refused: requests that did not begin, since their arguments were invalid.
         rounds: rounds started.
         restamps: keys written again with a higher stamp.
-        writes_asked_first: keys whose write began by asking owners for their stamps, since an owner
-            was away, recovering, refusing or being replaced.
+        writes_asked_first: keys whose write began by asking the replicas for their stamps, since a
+            replica was away, recovering, refusing or being replaced.
         rereads: keys that were read again, since newer writes had replaced the record found.
         resends: messages sent again.
-        writes_held: messages of small writes that waited for others to the same owner.
+        writes_held: messages of small writes that waited for others to the same node.
         write_backs: keys that a read wrote to a majority before it answered.
-        read_repairs: keys that a read sent to other owners after it had answered.
+        read_repairs: keys that a read sent to other replicas after it had answered.
         read_repairs_coalesced: read repairs that were merged with a waiting one.
         read_repairs_dropped: read repairs dropped because the peer was away or too many were
             waiting.
-        read_hedges: additional owners asked because others were slow.
+        read_hedges: additional replicas asked because others were slow.
         read_hedges_won: hedges that answered first.
         read_hedges_refused: hedges that were not sent, since there had been too many.
-        reads_timing: slow owners asked in addition, to see whether they are still slow.
-        reads_apart: keys of mixed rounds that were read again, since their copies differed or an
-            owner failed.
-        acks_warming: acknowledgements without a vote, from copies that are being recovered.
-        answers_late: answers of owners that came after the end, or twice.
+        reads_timing: slow replicas asked in addition, to see whether they are still slow.
+        reads_apart: keys of mixed rounds that were read again, since their replicas differed or one
+            failed.
+        acks_warming: acknowledgements that did not count, since their replicas are being recovered.
+        answers_late: answers of replicas that came after the end, or twice.
         answers_void: answers that came from an earlier boot.
         answers_refused: answers that were refusals.
         answers_invalid: answers that made no sense.
-        stamps_skewed: stamps of owners that were too far ahead.
+        stamps_skewed: stamps of replicas that were too far ahead.
         boots_refused: boots of other nodes, as named by a peer, that were too far ahead or one too
             many. The answers with them did not count.
-        rounds_let_go: completed writes that were dropped while an owner was still behind, because
+        rounds_let_go: completed writes that were dropped while a replica was still behind, because
             it was unreachable or too many such writes were waiting.
         direct_writes: writes on the direct path.
-        direct_reads: reads on the direct path that several owners get.
-        direct_reads_at_one: those that only this owner gets.
+        direct_reads: reads on the direct path that several replicas get.
+        direct_reads_at_one: reads on the direct path that only this replica gets.
         direct_refused: requests on the direct path that were refused.
         direct_taken_over: writes that a client had begun on the direct path, and this node
             continued.
@@ -58,12 +58,12 @@ class Counters:
         register_successors: proposals that took one round.
         register_contended: proposals that took two rounds because another node had written the key
             in the last 10 s.
-        register_accepts_late: keys that an owner received after the write, since the thrifty round
-            had left it out.
+        register_accepts_late: keys that a replica received after the write, since the round had
+            asked only other replicas.
         register_duels: proposals blocked by another node.
         register_unknown: proposals with an unknown outcome.
         register_upgrades: reads and writes of other levels that continued at `LINEARIZABLE`,
-            because an owner holds a register's record or has promised one.
+            because a replica holds a register's record or has promised one.
         register_adoptions: writes at `ONE` that met a register after their answer, and were then
             proposed to it.
         register_upkeep_dropped: background proposals that were dropped because there were too many.

@@ -8,19 +8,21 @@ class RecoveryCounters:
     """Counts of events since the start; the names are those of the statistics.
 
     Attributes:
-        transfer_pages_given: pages sent to other owners.
-        transfer_keys_given: records in these pages.
-        transfer_partitions_same: partitions not sent because the other owner already has the same.
+        transfer_pages_given: pages sent to other nodes.
+        transfer_keys_given: records in the pages sent to other nodes.
+        transfer_partitions_same: partitions not sent because the other node already has the same
+            records.
         transfer_refused: requests for pages that were refused.
         transfer_records_invalid: pulled pages that were not merged because of malformed records.
         transfer_records_skewed: pulled pages that were not merged because of stamps too far ahead.
         warm_bits_told: messages to peers about partitions being recovered and known boots.
-        warm_bits_refused: such messages received that name partitions which do not exist.
-        copies_dropped: partitions whose copy was dropped because the ring gives them to other
+        warm_bits_refused: messages of peers about their recovery that named partitions which do not
+            exist.
+        copies_dropped: partitions whose replica was dropped because the ring gives them to other
             nodes.
-        copies_superseded: copies that were discarded, since the other owners had gone on without
-            them.
-        copies_without_all_owners: copies that got their votes while other owners were absent.
+        copies_superseded: replicas that were discarded, since the other replicas had gone on
+            without them.
+        copies_without_all_owners: replicas that were recovered while other replicas were absent.
     """
 
     transfer_pages_given: int = 0

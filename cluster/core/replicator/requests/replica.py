@@ -64,7 +64,8 @@ class ReplicaCounters:
         replica_writes: messages with writes that were served for other coordinators.
         replica_reads: messages with reads that were served for other coordinators.
         replica_records_merged: records of other coordinators that were stored.
-        replica_records_behind: records of other coordinators that were older than the local copy.
+        replica_records_behind: records of other coordinators that were older than the local
+            replica.
         replica_expired: messages that came after their deadline.
         replica_refused_not_owner: messages refused because the sender has another ring.
         replica_refused_skewed: messages refused because a stamp was too far ahead.
@@ -73,11 +74,11 @@ class ReplicaCounters:
         replica_hints_too_old: hints skipped, because a delete that they would undo may have been
             purged.
         replica_refused_full: messages refused for lack of memory.
-        replica_refused_warming: reads refused because the local copy is being recovered.
-        replica_acks_warming: acknowledgements sent without a vote, because the local copy is being
-            recovered.
-        replica_closed: writes that a new owner neither accepted nor answered yet, because it had
-            not heard from an earlier owner in the new ring.
+        replica_refused_warming: reads refused because the local replica is being recovered.
+        replica_acks_warming: acknowledgements sent that do not count, because the local replica is
+            being recovered.
+        replica_closed: writes that a new replica neither accepted nor answered yet, because it had
+            not heard from an earlier replica in the new ring.
     """
 
     replica_writes: int = 0

@@ -44,7 +44,7 @@ class PopularityReports:
         self._timer: Final = Timer(_Report())
         self._reported: Final = node.registry.counter(
             "hypercache_dist_popular_keys_reported_total",
-            "Keys whose rising popularity this node has reported to their other owners.",
+            "Keys whose rising popularity this node has reported to their other replicas.",
         ).labels()
 
     def arm(self, ctx: Context[_Report]) -> None:
