@@ -25,11 +25,12 @@ class DiskOptions:
         path,
         "DIR",
         None,
-        "keep records in this directory, so that a restart of all nodes loses none",
+        "keep records in this directory, so that they survive a stop of all nodes",
         unset="memory only",
         protects=True,
     )
-    """It is created if there is none. Each node needs its own. See docs/operating/disk.md."""
+    """It is created if there is none. Each node needs its own. A crash of all nodes may lose the
+    writes of the last `--fsync-interval`. See docs/operating/disk.md."""
 
     fsync_interval_s: float = option(
         "fsync-interval",

@@ -35,7 +35,8 @@ class MemoryOptions:
     )
     """`lfu` evicts the least popular of a sample of records. With `none`, writes that need more
     memory fail with `StoreFull`. If `lfu` is given without `--memory-max`, the node takes the
-    highest limit that fits its container, also if that is resized."""
+    highest limit that fits its container, also if that is resized. With neither option, it evicts
+    nothing."""
 
     is_memory_max_derived: bool = False
     """Whether `--memory-max` was not given, and follows the container's limit. It is no option."""

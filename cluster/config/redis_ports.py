@@ -90,8 +90,8 @@ class RedisOptions:
         "which popped jobs to put back if the node of their worker dies: kombu, all or none",
     )
     """A job is put back if the node died before the worker went on with it. It may then be
-    delivered twice, but is never lost. `kombu` means only the queues of kombu and Celery, which
-    expect that."""
+    delivered twice, but is not lost with the node. `kombu` means only the queues of kombu and
+    Celery, which expect that."""
 
     notify_keyspace_events: str | None = option(
         "notify-keyspace-events",

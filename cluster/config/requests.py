@@ -21,7 +21,7 @@ class RequestOptions:
     TITLE: ClassVar[str] = "Requests and frames"
 
     request_timeout_s: float = seconds(
-        "request-timeout", "1ms", "1h", "2s", "time limit of one HTTP request"
+        "request-timeout", "1ms", "1h", "2s", "time limit of one HTTP request or Redis command"
     )
     """Requests of the Python client and of `hypercache` carry a deadline of their own."""
 
@@ -39,7 +39,7 @@ class RequestOptions:
         choice(Level),
         "LEVEL",
         "QUORUM",
-        "level of HTTP writes and deletes that name none",
+        "level of writes at the cache port, and of HTTP writes and deletes that name none",
     )
     """Requests with a condition are always `LINEARIZABLE`."""
 
