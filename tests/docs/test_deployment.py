@@ -41,7 +41,7 @@ LONGEST_STOP_S = (
     + node.LEAVE_TIMEOUT_S
     + inspect.signature(ActorSystem).parameters["stop_timeout_s"].default
 )
-"""The steps of `Node.stop`, and then the stop of all actors, in which the journal saves the rest."""
+"""The steps of `Node.stop`, and the stop of all actors, in which the journal saves the rest."""
 
 
 def test_the_image_has_all_packages_and_asks_for_the_health_of_its_node():

@@ -21,11 +21,11 @@ TOPS = (*PRODUCT, "docs", "tests", ".ci", ".github")
 BASES = ("", "cluster", "cluster/core")
 
 FOREIGN_PACKAGES = {*sys.stdlib_module_names, "flask", "trio"}
-VARIABLES = {"cache", "load", "node", "nodes", "world"}
+VARIABLES = {"cache", "hypercache_cluster", "load", "node", "nodes", "world"}
 FILE_ENDINGS = {"hc", "html", "json", "lock", "partial", "stat", "token", "toml", "trace", "yaml"}
 LOOKALIKES = {
     # files that users write or build
-    *("conftest.py", "crash.py", "dist/", "old_shop.py", "shop.py"),
+    *("conftest.py", "crash.py", "dist/", "drain.env", "old_shop.py", "shop.py"),
     # functions of Lua scripts
     *("redis.call", "redis.error_reply", "redis.pcall", "redis.setresp", "redis.sha1hex"),
     "redis.status_reply",

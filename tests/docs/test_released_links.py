@@ -52,7 +52,9 @@ def anchor_of(heading):
 def is_there(page, heading):
     if not (ROOT / page).exists():
         return False
-    anchors = map(anchor_of, HEADING.findall((ROOT / page).read_text()))
+    headings = HEADING.findall((ROOT / page).read_text())
+    short_forms = [each.partition(":")[0] for each in headings]  # as messages quote them
+    anchors = map(anchor_of, headings + short_forms)
     return not heading or anchor_of(heading) in anchors
 
 
