@@ -23,7 +23,7 @@ class MemoryOptions:
         "memory for records; 0: as much as the container has",
     )
     """Keys and values count, and 145 to 153 bytes for each record. The process takes more: see
-    docs/operating/memory.md. At least 16 times `--value-max`. With 0 the node evicts nothing, and
+    docs/operating/sizing.md. At least 16 times `--value-max`. With 0 the node evicts nothing, and
     refuses writes shortly before its memory runs out."""
 
     eviction: str = option(
@@ -35,7 +35,8 @@ class MemoryOptions:
     )
     """`lfu` evicts the least popular of a sample of records. With `none`, writes that need more
     memory fail with `StoreFull`. If `lfu` is given without `--memory-max`, the node takes the
-    highest limit that fits its container, also if that is resized."""
+    highest limit that fits its container, also if that is resized. With neither option, it evicts
+    nothing."""
 
     is_memory_max_derived: bool = False
     """Whether `--memory-max` was not given, and follows the container's limit. It is no option."""

@@ -6,12 +6,15 @@ import shlex
 import pytest
 
 from cluster.launch import launch_cluster
-from tests.process.programs.test_tutorial import play
+from tests.process.programs.test_tutorial import REDIS_PORTS, play
 from tests.process.programs.test_your_project import CODE, ROOT, environment, run
 
 pytestmark = pytest.mark.process
 
-PAGES = ("client.md", "consistency.md", "read-levels.md", "redis.md")
+PAGES = (
+    *("client.md", "cached-functions.md", "locks.md", "guarantees.md"),
+    *("redis.md", "queues.md", "reference/redis.md"),
+)
 
 
 async def test_the_python_examples_print_what_they_say(tmp_path):
@@ -19,13 +22,13 @@ async def test_the_python_examples_print_what_they_say(tmp_path):
     text = "".join((ROOT / "docs" / page).read_text() for page in PAGES)
     program = "".join(CODE.findall(text))
     assert program.count("print(") > 30
-    async with launch_cluster(1, options=["--resp", "127.0.0.1:0"], log_dir=tmp_path) as cluster:
+    async with launch_cluster(1, options=REDIS_PORTS, log_dir=tmp_path) as cluster:
         await play(program, cluster.nodes[0])
 
 
 @pytest.mark.nightly
 async def test_the_commands_print_what_they_say(tmp_path):
-    page = (ROOT / "docs/cli.md").read_text()
+    page = (ROOT / "docs/reference/commands.md").read_text()
     examples = re.findall(r"^hypercache (.*)  # (.*\n)", page, re.MULTILINE)
     assert examples
     async with launch_cluster(1, log_dir=tmp_path) as cluster:
