@@ -183,7 +183,9 @@ class Journal(Behaviour[ToJournal]):
         ctx.start_task(self._take_turns, ctx)
 
     def _plan_turn(self, ctx: _Context) -> None:
-        self._due_at = ctx.now() + (self._options.interval_s / 2 or STRICT_PAUSE_S)
+        """Pause for half an interval, unless the disk would then be a whole one behind."""
+        pause_s = self._options.interval_s / 2 or STRICT_PAUSE_S
+        self._due_at = min(ctx.now(), self._upkeep.saved.at + pause_s) + pause_s
 
     def receive(self, ctx: _Context, message: ToJournal) -> None:
         """Pass an answer on to the turns, which run beside the mailbox, or tell their state."""

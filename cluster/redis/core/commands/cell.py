@@ -58,6 +58,7 @@ _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _FLOAT_OF_C: Final = re.compile(
     rb"[-+]?(0x[0-9a-f.]++(p[-+]?\d++)?|(\d++\.?\d*+|\.\d++)(e[-+]?\d++)?)", re.IGNORECASE
 )
+_IGNORED_BY_DECIMAL: Final = re.compile(rb"[\x00-\x20_]")
 _LONG_DOUBLE_CHARS_MAX: Final = 512
 _LONG_DOUBLE_MIN: Final = Decimal("1.8225997659412373e-4951")
 _LONG_DOUBLE_MAX: Final = Decimal("1.18973149535723176505e4932")
@@ -327,7 +328,7 @@ def long_double_in(text: bytes, error: str) -> Decimal:
     Raises:
         CommandError: with this text, if it is no number, or overflows or underflows that type.
     """
-    if len(text) > _LONG_DOUBLE_CHARS_MAX or text != text.strip() or b"_" in text:
+    if len(text) > _LONG_DOUBLE_CHARS_MAX or _IGNORED_BY_DECIMAL.search(text):
         raise no_float(text, error)
     try:
         number = Decimal(text.decode("ascii"))

@@ -11,6 +11,10 @@ from cluster.redis.core.script_cache import ScriptCache
 
 COMPILED_BYTES_MAX: Final = 8 << 20
 """Most bytes of the sources and the bytecode that a process keeps."""
+MEMORY_BYTES: Final = 256 * 1024
+MEMORY_PER_BYTE: Final = 32
+"""The compiler gets that memory, and so much for each byte of a source. Bytecode repeats the names
+of upvalues in each nested function, so it can be hundreds of times as large as its source."""
 
 _BYTECODE_MARK: Final = b"\x1b"
 _COMPILER: Final = b"""
@@ -39,12 +43,18 @@ def bytecode_of_script(source: bytes) -> bytes:
 
 
 def compile_lua(source: bytes, chunk_name: bytes) -> bytes:
-    """Return the bytecode of a source, with its line numbers. Raises `CompileError`."""
+    """Return the bytecode of a source, with its line numbers.
+
+    Raises:
+        CompileError: it is no Lua.
+        LuaMemoryError: its bytecode would be too large.
+    """
     from lupa import lua51  # noqa: PLC0415 - an extra
 
     if source.startswith(_BYTECODE_MARK):
         raise CompileError("user_script: binary code")
-    bytecode, problem = lua51.LuaRuntime(encoding=None).execute(_COMPILER, source, chunk_name)
+    lua = lua51.LuaRuntime(encoding=None, max_memory=MEMORY_BYTES + MEMORY_PER_BYTE * len(source))
+    bytecode, problem = lua.execute(_COMPILER, source, chunk_name)
     if bytecode is None:
         raise CompileError(problem.decode(errors="surrogateescape"))
     return bytes(bytecode)

@@ -1,6 +1,8 @@
-"""Compiling a script stays within the memory of its run."""
+"""Compiling a script takes memory in proportion to its source."""
 
 import tracemalloc
+
+import pytest
 
 from cluster.redis.port.lua.bridge import ScriptLimits
 from cluster.redis.port.lua.runner import run_script
@@ -22,4 +24,11 @@ def test_bytecode_that_is_far_larger_than_its_source_stays_within_the_limit():
     finally:
         tracemalloc.stop()
     assert peak_bytes < LIMITS.memory_bytes
-    assert answer == 7 or answer.is_limit
+    assert answer.is_limit
+    assert answer.startswith("OOM")
+
+
+@pytest.mark.parametrize("statement", ["a=a+1 ", "a=-a ", "a=function()end ", "a={a,a,a,a} "])
+def test_the_densest_ordinary_code_is_compiled(statement):
+    source = f"local a = 0 {statement * 20_000} return 7".encode()
+    assert run_script(source, [], [], list, 1024, only_compiles=True) is None
