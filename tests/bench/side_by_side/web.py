@@ -158,7 +158,9 @@ def beside_redis(processes, workers, options):
         "read over a network, median latency in ms": [ms(each.reads) for each in far],
         "write over a network, median latency in ms": [ms(each.writes) for each in far],
         **cpu_rows(near),
-        "calls a second, without pauses": [f"{e.calls / e.elapsed_s:,.0f}" for e in busy],
+        "calls a second, as fast as the workers can": [
+            f"{e.calls / e.elapsed_s:,.0f}" for e in busy
+        ],
     }
     release = web_worker.store_of(columns[-1].client).info("server")["redis_version"]
     return f"{table(columns, rows)}\nRedis {release}; the network added {delay_s * 1000:.2f} ms.\n"
