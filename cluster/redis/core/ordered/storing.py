@@ -178,7 +178,7 @@ class DatabaseStore:
         self._host.counts.pages_loaded += len(whole)
         return {each: b"".join(map(values.__getitem__, self.keys_of(each))) for each in whole}
 
-    def _read_parts(self, keys: Sequence[bytes]) -> Flow[Any]:
+    def _read_parts(self, keys: list[bytes]) -> Flow[Any]:
         """Read parts of pages; the reply may leave out those that it has no room for.
 
         Any copy of a page is right, so the nearest one will do. Only a majority can tell that a
@@ -190,7 +190,7 @@ class DatabaseStore:
         self._host.counts.page_reads_repeated += 1
         return (yield from self._read_at(Level.QUORUM, keys))
 
-    def _read_at(self, level: Level, keys: Sequence[bytes]) -> Flow[Any]:
+    def _read_at(self, level: Level, keys: list[bytes]) -> Flow[Any]:
         request_id, deadline = self._scheduler.new_request()
         return _checked_read((yield Read(request_id, level, deadline, keys)))
 
