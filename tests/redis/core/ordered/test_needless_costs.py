@@ -1,8 +1,9 @@
-"""Answers that go ahead, reads at ONE and short strings cause no needless wait or refusal."""
+"""Large answers, reads of pages, short strings and takeovers cause no needless wait or refusal."""
 
 import pytest
 
 from cluster.core.messages import operations as op
+from cluster.core.reserved_keys import ROOM_PREFIX
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.budget import transaction_bytes_max
 from cluster.redis.core.ordered.commands.layout import SHORT_TEXT_BYTES
@@ -127,3 +128,29 @@ def test_an_answer_crosses_a_slow_link_once(world):
     world.later = later
     seconds_for(world, "n2", *[[b"getdel", key] for key in keys])
     assert sum(sizes) < 5_000_000
+
+
+@pytest.mark.parametrize("stays_full", [False, True])
+def test_a_node_that_leads_again_asks_whether_the_owners_are_still_full(world, stays_full):
+    def serve(node, request, real=world.serve):
+        if is_full and isinstance(request, op.Write) and request.keys[0].startswith(ROOM_PREFIX):
+            reply = op.Refused(request.request_id, op.FailureCode.FULL, "no room")
+            world.later(world.at, node, lambda: node.on_store_replies([reply], 0.0))
+        else:
+            real(node, request)
+
+    def is_push_refused():
+        push = world.submit("n1", [b"rpush", b"q", b"task"])
+        world.run_for(0.1)
+        return push["ending"] is Ending.REFUSED
+
+    world.serve, is_full = serve, True
+    world.run_for(15)  # a checkpoint learns that
+    assert is_push_refused()
+    let_n3_lead(world)
+    answers_to(world, "n1", GET)
+    is_full = stays_full
+    world.run_for(5)
+    world.at(world.nodes["n1"], lambda: world.nodes["n1"].sender(16).route.lead_instead("n3"))
+    assert is_push_refused() == stays_full
+    assert world.counts.takeovers == 3

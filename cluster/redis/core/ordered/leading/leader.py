@@ -202,6 +202,8 @@ class DatabaseLeader:
                 head,
             )
             yield from self._term.events.begin()
+            if self._space.is_full:
+                yield from self._space.ask_for_room()
             yield from self._commit_all(self._term)
         except StoreFailedError as error:
             why = str(error)

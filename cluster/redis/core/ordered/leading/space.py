@@ -75,6 +75,13 @@ class DatabaseSpace:
         self.reserve_bytes = min(self.reserve_bytes, most) if self.is_full else most
         self.is_full = not has_room
 
+    def ask_for_room(self) -> Flow[None]:
+        """Learn whether the owners are still full. Only a leader asks, so `is_full` may be old."""
+        try:
+            self.is_full = not (yield from self._store.has_room())
+        except StoreFailedError as error:
+            self._host.outbox.log("warning", f"the room for pages is unknown: {error}")
+
     def has_reserve(self, size_bytes: int) -> bool:
         """Whether a worker's transaction may use the reserve. A large one has to fit into it."""
         return self.reserve_bytes > (size_bytes if size_bytes >= LARGE_WORK_BYTES else 0)
@@ -136,7 +143,4 @@ class DatabaseSpace:
                 self.sweep_soon(0.0)
             sweep_at = min(sweep_at, self._scheduler.now + sweep_s)
             yield from self._scheduler.sleep(ROOM_S)
-            try:
-                self.is_full = not (yield from self._store.has_room())
-            except StoreFailedError as error:
-                self._host.outbox.log("warning", f"the room for pages is unknown: {error}")
+            yield from self.ask_for_room()
