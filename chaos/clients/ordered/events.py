@@ -147,6 +147,8 @@ class EventSubscriber:
         prefix = f"__keyspace@{self._database - first}__:{STAMP}"
         pattern = self._rng.choice((f"{prefix}*", f"__keyspace*:{STAMP}*", WIDE_PATTERN))
         (answer,) = await self._link.ask([["PSUBSCRIBE", pattern]], 2 * SILENT_S)
+        if isinstance(answer, ErrorReply) and answer.text.startswith("OOM "):
+            raise Unavailable(answer.text)  # it tries again; at rest, it has to hear the events
         assert answer == ["psubscribe", pattern, 1], answer
         self.own = own = EventSubscription(client=self._name, since_s=self._now_s())
         self._history.subscriptions.append(own)
