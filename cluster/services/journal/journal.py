@@ -276,13 +276,15 @@ class Journal(Behaviour[ToJournal]):
             self._plan_turn(ctx)
 
     async def _first_question(self, ctx: _Context) -> BeginTurn:
-        """End a full segment, and check whether any have vanished: the disk may be a new one."""
+        """Replace a full segment. Without a segment, as after a failure, ask for a turn at once."""
         upkeep = self._upkeep
         if self._number and upkeep.is_full(self._number):
             self._number = 0
-        if not self._number:
-            there = {number for number, _ in await self._files.sizes()}
-            upkeep.is_incomplete = upkeep.is_incomplete or not there.issuperset(upkeep.sizes)
+            await self._look_for_lost_segments()
+            await self._begin_segment()
+            await self._files.sync(self._number)
+        elif not self._number:
+            await self._look_for_lost_segments()
             self._due_at = 0.0  # a loss between this check and the new segment would go unnoticed
         return BeginTurn(
             due_at=self._due_at,
@@ -293,6 +295,12 @@ class Journal(Behaviour[ToJournal]):
             is_incomplete=upkeep.is_incomplete,
             has_set_aside=upkeep.has_set_aside,
         )
+
+    async def _look_for_lost_segments(self) -> None:
+        """Check whether any segments have vanished: the disk may be a new one."""
+        upkeep = self._upkeep
+        there = {number for number, _ in await self._files.sizes()}
+        upkeep.is_incomplete = upkeep.is_incomplete or not there.issuperset(upkeep.sizes)
 
     def _note_start(self, start: TurnStart) -> None:
         upkeep = self._upkeep

@@ -7,7 +7,8 @@ numbers, and the tail. A node takes over by overwriting only the first 64 bytes.
 nothing else is an empty database.
 
 Seven bytes about keyspace events follow the two numbers: their setting (2) and mark (5). Releases
-up to 0.4.0 ignore so few bytes there, and drop them. So a head shows that one of them has led.
+0.3.0 and 0.4.0 ignore so few bytes there, and drop them. So a head shows that one of them has led.
+Release 0.2.0 cannot read a head that has them.
 """
 
 from typing import Final
