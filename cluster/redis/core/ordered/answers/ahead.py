@@ -1,6 +1,6 @@
 """Large answers to writes travel ahead of their commit, so that they need not be stored.
 
-1. The leader sends them to the node of their batch, and waits until that says that it holds them.
+1. The leader sends them to the node of their batch, and waits for its acknowledgement.
 2. It commits a small **receipt** in place of each one. Any leader answers with that.
 3. The node puts the answers back in place of the receipts, and only then tells its clients.
 
@@ -9,6 +9,7 @@ reach no client. To whoever does not hold the answers, a receipt is an unknown o
 other: leaders of all releases can repeat it.
 """
 
+import enum
 from collections.abc import Mapping, Sequence
 from typing import Final
 
@@ -33,13 +34,21 @@ TERMS_MAX: Final = 3
 """A node holds the answers of so many terms for one batch."""
 
 
+class _Delivery(enum.Enum):
+    """What the leader knows of the answers that it has sent ahead."""
+
+    UNDER_WAY = enum.auto()
+    HELD = enum.auto()
+    NODE_LOST = enum.auto()
+
+
 @attrs.define
-class _AwaitedWord:
-    """A node has to say `word`. `is_held` is None until it has done so, or is gone."""
+class _SentAhead:
+    """The answers for which the leader waits: their node, and its expected acknowledgement."""
 
     node: NodeId
-    word: AnswersHeld
-    is_held: bool | None = None
+    acknowledgement: AnswersHeld
+    delivery: _Delivery = _Delivery.UNDER_WAY
 
 
 class AheadSender:
@@ -52,7 +61,7 @@ class AheadSender:
         self._host: Final = host
         self._database: Final = database
         self._term: Final = term
-        self._awaited: _AwaitedWord | None = None
+        self._sent: _SentAhead | None = None
 
     def large_among(
         self, outcomes: Sequence[TransactionOutcome | None]
@@ -71,29 +80,33 @@ class AheadSender:
         self, node: NodeId, number: int, large: Mapping[int, TransactionOutcome]
     ) -> Flow[dict[int, TransactionOutcome]]:
         """Send outcomes ahead. Returns their receipts; none if the node does not hold them."""
-        awaited = self._awaited = _AwaitedWord(node, AnswersHeld(number, self._term))
+        sent = _SentAhead(node, AnswersHeld(number, self._term))
+        self._sent = sent
         self._host.outbox.send(node, self._database, AnswersAhead(number, self._term, large))
         wait_s = WAIT_S + sum(each.size_bytes for each in large.values()) / WAIT_BYTES_S
         # The execution may have taken long, and `now` is still the time at which it began.
         wait_s += self._scheduler.busy_s
-        yield from self._scheduler.wait_for(lambda: awaited.is_held is not None, wait_s)
-        self._awaited = None
-        if not awaited.is_held:
+        yield from self._scheduler.wait_for(
+            lambda: sent.delivery is not _Delivery.UNDER_WAY, wait_s
+        )
+        self._sent = None
+        if sent.delivery is not _Delivery.HELD:
             self._host.counts.answers_stored += len(large)
             return {}
         self._host.counts.answers_held += len(large)
         return dict.fromkeys(large, TransactionOutcome(Ending.UNKNOWN, [_receipt_text(self._term)]))
 
     def on_held(self, node: NodeId, held: AnswersHeld) -> None:
-        """Take a node's word that it holds answers."""
-        if self._awaited is not None and (self._awaited.node, self._awaited.word) == (node, held):
-            self._awaited.is_held = True
+        """Take a node's acknowledgement that it holds answers."""
+        sent = self._sent
+        if sent is not None and sent.node == node and sent.acknowledgement == held:
+            sent.delivery = _Delivery.HELD
             self._scheduler.nudge()
 
     def forget(self, node: NodeId) -> None:
         """Stop waiting for a node that cannot be reached."""
-        if self._awaited is not None and self._awaited.node == node:
-            self._awaited.is_held = False
+        if self._sent is not None and self._sent.node == node:
+            self._sent.delivery = _Delivery.NODE_LOST
             self._scheduler.nudge()
 
 

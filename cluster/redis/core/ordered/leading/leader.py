@@ -425,7 +425,8 @@ class _Term:
         if large := self.ahead.large_among(writes):
             receipts = yield from self.ahead.send(node, batch.number, large)
             for position, receipt in receipts.items():
-                outcomes[position] = writes[position] = receipt
+                writes[position] = receipt
+                outcomes[position] = receipt  # the node has the answer, so it need not travel again
         pieces = stored.row_pieces(batch.number, writes)
         yield from self._shared.before_copy(pieces)
         row = b"".join(pieces)
