@@ -17,12 +17,13 @@ pytestmark = pytest.mark.slow
 
 
 def git(*arguments):
-    done = subprocess.run(
-        ["git", *arguments], cwd=ROOT, capture_output=True, text=True, check=False
-    )
-    if done.stderr:
-        pytest.skip(f"this is no full clone: {done.stderr}")
-    return done.stdout
+    return subprocess.check_output(["git", *arguments], cwd=ROOT, text=True)
+
+
+def skip_without(commit):
+    command = ["git", "cat-file", "-e", commit]
+    if subprocess.run(command, cwd=ROOT, capture_output=True, check=False).returncode:
+        pytest.skip(f"commit {commit} is not there: this is no full clone")
 
 
 def messages_in(source):
@@ -37,6 +38,7 @@ def messages_in(source):
 
 def addresses_in(release):
     """Return each page that a release names, with the heading in it or an empty string."""
+    skip_without(release)
     found = set()
     for file in git("grep", "-l", r"docs/.*\.md", release, "--", *SHIPPED).split():
         source = git("show", file)
