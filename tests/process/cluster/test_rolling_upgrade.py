@@ -166,6 +166,19 @@ def pass_messages(source, target):
         assert [listener.get_message(timeout=PATIENCE_S)["data"] for _ in "ab"] == [b"a", b"b"]
 
 
+def use_both_releases(release, upgraded, earlier):
+    if release == RELEASE_WITH_DISKS:
+        with redis_at(upgraded, 16) as client, pytest.raises(redis.BusyLoadingError) as early:
+            client.rpush("jobs", "too early")
+        early.match("upgrade all nodes first")
+        return
+    if release != RELEASE_WITH_QUEUES:
+        pass_tasks(17, leader=earlier, other=upgraded)
+        pass_tasks(18, leader=upgraded, other=earlier)
+    pass_messages(upgraded, earlier)
+    pass_messages(earlier, upgraded)
+
+
 class Users(ExitStack):
     """Steady users with the earlier Python client, with today's, and with redis-py.
 
@@ -205,7 +218,12 @@ class Users(ExitStack):
                 socket_timeout=PATIENCE_S,
             )
             self.queue = QueueUser("queue", self.enter_context(redis.Redis.from_pool(pool)))
-            self._own.append(self.enter_context(self.queue))
+            self._queue_stack = self.enter_context(ExitStack())
+            self._own.append(self._queue_stack.enter_context(self.queue))
+
+    def stop_queue(self):
+        self._own.remove(self.queue)
+        self._queue_stack.close()
 
     def wait_for_turns(self):
         self._program.stdin.write(b"\n")
@@ -267,6 +285,10 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
         with Users(cluster, earlier) as users:
             await trio.to_thread.run_sync(users.start, release != RELEASE_WITH_DISKS)
             await trio.to_thread.run_sync(users.wait_for_turns)
+            if release == RELEASE_WITH_QUEUES:
+                # Its stored tasks have to open. But it is no neighbour of this release, and its
+                # nodes cannot serve an ordered database together with newer ones.
+                await trio.to_thread.run_sync(users.stop_queue)
             for node in cluster.nodes:
                 users.redis_node = second if node is first else first
                 ran = await drain(cluster, node)
@@ -276,18 +298,8 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
                 install(ROOT, tmp_path, node.id)
                 await node.restart()
                 assert re.search(r" [1-9][\d,]* records loaded", node.log_path.read_text())
-                if node is first and release == RELEASE_WITH_DISKS:
-                    with (
-                        redis_at(node, 16) as client,
-                        pytest.raises(redis.BusyLoadingError) as early,
-                    ):
-                        client.rpush("jobs", "too early")
-                    early.match("upgrade all nodes first")
-                elif node is first:
-                    pass_tasks(17, leader=second, other=first)
-                    pass_tasks(18, leader=first, other=second)
-                    pass_messages(first, second)
-                    pass_messages(second, first)
+                if node is first:
+                    use_both_releases(release, upgraded=first, earlier=second)
                 await trio.to_thread.run_sync(users.wait_for_turns)
             expected = await trio.to_thread.run_sync(users.end)
         await assert_all_replicas_answer_with(cluster, expected)
