@@ -162,10 +162,12 @@ def test_a_session_at_one_asks_on_until_it_finds_the_holder_and_never_shows_less
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("hedging", "limit_s"), [(True, 0.06), (False, 0.3)])
-def test_a_replica_that_lags_by_200_ms_costs_readers_a_hedge_and_no_stall(hedging, limit_s):
+@pytest.mark.parametrize(
+    ("hedging", "seed", "limit_s"), [(True, 1, 0.06), (True, 3, 0.06), (False, 1, 0.3)]
+)
+def test_a_replica_that_lags_by_200_ms_costs_readers_a_hedge_and_no_stall(hedging, seed, limit_s):
     options = {"no_hedging": not hedging}
-    run = run_simulated(load("slow_replica"), seed=1, options=options, flows=False)
+    run = run_simulated(load("slow_replica"), seed=seed, options=options, flows=False)
     assert not run.violations, told(run.violations)
     (lag,) = [each for each in run.events if each.text.startswith("lag ")]
     took_s = sorted(

@@ -7,11 +7,13 @@ this period doubles. Once the node has answered in time, it is treated like the 
 A late node *lags* once a request of several rounds could hardly end in time there. It then loses
 its registers to other coordinators, too; see `coordinators`.
 
-The usual time is learnt from all nodes together. So in a busy cluster nodes do not count as late,
-and a single late node does not change the usual time. That learning takes many answers. If most
-nodes answer late together, the whole cluster has slowed down, and there is no better node to ask.
-Then the time after which they became late is the usual time at once, and they are not asked last.
-A node that has not answered yet may hang, so it neither counts for this nor is excused by it.
+The usual time is learnt from all nodes together, so in a busy cluster nodes do not count as late.
+No node raises it twice in a row, so a single slow node cannot make its own delay the usual one.
+
+That learning takes many answers. If most nodes answer late together, the whole cluster has slowed
+down, and there is no better node to ask. Then the time after which they became late is the usual
+time at once, and they are not asked last. A node that has not answered yet may hang, so it neither
+counts for this nor is excused by it.
 
 A node that refuses requests is asked last, too, if the reason is its own: it drains, is overloaded,
 or is cut off from other owners.
@@ -83,6 +85,8 @@ class SlowNodes:
         """Seconds without an answer after which a node is late."""
         self._slowed_at = -inf
         """When a slowdown of the whole cluster was last noticed."""
+        self._raised_by: ClientLink | None = None
+        """The node whose answer has last raised the usual time."""
 
     def answered(self, link: ClientLink, now: float) -> None:
         """Note that a node has answered.
@@ -95,8 +99,16 @@ class SlowNodes:
         link.lag_s = max(link.lag_s, silence_s)
         link.is_late = link.is_overdue = False
         if silence_s > self.quick_s:
-            self._usual.observe(silence_s)
-            self._follow_usual_time()
+            self._learn(link, silence_s)
+
+    def _learn(self, link: ClientLink, took_s: float) -> None:
+        """Adjust the usual time to an answer, unless its node would raise it twice in a row."""
+        if took_s > self._usual.value_s:
+            if link is self._raised_by:
+                return
+            self._raised_by = link
+        self._usual.observe(took_s)
+        self._follow_usual_time()
 
     def notice_slowdown(self, links: Collection[ClientLink], now: float) -> None:
         """After a late answer, excuse the nodes that became late together with most others.

@@ -25,6 +25,10 @@ STEP: Final = 0.05
 DELAY_MIN_S: Final = 0.005
 """Answers that are quicker than this gain nothing from a hedge, and each needs a timer."""
 
+DELAY_FIRST_S: Final = 0.02
+"""The delay before any answer was timed. A node that coordinates few reads keeps it for long. With
+`GRID_S` it is below the 50 ms after which a client takes the coordinator itself for late."""
+
 GRID_S: Final = 0.02
 """Hedges fall due at multiples of this: a node that reads all the time wakes 50 times a second for
 them, instead of once for every few reads."""
@@ -80,7 +84,7 @@ class Hedging:
 
     def __init__(self, max_s: float, *, enabled: bool = True) -> None:
         self._enabled = enabled
-        self._percentile = Percentile(max_s, min(DELAY_MIN_S, max_s), max_s)
+        self._percentile = Percentile(min(DELAY_FIRST_S, max_s), min(DELAY_MIN_S, max_s), max_s)
         self.answered: Final = self._percentile.observe
         """To be called with the seconds that an answer took."""
         self._grid_s = min(GRID_S, max_s)

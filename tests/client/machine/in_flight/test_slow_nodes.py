@@ -156,6 +156,14 @@ def test_late_is_who_takes_several_times_as_long_as_is_usual(took_s, late_s):
     assert LATE_MIN_S <= slow_nodes.late_after_s <= LATE_MAX_S
 
 
+def test_one_slow_node_does_not_make_its_delay_the_usual_time():
+    slow_nodes, slow, quick = SlowNodes(), link_since(0.0), link_since(0.0)
+    for _ in range(500):
+        slow_nodes.answered(slow, 0.2)
+        slow_nodes.answered(quick, 0.001)
+    assert slow_nodes.late_after_s == LATE_MIN_S
+
+
 def test_how_long_a_node_is_avoided_is_bounded():
     slow_nodes, link = SlowNodes(), link_since(0.0)
     for _ in range(20):

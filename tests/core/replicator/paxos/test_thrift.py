@@ -7,6 +7,7 @@ from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
 from cluster.core.replicator.paxos import late_accepts
 from cluster.core.replicator.paxos.late_accepts import GATHER_S
 from cluster.core.replicator.paxos.rounds import SILENCE_MAX_S, SPARED_BYTES_MAX, SPARED_KEYS_MAX
+from cluster.core.replicator.replication.hedging import DELAY_FIRST_S, GRID_S
 from cluster.core.storage import record as rec
 from cluster.core.values import Level
 from tests.core.replicator.paxos.world import RegisterCluster
@@ -101,7 +102,7 @@ def test_another_owner_is_asked_when_one_is_silent_and_first_from_then_on():
         cluster.run(0.3)
         assert isinstance(cluster.reply(reply), WriteReply)
         took.append(cluster.replies[-1][0] - began)
-    assert SILENCE_MAX_S / 2 < took[0] < SILENCE_MAX_S + 0.01
+    assert DELAY_FIRST_S / 2 < took[0] < DELAY_FIRST_S + GRID_S + 0.01
     assert took[-1] < 0.01
     cluster.cut.clear()
     cluster.run(3)

@@ -7,6 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.client.machine.in_flight.slow_nodes import LATE_MIN_S
 from cluster.core.owners.peer_latency import (
     FORGOTTEN_S,
     SLOW_FROM_S,
@@ -44,6 +45,10 @@ def test_the_delay_follows_the_ninetieth_percentile(scale_s, seed):
 
 def test_the_delay_comes_down_from_its_limit_within_a_thousand_answers():
     assert fed(lambda _: 0.001, 1_000, MAX_S).delay_s == DELAY_MIN_S
+
+
+def test_a_new_coordinator_hedges_before_a_client_takes_it_for_late():
+    assert Hedging(MAX_S).delay_s + GRID_S < LATE_MIN_S
 
 
 def test_a_hundred_slow_answers_bring_the_delay_to_its_limit():

@@ -165,18 +165,23 @@ def test_a_delete_at_the_same_time_as_an_expire_always_wins():
 
 
 def test_of_two_ends_at_the_same_moment_one_holds_everywhere():
+    """The later end holds, unless the other request has found it and replaced it."""
     ends = set()
     for seed in range(60):
         cluster = raced(seed)
         now_ms = cluster.wall_ms(cluster.nodes["n1"])
         order = [("n1", 10_000), ("n2", 20_000)]
         cluster.rng.shuffle(order)
+        requests = {}
         for node, ttl_ms in order:
-            expire(cluster, node, [b"k"], ttl_ms)
+            requests[node] = expire(cluster, node, [b"k"], ttl_ms)
             cluster.run(cluster.rng.uniform(0.0, 0.05))
         cluster.run()
-        ends.add((order[0][0], (end_of(cluster, b"k") - now_ms) // 10_000))
-    assert ends == {("n1", 2), ("n2", 1), ("n2", 2)}, "the later end, unless it was set before"
+        short, long = (cluster.reply(requests[node]).stamps for node in ("n1", "n2"))
+        end = (end_of(cluster, b"k") - now_ms) // 10_000
+        assert end == (1 if short > long else 2), f"seed {seed}"
+        ends.add((short == long, end))
+    assert ends == {(True, 2), (False, 1), (False, 2)}
 
 
 def test_an_expire_and_a_touch_at_the_same_moment():
