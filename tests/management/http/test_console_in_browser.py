@@ -156,8 +156,8 @@ def stop_a_node(browser):
     page.get_by_role("button", name="Stop it").click()
     page.get_by_text("n3 is stopping.").wait_for()
     page.get_by_role("link", name="Overview", exact=True).click()
-    page.get_by_role("heading", name="Node n3 does not answer").wait_for()
-    assert page.title().startswith("⚠ 2 of 3 nodes up · Node n3 does not answer")
+    page.get_by_role("heading", name="Node n3 is down").wait_for()
+    assert page.title().startswith("⚠ 2 of 3 nodes up · Node n3 is down")
 
     page.get_by_role("table", name="Events").get_by_text("n3 has left").wait_for()
     page.get_by_role("list", name="Legend").get_by_text("an event").wait_for()
