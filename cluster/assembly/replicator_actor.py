@@ -19,8 +19,9 @@ REPLICATOR_BATCHES: Final = 4096
 REPLICATOR_BYTES: Final = 64 << 20
 """Frames that may wait for the replicator; more are answered `OVERLOADED`."""
 
-LAST_SAVE_S: Final = 30.0
-"""How long a clean shutdown waits until the last changes are on the disk."""
+LAST_SAVE_S: Final = 10.0
+"""How long a clean shutdown waits until the last changes are on the disk. All actors together get
+no more time to stop."""
 
 ROUND_BYTES: Final = 1 << 20
 """Most bytes of one round, so that small requests do not wait behind a huge frame."""

@@ -29,13 +29,13 @@ from loguru import logger
 
 from cluster.errors import ClusterError
 from cluster.process.service_manager import EXIT_UNSAVED
-from cluster.process.starting import kept_port, node_environment
+from cluster.process.starting import STOPPED_WITHIN_S, kept_port, node_environment
 
 __all__ = ["LaunchError", "LocalCluster", "NodeProcess", "launch_cluster"]
 
 NODE_COMMAND: Final = (sys.executable, "-P", "-m", "cluster.node")
 READY_TIMEOUT_S: Final = 120.0
-TERMINATE_GRACE_S: Final = 30.0
+TERMINATE_GRACE_S: Final = STOPPED_WITHIN_S
 """Longer than all timeouts of a clean shutdown together."""
 POLL_INTERVAL_S: Final = 0.02
 """How often to read the output of a starting node; there is no polling once it is ready."""

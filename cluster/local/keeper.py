@@ -26,7 +26,7 @@ from cluster.local import directory as files
 from cluster.local.flags import FREE_PORT, OPTIONAL_PORTS, flags_of
 from cluster.local.standby import part_from_user
 from cluster.net.addresses import parse_address
-from cluster.process.starting import kept_port
+from cluster.process.starting import STOPPED_WITHIN_S, kept_port
 from cluster.services.journal.syncing import sync_directory
 
 TICK_S: Final = 0.2
@@ -37,9 +37,6 @@ LINGER_S: Final = 5.0
 
 RESTARTS_MAX: Final = 5
 """Most attempts in a row to start a node again. The pause before each is twice the last one."""
-
-END_TIMEOUT_S: Final = 30.0
-"""Longer than all timeouts of a clean shutdown together."""
 
 TOUCH_S: Final = 600.0
 """How often all files get a new date, so that cleaners of old files leave them."""
@@ -155,7 +152,7 @@ class Keeper:
                 if not line:
                     with suppress(subprocess.TimeoutExpired):  # it is exiting: keep its code
                         published.close()
-                        process.wait(END_TIMEOUT_S)
+                        process.wait(STOPPED_WITHIN_S)
                     break
                 if line.startswith("listening "):
                     fields = dict(each.split("=", 1) for each in line.split()[1:])
@@ -274,7 +271,7 @@ def _is_free(address: str) -> bool:
 def _end(process: "subprocess.Popen[bytes]") -> None:
     process.terminate()
     try:
-        process.wait(END_TIMEOUT_S)
+        process.wait(STOPPED_WITHIN_S)
     except subprocess.TimeoutExpired:
         process.kill()
 

@@ -1,4 +1,4 @@
-"""What a program needs to start nodes, and to start them again at the same address."""
+"""What a program needs to start and stop nodes, and to start them again at the same address."""
 
 import os
 import pkgutil
@@ -13,6 +13,9 @@ from cluster.net.addresses import parse_address
 
 SOCKET_VARIABLE: Final = "NOTIFY_SOCKET"
 """Names the socket of a service manager; see `service_manager`."""
+
+STOPPED_WITHIN_S: Final = 45.0
+"""How long to wait for a node to exit: longer than all timeouts of a clean shutdown together."""
 
 
 def kept_port(address: str) -> socket.socket:

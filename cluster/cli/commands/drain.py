@@ -17,13 +17,12 @@ from cluster.cli.shell import Shell
 from cluster.core.messages.operations import FailureDetail
 from cluster.errors import ClusterError, Timeout, Unavailable
 from cluster.management.diagnosis.answers import ALIVE, SurveyedMember
+from cluster.process.starting import STOPPED_WITHIN_S
 
 AGAIN_S: Final = 0.5
 """Pause before asking a node again that is still needed."""
 LOOK_S: Final = 0.1
 """Pause between two checks whether a node has stopped."""
-END_S: Final = 30.0
-"""Longer than all timeouts of a clean shutdown together."""
 
 
 def add_commands(commands: Commands) -> None:
@@ -51,12 +50,13 @@ async def _drain(shell: Shell, arguments: argparse.Namespace) -> int:
             raise
         return _tell(shell, member, "had already stopped")
     await _begin(shell, member, is_forced=arguments.force)
-    with trio.move_on_after(END_S):
+    with trio.move_on_after(STOPPED_WITHIN_S):
         while await _runs(shell, member, boot):  # noqa: ASYNC110 - of another machine
             await trio.sleep(LOOK_S)
         return _tell(shell, member, "has stopped")
     raise Timeout(
-        f"{member.id} is shutting down, but has not stopped within {END_S:g} s: see its log"
+        f"{member.id} is shutting down, but has not stopped within {STOPPED_WITHIN_S:g} s: "
+        "see its log"
     )
 
 

@@ -95,7 +95,7 @@ async def test_force_asks_once(autojump_clock):
 async def test_a_node_that_does_not_end_is_no_success(autojump_clock):
     ran = await world(Node(looks=10**6)).run("drain", "n1")
     assert ran.code == 3
-    assert "has not stopped within 30 s" in ran.err
+    assert "has not stopped within 45 s" in ran.err
 
 
 async def test_a_target_that_knows_nobody_yet_is_no_obstacle(autojump_clock):
