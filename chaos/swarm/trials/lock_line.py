@@ -2,7 +2,7 @@
 
 import itertools
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import AsyncExitStack, suppress
 from typing import Any, Final
 
@@ -26,9 +26,13 @@ WAIT_S: Final = 60.0
 """Longer than the trial: a line that ends because its callers give up has not been served."""
 
 
-def has_quick_locks(options: Mapping[str, Any]) -> bool:
-    """Whether a lock changes hands in a small part of a block: no write waits for a disk."""
-    return options.get("fsync_interval_s") != 0
+def has_quick_locks(options: Mapping[str, Any], sites: Collection[str]) -> bool:
+    """Whether a lock changes hands in a small part of a block.
+
+    It does not if each write waits for a disk. Nor does it if nodes take only two requests at a
+    time, which they do for their whole life: the waiters overload them, and have to back off.
+    """
+    return options.get("fsync_interval_s") != 0 and "replicator_takes_few_requests" not in sites
 
 
 async def demand_end_of_line(world: World) -> None:

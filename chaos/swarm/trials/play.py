@@ -44,7 +44,7 @@ class Trials:
 
     async def _play(self) -> None:
         world, plan, rng = self._world, self._plan, self._rng
-        if LOCK_LINE in plan.kinds and has_quick_locks(plan.options):
+        if LOCK_LINE in plan.kinds and has_quick_locks(plan.options, plan.sites):
             await demand_end_of_line(world)
         if SPARE in plan.kinds and suits_trial(plan.options):
             await miss_sessions_and_pages(world, rng)
