@@ -42,7 +42,8 @@ def as_consequence(situation: Situation) -> str:
 def when_settled(situation: Situation, advice: str) -> str:
     """Postpone an advice whose command needs all nodes and their disks, or a stable ring."""
     if not situation.is_settled:
-        return f"not yet, but when all nodes are ready and reach each other: {advice}"
+        when = "all nodes are ready and reach each other, and no ring change is under way"
+        return f"not yet, but when {when}: {advice}"
     if failing := situation.failing_disks:
         return f"free space on the disk of {', '.join(failing)}, or repair it; then {advice}"
     return advice

@@ -85,7 +85,7 @@ class Operator:
         if finding["advice"].startswith("check --target"):
             finding = await self._ask_doctor(self._night.names)
             self._night.note(f"  {finding and finding['advice']}")
-        if finding is None:
+        if finding is None or finding["advice"].startswith("not yet"):
             return
         await self._check_warning(finding)
         for clause in finding["advice"].split("; "):
