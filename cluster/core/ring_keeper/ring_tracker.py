@@ -264,14 +264,24 @@ class RingTracker:
         elif not self._is_followed_by(ring):
             return self._compare(sender, ring)
         founded = dict(founding)
-        doubt = self.view is not None and bool(founded) and founded != self.founding
-        doubt = doubt and self.is_founder
+        doubt = self.is_founder and self._is_of_earlier_boot(ring, founded)
         if self.view is None or doubt:
             self.founding = founded
         self._others = {d: each for d, each in self._others.items() if each.lineage != ring.lineage}
         before = self.view
         self.view = RingView.of(ring)
         return RingOutput(changed=self._readdressed(before) or self.view, doubt=doubt)
+
+    def _is_of_earlier_boot(self, ring: RingSpec, founding: dict[NodeId, BootId]) -> bool:
+        """Whether a later ring shows that an earlier boot of this founder has made its ring, too.
+
+        A sender that has loaded the ring from its disk does not know the founding. But the only
+        member of a ring cannot miss the next one, since no change ends without it.
+        """
+        assert self.view is not None, "a founder has a ring"
+        if founding:
+            return founding != self.founding
+        return len(self.view.members) == 1 and ring.epoch > self.view.epoch + 1
 
     def _is_followed_by(self, ring: RingSpec) -> bool:
         """Whether a ring came from this node's ring by later decisions."""

@@ -381,6 +381,19 @@ def test_a_later_ring_of_the_same_founding_takes_the_place_of_an_earlier_one():
     assert known.epoch == changing.epoch
 
 
+@pytest.mark.parametrize(
+    ("has_ended", "founding", "doubt"),
+    [(False, {}, False), (False, {"a": 0}, False), (False, {"a": -1}, True), (True, {}, True)],
+)
+def test_a_first_node_notices_that_it_has_founded_its_cluster_again(has_ended, founding, doubt):
+    first = state(A, expect=1)
+    later = begin(first.start().changed.spec, [A, B, C])
+    if has_ended:
+        later = finish(later)
+    assert first.learn("b", later, founding.items()).doubt == doubt
+    assert first.is_founder != doubt
+
+
 def test_a_later_ring_that_was_founded_apart_is_a_conflict():
     known = settled(A, view(A, B, C))
     other = begin(view(A, B), [A, B, D])

@@ -94,6 +94,20 @@ async def a_wrong_option(night):
     await night.restart_with_a_wrong_option("n3")
 
 
+async def a_first_node_without_its_disk(night):
+    """It takes writes alone, and then meets nodes that have loaded their ring from a disk."""
+    await night.begin(3, has_disks=True, is_by_hand=True)
+    await Operator(night).obey_until_well()
+    for name in ("n2", "n3"):
+        await night.crash_and_restart(name)
+        await trio.sleep(NOTICED_S)
+    await night.cut_off("n1")
+    night.kill("n1")
+    await night.start("n1", data_dir=None)
+    await trio.sleep(NOTICED_S)
+    await night.write()
+
+
 def restarting_behind_a_cut(patch):
     mending = advice.for_cuts
     restarting = "start n1, n2 again, with the same options"
@@ -117,7 +131,7 @@ NIGHTS = {
 """Nights in which advice can do harm, each with such an advice as a planted bug."""
 
 
-@pytest.mark.parametrize("faults", [*NIGHTS, a_wrong_option])
+@pytest.mark.parametrize("faults", [*NIGHTS, a_wrong_option, a_first_node_without_its_disk])
 def test_the_last_copies_are_kept(faults, any_seed):
     assert run_virtual(play, any_seed, faults, seed=any_seed) == ([], [])
 
