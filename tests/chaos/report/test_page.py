@@ -60,7 +60,7 @@ def hostile_run():
         error=HOSTILE,
         command=HOSTILE,
         digest=HOSTILE,
-        trace_dir=HOSTILE,
+        trace_dir=HOSTILE.replace("\ud800", "\udc80"),  # the surrogate that a path can have
         history=history,
         violations=(Violation(HOSTILE, HOSTILE, HOSTILE, 1.0, (operation,), (HOSTILE,)),),
         events=(RunEvent(at_s=1.0, kind="fault", text=HOSTILE, subjects=(HOSTILE,)),),
