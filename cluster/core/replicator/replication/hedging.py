@@ -84,7 +84,9 @@ class Hedging:
 
     def __init__(self, max_s: float, *, enabled: bool = True) -> None:
         self._enabled = enabled
-        self._percentile = Percentile(min(DELAY_FIRST_S, max_s), min(DELAY_MIN_S, max_s), max_s)
+        self._percentile = Percentile(
+            first_s=min(DELAY_FIRST_S, max_s), min_s=min(DELAY_MIN_S, max_s), max_s=max_s
+        )
         self.answered: Final = self._percentile.observe
         """To be called with the seconds that an answer took."""
         self._grid_s = min(GRID_S, max_s)
