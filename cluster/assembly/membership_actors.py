@@ -10,7 +10,7 @@ from cluster.config import Config
 from cluster.core.failure_detector.members import SwimSettings
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.membership.peer_directory import MemberEntry
-from cluster.core.ring.ring_spec import RingMember, RingSpec
+from cluster.core.ring.ring_spec import RingMember
 from cluster.core.ring.roots import NodePlace, Roots
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_tracker import RingTracker
@@ -47,7 +47,6 @@ def members_spec(
         look_up: finds the machines behind a name; None: each name is one machine, as in simulation.
     """
     roots = () if journal is None else _saved_roots(wiring, journal)
-    used = None if journal is None else journal.ring_found
     register = RingConsensus(
         wiring.config.node_id, wiring.boot, None if journal is None else journal.vote_found
     )
@@ -59,7 +58,7 @@ def members_spec(
     return SupervisorSpec(
         "",
         (
-            ChildSpec("ring_keeper", lambda: _ring_keeper(wiring, register, used)),
+            ChildSpec("ring_keeper", lambda: _ring_keeper(wiring, register, journal)),
             ChildSpec("peers", lambda: _peers(wiring, on_outdated, roots)),
             *seed_names,
         ),
@@ -108,8 +107,11 @@ def _saved_roots(wiring: Wiring, journal: JournalLedger) -> Roots:
     return journal.roots.roots
 
 
-def _ring_keeper(wiring: Wiring, register: RingConsensus, used: RingSpec | None) -> RingKeeper:
+def _ring_keeper(
+    wiring: Wiring, register: RingConsensus, journal: JournalLedger | None
+) -> RingKeeper:
     config, boot = wiring.config, wiring.boot
+    used = None if journal is None else journal.ring_found
     saved = max(
         filter(None, (used, register.ring_found)), key=lambda ring: ring.epoch, default=None
     )
@@ -130,7 +132,14 @@ def _ring_keeper(wiring: Wiring, register: RingConsensus, used: RingSpec | None)
 
     warning = IdleWarning(wiring.node, _command_access(config), joins=config.join)
     return RingKeeper(
-        wiring.node, state, register, warning, expected=expected, founds_alone=alone, saved=saved
+        wiring.node,
+        state,
+        register,
+        warning,
+        expected=expected,
+        founds_alone=alone,
+        saved=saved,
+        saved_founding=() if journal is None else journal.founding,
     )
 
 

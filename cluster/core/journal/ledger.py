@@ -27,7 +27,7 @@ from cluster.core.storage.clock import READING_BYTES, HybridClock
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion, Unsaved, next_portions
-from cluster.core.values import NodeId
+from cluster.core.values import BootId, NodeId
 
 BEHIND_S: Final = 30.0
 """A journal that is further behind than this keeps owners from purging.
@@ -61,6 +61,7 @@ class JournalLedger:
         copies: returns the states of the replicator's copies.
         vote: the ring keeper's last `VoteCast`; see `SavedState`.
         roots: the roots of this node, and its place.
+        founding: the boots of the founders of `ring`; see `SavedState`.
         next_ceiling: returns the ceiling to save now; 0 while the clock cannot be trusted.
         saved: the journal's last report.
         has_dropped: whether copies were dropped since the last turn began.
@@ -84,6 +85,7 @@ class JournalLedger:
     copies: Callable[[], SavedCopies] = SavedCopies
     vote: Sequence[Any] = ()
     roots: SavedRoots = attrs.field(factory=SavedRoots)
+    founding: tuple[tuple[NodeId, BootId], ...] = ()
     next_ceiling: Callable[[], int] = int
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
     has_dropped: bool = False
@@ -161,7 +163,9 @@ class JournalLedger:
         self.turn, self.has_dropped, self._portions = self.turn + 1, False, unsaved.portions(table)
         self.has_urgent_state = False
         fences = tuple(boots.fences.items())
-        state = SavedState(self.ring, self.copies(), self.vote, boots.changes, fences, self.roots)
+        state = SavedState(
+            self.ring, self.copies(), self.vote, boots.changes, fences, self.roots, self.founding
+        )
         return TurnStart(self.turn, now, wall_ms, state, begins_again, again_from, sets_aside)
 
     def note_saved(self, report: ChangesSaved) -> None:
@@ -201,15 +205,19 @@ class JournalLedger:
         return rows[0] if rows else ()
 
     def start_at(self, node: NodeId, place: NodePlace) -> bool:
-        """Take over the saved roots, before any actor runs. Returns whether the node has moved.
+        """Take over the saved roots and the founding, before any actor runs.
 
-        A node that has moved forgets its roots, and all addresses in its rings: see `roots`.
+        Returns:
+            Whether the node has moved. Then it forgets its roots, and all addresses in its rings:
+            see `roots`.
         """
         found = self.found
         ring = self.ring_found
         self.roots = SavedRoots(place)
         if found is None:
             return False
+        if rows := found.state[3:]:  # journals up to 0.4.0 lack this row
+            self.founding = _frozen(rows[0])
         saved = self._roots_found(found, ring, node)
         if place.continues(saved.place):
             self.roots = SavedRoots(place, saved.roots)

@@ -68,6 +68,7 @@ class SavedState:
         boots: how often the known boots of other nodes had changed, see `KnownBoots.changes`.
         fences: the fences among these boots, with their nodes.
         roots: by which it recognises its cluster.
+        founding: the boots of the founders at the bootstrap of its ring; empty: unknown.
     """
 
     ring: Sequence[Any] = ()
@@ -76,10 +77,11 @@ class SavedState:
     boots: int = -1
     fences: tuple[tuple[NodeId, BootId], ...] = ()
     roots: SavedRoots = attrs.field(factory=SavedRoots)
+    founding: tuple[tuple[NodeId, BootId], ...] = ()
 
     def as_rows(self) -> tuple[Sequence[Any], ...]:
-        """Return the rows of the copies, the vote and the roots."""
-        return self.copies.as_row(), self.vote, self.roots.as_row()
+        """Return the rows of the copies, the vote, the roots and the founding."""
+        return self.copies.as_row(), self.vote, self.roots.as_row(), self.founding
 
 
 def _packed(bits: int) -> bytes:

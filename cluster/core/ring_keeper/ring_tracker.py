@@ -265,7 +265,7 @@ class RingTracker:
             return self._compare(sender, ring)
         founded = dict(founding)
         doubt = self.is_founder and self._is_of_earlier_boot(ring, founded)
-        if self.view is None or doubt:
+        if founded or doubt:
             self.founding = founded
         self._others = {d: each for d, each in self._others.items() if each.lineage != ring.lineage}
         before = self.view
@@ -275,8 +275,8 @@ class RingTracker:
     def _is_of_earlier_boot(self, ring: RingSpec, founding: dict[NodeId, BootId]) -> bool:
         """Whether a later ring shows that an earlier boot of this founder has made its ring, too.
 
-        A sender that has loaded the ring from its disk does not know the founding. But the only
-        member of a ring cannot miss the next one, since no change ends without it.
+        A sender does not know the founding if 0.4.0 or an earlier release has written its disk. But
+        the only member of a ring cannot miss the next one, since no change ends without it.
         """
         assert self.view is not None, "a founder has a ring"
         if founding:

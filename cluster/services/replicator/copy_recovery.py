@@ -22,6 +22,7 @@ from cluster.core.journal.saved_state import SavedState
 from cluster.core.messages.transfer import TransferRead, WarmBits
 from cluster.core.owners.availability import partitions_without_quorum
 from cluster.core.replicator.dispatch import Dispatcher
+from cluster.core.replicator.recovery import stray_writes
 from cluster.core.replicator.recovery.loaded_copies import MAJORITY_WAIT_S
 from cluster.core.replicator.recovery.recovery import PullVerdict
 from cluster.core.ring.ring import RingView
@@ -87,11 +88,16 @@ class _FreeDropped:
 
 
 @attrs.frozen
+class _PassOnStrays:
+    """Time for the next batch of stray writes."""
+
+
+@attrs.frozen
 class _WaitOver:
     """The other owners have had their time to start."""
 
 
-RecoveryTimer: TypeAlias = _News | _FreeDropped | _WaitOver | SumsDue
+RecoveryTimer: TypeAlias = _News | _FreeDropped | _PassOnStrays | _WaitOver | SumsDue
 
 
 class CopyRecovery:
@@ -148,6 +154,7 @@ class CopyRecovery:
         """The last report of each node about how many partitions it lacks for a target ring."""
         self._table: Final = coordinator.copies.table
         self._free_timer: Final = Timer(_FreeDropped())
+        self._stray_timer: Final = Timer(_PassOnStrays())
         self._news_timer: Final = Timer(_News())
         self._rebalancer: Ref[PullPartitions] | None = None
         self._is_late = False
@@ -297,6 +304,22 @@ class CopyRecovery:
         self._repeat_progress(view.epoch)
         self._tell_progress()
         self._plan_freeing(ctx)
+        self._plan_stray_writes(ctx)
+
+    def _plan_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
+        if self.recovery.stray_writes:
+            self._stray_timer.set_after(ctx, stray_writes.PAUSE_S)
+
+    def pass_on_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
+        """Begin the next batch of stray writes, and plan the one after it."""
+        self._stray_timer.fired()
+        if given_up := self.recovery.stray_writes.advance():
+            text = (
+                f"{given_up} writes are lost: this node took them while it ran as a separate "
+                "cluster, and their replicas have been full or out of reach since"
+            )
+            self._node.log("error", text)
+        self._plan_stray_writes(ctx)
 
     def _repeat_progress(self, epoch: int) -> None:
         """Send the ring keeper the known reports of progress for a ring that it now has.

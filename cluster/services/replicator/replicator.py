@@ -61,6 +61,7 @@ from cluster.services.replicator.copy_recovery import (
     RecoveryTimer,
     _FreeDropped,
     _News,
+    _PassOnStrays,
     _WaitOver,
 )
 from cluster.services.replicator.digest_answers import (
@@ -271,6 +272,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.digests.purge_some(ctx)
             case _FreeDropped():
                 parts.recovering.free_dropped(ctx)
+            case _PassOnStrays():
+                parts.recovering.pass_on_stray_writes(ctx)
 
             # Clients with a near cache.
             case Followed():
@@ -335,9 +338,9 @@ class Replicator(Behaviour[ReplicatorMessage]):
         By comparing that with the next ring that it gets, the node finds out which of the copies
         from its disk belong there. The journal may save only after this.
         """
-        view = journal.last_ring()
-        if view is not None:
-            self.receive(ctx, RingChanged(view, founding=(), confirmed=False))
+        last_ring = journal.last_ring()
+        if last_ring is not None:
+            self.receive(ctx, last_ring)
             self._parts.recovering.recovery.restored(is_whole=journal.was_found_whole)
             self.settled(ctx)
         journal.allow_turns()

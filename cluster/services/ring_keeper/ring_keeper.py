@@ -10,7 +10,7 @@ no earlier boot of it used a later ring. A *void* member has been away for so lo
 no longer count. The *driver* of a ring change is the node that ends it: at first its proposer.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
@@ -125,6 +125,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         expected: int,
         founds_alone: bool = False,
         saved: RingSpec | None = None,
+        saved_founding: Sequence[tuple[str, int]] = (),
     ) -> None:
         """Start without a ring.
 
@@ -138,8 +139,10 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 this one in time: other nodes may know a first node without seeds from an earlier
                 boot.
             saved: the ring that this node used in its last boot, from its disk; None: unknown.
+            saved_founding: the boots of the founders of that ring; empty: unknown.
         """
         self._saved: Final = saved
+        self._saved_founding: Final = saved_founding
         self._node: Final = node
         self._make_state: Final = make_state
         self._idle_warning: Final = idle_warning
@@ -252,7 +255,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         if self._saved is not None:
             # The ring from the disk comes before any other, so it does not wait to be placed.
             # Mostly the replicator has computed its owners already.
-            self._carry_out(ctx, state.learn(self._node.node_id, self._saved))
+            learned = state.learn(self._node.node_id, self._saved, self._saved_founding)
+            self._carry_out(ctx, learned)
         self._carry_out(ctx, state.start())
         ctx.set_timer("waiting", WAITING_S, _StillWaiting())
         listen_s = FIRST_STARTUP_WAIT_S if self._founds_alone else STARTUP_WAIT_S

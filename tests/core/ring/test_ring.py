@@ -394,6 +394,17 @@ def test_a_first_node_notices_that_it_has_founded_its_cluster_again(has_ended, f
     assert first.is_founder != doubt
 
 
+def test_a_node_that_is_no_founder_takes_the_founding_of_a_later_ring():
+    first = view(A, B)
+    guest = state(C, expect=0)
+    guest.learn("a", first.spec, {"a": 8, "b": 9}.items())
+    later = begin(first.spec, [A, B, D])
+    assert not guest.learn("a", later, {"a": 1, "b": 2}.items()).doubt
+    assert guest.founding == {"a": 1, "b": 2}
+    guest.learn("a", finish(later))
+    assert guest.founding == {"a": 1, "b": 2}
+
+
 def test_a_later_ring_that_was_founded_apart_is_a_conflict():
     known = settled(A, view(A, B, C))
     other = begin(view(A, B), [A, B, D])

@@ -71,7 +71,7 @@ class RequestStage(Enum):
     DELIVERING = auto()
     """The node sends existing records to one peer; see `push`."""
     MAINTAINING = auto()
-    """The node changes a register by itself; see `upkeep`."""
+    """The node changes a register by itself (`upkeep`), or passes on `stray_writes`."""
     DONE = auto()
     """The request has ended. Rounds may still bring its records to stragglers."""
 

@@ -23,6 +23,10 @@ class RecoveryCounters:
         copies_superseded: replicas that were discarded, since the other replicas had gone on
             without them.
         copies_without_all_owners: replicas that were recovered while other replicas were absent.
+        stray_writes_passed_on: writes that this node took while it ran as a separate cluster, and
+            has since written to a majority of their replicas.
+        stray_writes_given_up: writes that this node took while it ran as a separate cluster, and
+            could not pass on within an hour.
     """
 
     transfer_pages_given: int = 0
@@ -36,3 +40,5 @@ class RecoveryCounters:
     copies_dropped: int = 0
     copies_superseded: int = 0
     copies_without_all_owners: int = 0
+    stray_writes_passed_on: int = 0
+    stray_writes_given_up: int = 0

@@ -24,15 +24,15 @@ from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.core.replicator.recovery.page_giver import PageGiver
 from cluster.core.replicator.recovery.page_receiver import PageReceiver
 from cluster.core.replicator.recovery.peer_news import PeerNews
+from cluster.core.replicator.recovery.stray_writes import StrayWrites
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.ring.ring import RingView
-from cluster.core.storage.clock import hlc_of, is_ballot
+from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.values import (
     BootId,
     NodeId,
-    partition_of,
 )
 
 
@@ -64,6 +64,7 @@ class Recovery:
         giver: makes the pages that other owners pull.
         announcer: tells peers about this node.
         peer_news: keeps track of what peers tell about themselves.
+        stray_writes: passes on what this node has taken in a ring that it had bootstrapped again.
         attempt: how often copies were discarded; pulls from before that do not count.
     """
 
@@ -80,6 +81,7 @@ class Recovery:
         self.giver: Final = PageGiver(voting, coordinator, self.disk, self.counters)
         self.announcer: Final = Announcer(voting, coordinator, self.disk, self.counters)
         self.peer_news: Final = PeerNews(coordinator, self.counters)
+        self.stray_writes: Final = StrayWrites(coordinator, self.counters)
         self.attempt = 0
         self._view: RingView | None = None
         self._is_founder = False
@@ -105,7 +107,7 @@ class Recovery:
         dropped = self._voting.enter_ring(
             view, self._coordinator.settings.boot, founding, confirmed=confirmed
         )
-        astray = self._follow_founding(founding, dropped)
+        self._follow_founding(founding, dropped)
         if self.disk is not None:
             self.disk.enter_ring(view, before, dropped)
         self._drop(dropped)
@@ -116,23 +118,19 @@ class Recovery:
         self.announcer.enter_ring(view)
         self._discard_superseded()
         self._publish_copies()
-        self._forward_stray_writes(view, astray)
 
-    def _follow_founding(
-        self, founding: Mapping[NodeId, BootId], dropped: Sequence[int]
-    ) -> list[tuple[bytes, bytes]]:
+    def _follow_founding(self, founding: Mapping[NodeId, BootId], dropped: Sequence[int]) -> None:
         """Note whether this boot is among those that have bootstrapped the new ring.
 
-        Returns:
-            The keys and records of the `dropped` copies if the node leaves a ring that it has
-            bootstrapped for one that it has not, since the owners in that ring lack them.
+        If the node leaves a ring that it has bootstrapped for one that it has not, the owners in
+        that ring lack the records of the `dropped` copies.
         """
         settings = self._coordinator.settings
         was_founder = self._is_founder
         self._is_founder = founding.get(settings.node_id) == settings.boot
         if was_founder and not self._is_founder:
-            return [item for each in dropped for item in self._table.partition(each).items()]
-        return []
+            for partition in dropped:
+                self.stray_writes.add(self._table.partition(partition).items())
 
     def _drop(self, partitions: Sequence[int]) -> None:
         """Remove the records and promises of copies that do not count in the new ring."""
@@ -143,21 +141,6 @@ class Recovery:
             self._restored &= ~(1 << partition)
         self._coordinator.acceptor.drop(frozenset(partitions))
         self.counters.copies_dropped += len(partitions)
-
-    def _forward_stray_writes(self, view: RingView, astray: Sequence[tuple[bytes, bytes]]) -> None:
-        """Give the owners the records taken while this node ran as a separate cluster.
-
-        It had bootstrapped again by mistake. Registers are left out: there, they started from an
-        empty key.
-        """
-        for key, record in astray:
-            if is_ballot(record):
-                continue
-            for node in view.rows[partition_of(key, view.shift)]:
-                if node == self._coordinator.settings.node_id:
-                    self._table.apply(key, record)
-                else:
-                    self._coordinator.output.missed(node, (key,), (record,))
 
     def restored(self, *, is_whole: bool) -> None:
         """Note that the table was restored from a disk, and that the ring is the one it belongs to.

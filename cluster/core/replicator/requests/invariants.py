@@ -66,9 +66,10 @@ def _fits(round_: RequestRound, stage: RequestStage) -> bool:
             return stage in _WRITES or stage is RequestStage.WRITING_EXPIRIES
         case WriteKind.READ:
             return stage in _READS
-        case WriteKind.COPY:  # a delivery, or a chosen record on its way to all owners
+        case WriteKind.COPY:  # a delivery, a stray write, or a chosen record on its way to owners
             return stage in _WRITES or stage in (
                 RequestStage.DELIVERING,
+                RequestStage.MAINTAINING,
                 RequestStage.WRITING_EXPIRIES,
             )
 

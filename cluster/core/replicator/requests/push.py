@@ -4,6 +4,8 @@ Hints, comparisons of copies and reads find that a peer lacks records, and leave
 this module. It uses a write round to that peer alone, which is resent until the peer has
 acked or the deadline has passed. If the peer holds a newer record, that one stays, and the delivery
 counts as acked.
+
+Records of which this node keeps no copy go to a majority of their owners (`write_to_majority`).
 """
 
 from collections.abc import Sequence
@@ -16,6 +18,7 @@ from cluster.core.replicator.common.output import Output
 from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.replicator.common.request import (
     DELIVER,
+    UPKEEP,
     PendingRequest,
     RequestPart,
     RequestStage,
@@ -23,6 +26,7 @@ from cluster.core.replicator.common.request import (
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.common.sizes import pieces, size_of
 from cluster.core.replicator.replication.follow_ups import PushRecords
+from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.values import Level, NodeId
 
@@ -94,6 +98,30 @@ class Pusher:
             self._start(request, node, [record for _, record in held], origin)
         else:
             self._fail(request, f"{node} cannot be reached: deliver again later")
+
+    def write_to_majority(
+        self, keys: list[bytes], records: Sequence[bytes], deadline: float
+    ) -> PendingRequest:
+        """Begin to write existing records to their owners; the next `flush` sends them.
+
+        Returns:
+            The request. Once it is `DONE`, a majority has each key that is not in its `failures`.
+        """
+        request = PendingRequest(
+            op=UPKEEP,
+            session_id=0,  # no client has sent it
+            request_id=0,
+            level=Level.QUORUM,
+            deadline=deadline,
+            started=self._time.now,
+            keys=keys,
+            stage=RequestStage.MAINTAINING,
+        )
+        groups = self._routes.groups_of(keys)
+        self._writes.submit(request, groups, records, WriteKind.COPY, Origin.REPAIR, mixes=False)
+        if request.open_parts == 0:  # too few owners can be reached for any key
+            request.stage = RequestStage.DONE
+        return request
 
     def report(self, request: PendingRequest) -> None:
         """Report a delivery that has ended."""

@@ -19,7 +19,7 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.ring.ring import RingView
 from cluster.services.inboxes import ToJournal
 from cluster.services.messages.front_door import RootsChanged
-from cluster.services.messages.ring_keeper import VoteCast
+from cluster.services.messages.ring_keeper import RingChanged, VoteCast
 from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch
 from cluster.services.timer import Timer
 
@@ -71,10 +71,12 @@ class JournalExchange:
 
     # ------------------------------------------------------------------ the start
 
-    def last_ring(self) -> RingView | None:
+    def last_ring(self) -> RingChanged | None:
         """Return the ring that the disk has from an earlier boot; None if it has none."""
         ring = self._ledger.ring_found
-        return None if ring is None else RingView.of(ring)
+        if ring is None:
+            return None
+        return RingChanged(RingView.of(ring), self._ledger.founding, confirmed=False)
 
     @property
     def was_found_whole(self) -> bool:
@@ -121,9 +123,10 @@ class JournalExchange:
 
     # ------------------------------------------------------------------ the state of other actors
 
-    def note_ring(self, view: RingView) -> None:
-        """Have a ring saved with the next turn."""
-        self._ledger.ring = view.as_wire()
+    def note_ring(self, message: RingChanged) -> None:
+        """Have a ring and its founding saved with the next turn."""
+        self._ledger.ring = message.view.as_wire()
+        self._ledger.founding = message.founding
 
     def note_roots(self, message: RootsChanged) -> None:
         """Have the roots of this node saved with the next turn."""

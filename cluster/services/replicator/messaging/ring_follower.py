@@ -31,11 +31,13 @@ class RingFollower:
         self._recovering: Final = recovering
         self._readiness: Final = readiness
         self._journal: Final = journal
+        self._founding: tuple[tuple[str, int], ...] = ()
 
     def enter(self, ctx: Context[RecoveryTimer], message: RingChanged) -> None:
         """Use a new ring for the disk, frame headers, routes, digests and the local copies."""
         if self._journal is not None:
-            self._journal.note_ring(message.view)
+            self._journal.note_ring(message)
+        self._founding = message.founding
         self._mail.ring.use(message.view)
         self._coordinator.set_view(message.view)
         self._digests.set_view(message.view)
@@ -49,4 +51,5 @@ class RingFollower:
         view = self._coordinator.view
         if view is not None:
             node_id = self._coordinator.settings.node_id
-            message.to.tell_control(RingHeard(node_id, list(view.as_wire())), cause=ctx.message_id)
+            heard = RingHeard(node_id, list(view.as_wire()), list(self._founding))
+            message.to.tell_control(heard, cause=ctx.message_id)

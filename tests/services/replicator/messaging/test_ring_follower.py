@@ -25,9 +25,10 @@ def follower_of(parts, *, has_disk=True):
 @pytest.mark.parametrize("confirmed", [False, True])
 def test_all_parts_have_a_new_ring_before_readiness_is_checked(has_disk, confirmed):
     parts = Mock()
-    follower_of(parts, has_disk=has_disk).enter(CTX, RingChanged(RING, (("n1", 5),), confirmed))
+    changed = RingChanged(RING, (("n1", 5),), confirmed)
+    follower_of(parts, has_disk=has_disk).enter(CTX, changed)
     assert parts.mock_calls == [
-        *([call.journal.note_ring(RING)] if has_disk else []),
+        *([call.journal.note_ring(changed)] if has_disk else []),
         call.mail.ring.use(RING),
         call.coordinator.set_view(RING),
         call.digests.set_view(RING),
@@ -40,8 +41,11 @@ def test_a_restarted_ring_keeper_gets_the_current_ring_back():
     parts, keeper = Mock(), Mock()
     parts.coordinator.view = RING
     parts.coordinator.settings.node_id = "n1"
-    follower_of(parts).republish(CTX, Republish(keeper))
-    assert keeper.mock_calls == [call.tell_control(RingHeard("n1", list(RING.as_wire())), cause=4)]
+    follower = follower_of(parts)
+    follower.enter(CTX, RingChanged(RING, (("n1", 7),)))
+    follower.republish(CTX, Republish(keeper))
+    heard = RingHeard("n1", list(RING.as_wire()), [("n1", 7)])
+    assert keeper.mock_calls == [call.tell_control(heard, cause=4)]
 
 
 def test_a_node_without_a_ring_tells_the_ring_keeper_nothing():

@@ -1,0 +1,119 @@
+"""Founders that restart empty behind a cut take writes alone, and pass them on afterwards."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.core.replicator.recovery import stray_writes
+from tests.cli.kit.simulated_shell import SimulatedShell
+from tests.cluster.kit.memory_cluster import empty_cluster
+
+OTHERS = ("m1", "m2", "m3")
+NOTICED_S = 8
+STRAY = {f"stray:{number}": "paid" for number in range(40)}
+
+
+class Split:
+    """A cluster that has grown from its founders. Only the other members have disks."""
+
+    def __init__(self, cluster, count):
+        self.cluster = cluster
+        self.founders = tuple(f"n{number}" for number in range(1, count + 1))
+        self.cuts = {}
+
+    async def start(self, name):
+        is_founder = name in self.founders
+        own = {"bootstrap_expect": len(self.founders)} if is_founder else {"data_dir": "disk"}
+        await self.cluster.start(name, seeds=self.founders, virtual_nodes=256, **own)
+
+    async def grow(self):
+        for name in self.founders + OTHERS:
+            await self.start(name)
+            if name == self.founders[-1]:
+                await self.cluster.serving()
+        await trio.sleep(2)
+        joined = await SimulatedShell(self.cluster).run("plan", "join", *OTHERS, "--commit")
+        assert joined.code == 0
+        await trio.sleep(2)
+
+    async def restart(self, *names):
+        for name in names:
+            self.cluster.kill(name)
+        for name in names:
+            await self.start(name)
+        await trio.sleep(NOTICED_S)
+
+    def cut(self):
+        faults = self.cluster.network.faults
+        for name in OTHERS:
+            self.cuts[name] = faults.cut(name, self.founders), faults.cut(self.founders, name)
+
+    async def mend(self, *names):
+        for name in names:
+            for fault in self.cuts.pop(name):
+                fault.stop()
+        await trio.sleep(2 * NOTICED_S)
+
+    async def write(self, name, items):
+        async with self.cluster.only(name, direct=False) as cache:
+            await cache.set_many(items)
+
+    async def read(self):
+        async with self.cluster.only("m1", direct=False) as cache:
+            return await cache.get_many(STRAY)
+
+
+@asynccontextmanager
+async def with_stray_writes(seed, founders, *, have_others_restarted=False):
+    async with empty_cluster(seed, boots_max=2) as cluster:
+        split = Split(cluster, founders)
+        await split.grow()
+        if have_others_restarted:
+            await split.restart(*OTHERS)
+        split.cut()
+        await split.restart(*split.founders)
+        await split.write("n1", STRAY)
+        yield split
+
+
+@pytest.mark.parametrize("founders", [1, 2])
+@pytest.mark.parametrize("have_others_restarted", [False, True])
+@virtual()
+async def test_all_writes_reach_their_owners(any_seed, founders, have_others_restarted):
+    case = with_stray_writes(any_seed, founders, have_others_restarted=have_others_restarted)
+    async with case as split:
+        await split.mend(*OTHERS)
+        assert await split.read() == STRAY
+
+
+@virtual()
+async def test_they_wait_for_owners_that_are_out_of_reach(any_seed, monkeypatch):
+    monkeypatch.setattr(stray_writes, "BATCH_KEYS_MAX", 7)
+    async with with_stray_writes(any_seed, 1) as split:
+        await split.mend("m1")
+        assert await split.read() != STRAY
+        await split.mend("m2", "m3")
+        assert await split.read() == STRAY
+
+
+@virtual()
+async def test_later_writes_and_deletes_of_the_cluster_win(any_seed):
+    async with with_stray_writes(any_seed, 1) as split:
+        await trio.sleep(1)
+        await split.write("m1", {"stray:0": "refunded"})
+        async with split.cluster.only("m1", direct=False) as cache:
+            await cache.delete("stray:1")
+        await split.mend(*OTHERS)
+        expected = STRAY | {"stray:0": "refunded"}
+        del expected["stray:1"]
+        assert await split.read() == expected
+
+
+@virtual()
+async def test_the_log_says_how_many_were_given_up(any_seed, monkeypatch):
+    monkeypatch.setattr(stray_writes, "GIVE_UP_S", 3.0)
+    async with with_stray_writes(any_seed, 1) as split:
+        await split.mend("m1")
+        assert split.cluster.logged("writes are lost", "separate cluster")
