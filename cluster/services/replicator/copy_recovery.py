@@ -22,7 +22,6 @@ from cluster.core.journal.saved_state import SavedState
 from cluster.core.messages.transfer import TransferRead, WarmBits
 from cluster.core.owners.availability import partitions_without_quorum
 from cluster.core.replicator.dispatch import Dispatcher
-from cluster.core.replicator.recovery import stray_writes
 from cluster.core.replicator.recovery.loaded_copies import MAJORITY_WAIT_S
 from cluster.core.replicator.recovery.recovery import PullVerdict
 from cluster.core.ring.ring import RingView
@@ -308,18 +307,25 @@ class CopyRecovery:
 
     def _plan_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
         if self.recovery.stray_writes:
-            self._stray_timer.set_after(ctx, stray_writes.PAUSE_S)
+            self._stray_timer.set_after(ctx, self.recovery.stray_writes.pause_s)
 
     def pass_on_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
         """Begin the next batch of stray writes, and plan the one after it."""
         self._stray_timer.fired()
         if given_up := self.recovery.stray_writes.advance():
-            text = (
-                f"{given_up} writes are lost: this node took them while it ran as a separate "
-                "cluster, and their replicas have been full or out of reach since"
+            self._log_stray_writes(
+                given_up, "their replicas were full or out of reach for too long"
             )
-            self._node.log("error", text)
         self._plan_stray_writes(ctx)
+
+    def on_stop(self) -> None:
+        """Report the stray writes that this node has not passed on, since it stops."""
+        if count := len(self.recovery.stray_writes):
+            self._log_stray_writes(count, "it stops before it has passed them on")
+
+    def _log_stray_writes(self, count: int, why: str) -> None:
+        taken = "this node took them while it ran as a separate cluster"
+        self._node.log("error", f"{count} writes may be lost: {taken}, and {why}")
 
     def _repeat_progress(self, epoch: int) -> None:
         """Send the ring keeper the known reports of progress for a ring that it now has.

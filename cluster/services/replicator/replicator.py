@@ -332,6 +332,10 @@ class Replicator(Behaviour[ReplicatorMessage]):
             self._coordinator.check_invariants()
         self._follow_changes(ctx)
 
+    async def stopping(self, ctx: _Context) -> None:  # noqa: ARG002 - the signature of `Behaviour`
+        """Log the writes that only the memory of this node has."""
+        self._parts.recovering.on_stop()
+
     def _restore(self, ctx: _Context, journal: JournalExchange) -> None:
         """Begin with the ring that this node used last, as if the ring keeper had sent it.
 

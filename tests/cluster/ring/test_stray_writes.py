@@ -67,7 +67,7 @@ class Split:
 
 @asynccontextmanager
 async def with_stray_writes(seed, founders, *, have_others_restarted=False):
-    async with empty_cluster(seed, boots_max=2) as cluster:
+    async with empty_cluster(seed, boots_max=3) as cluster:
         split = Split(cluster, founders)
         await split.grow()
         if have_others_restarted:
@@ -116,4 +116,23 @@ async def test_the_log_says_how_many_were_given_up(any_seed, monkeypatch):
     monkeypatch.setattr(stray_writes, "GIVE_UP_S", 3.0)
     async with with_stray_writes(any_seed, 1) as split:
         await split.mend("m1")
-        assert split.cluster.logged("writes are lost", "separate cluster")
+        assert split.cluster.logged("writes may be lost", "out of reach")
+
+
+@virtual()
+async def test_the_log_says_how_many_are_left_at_a_stop(any_seed):
+    async with with_stray_writes(any_seed, 1) as split:
+        await split.mend("m1")
+        await split.cluster.stop("n1")
+        assert split.cluster.logged("writes may be lost", "it stops")
+
+
+@virtual()
+async def test_the_owners_within_reach_keep_them_without_a_majority(any_seed):
+    async with with_stray_writes(any_seed, 1) as split:
+        split.cluster.kill("m3")
+        await split.mend(*OTHERS)
+        await split.restart("n1")
+        await split.start("m3")
+        await trio.sleep(3 * NOTICED_S)
+        assert await split.read() == STRAY

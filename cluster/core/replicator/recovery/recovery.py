@@ -107,7 +107,7 @@ class Recovery:
         dropped = self._voting.enter_ring(
             view, self._coordinator.settings.boot, founding, confirmed=confirmed
         )
-        self._follow_founding(founding, dropped)
+        astray = self._follow_founding(founding, dropped)
         if self.disk is not None:
             self.disk.enter_ring(view, before, dropped)
         self._drop(dropped)
@@ -118,19 +118,23 @@ class Recovery:
         self.announcer.enter_ring(view)
         self._discard_superseded()
         self._publish_copies()
+        self.stray_writes.add(astray)
 
-    def _follow_founding(self, founding: Mapping[NodeId, BootId], dropped: Sequence[int]) -> None:
+    def _follow_founding(
+        self, founding: Mapping[NodeId, BootId], dropped: Sequence[int]
+    ) -> list[tuple[bytes, bytes]]:
         """Note whether this boot is among those that have bootstrapped the new ring.
 
-        If the node leaves a ring that it has bootstrapped for one that it has not, the owners in
-        that ring lack the records of the `dropped` copies.
+        Returns:
+            The keys and records of the `dropped` copies if the node leaves a ring that it has
+            bootstrapped for one that it has not, since the owners in that ring lack them.
         """
         settings = self._coordinator.settings
         was_founder = self._is_founder
         self._is_founder = founding.get(settings.node_id) == settings.boot
         if was_founder and not self._is_founder:
-            for partition in dropped:
-                self.stray_writes.add(self._table.partition(partition).items())
+            return [item for each in dropped for item in self._table.partition(each).items()]
+        return []
 
     def _drop(self, partitions: Sequence[int]) -> None:
         """Remove the records and promises of copies that do not count in the new ring."""

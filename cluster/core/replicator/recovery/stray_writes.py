@@ -3,7 +3,7 @@
 Founders that restart empty, and do not reach the other members, bootstrap their first ring again.
 They take writes in it until they learn the later ring, and must then drop their copies. The records
 of these copies are *stray writes*. Each is written to a majority of its owners under its own stamp,
-so a later write of the same key wins.
+so a later write of the same key wins. If this node is an owner, it stores its own copy at once.
 
 The records wait in memory, outside the table. There are at most as many as the table has held.
 """
@@ -23,7 +23,9 @@ BATCH_S: Final = 5.0
 """One batch is under way at a time, with this deadline. Keys that fail are queued again."""
 
 PAUSE_S: Final = 0.1
-"""Seconds between two calls of `StrayWrites.advance`."""
+RETRY_S: Final = 2.0
+"""Seconds until the next call of `StrayWrites.advance`: usually, and after a batch that failed as a
+whole."""
 
 GIVE_UP_S: Final = 3_600.0
 """Seconds after which the records are dropped that no majority has taken."""
@@ -40,29 +42,36 @@ class StrayWrites:
         self._request: PendingRequest | None = None
         """The request that writes the batch; None: there is no batch."""
         self._give_up_at = 0.0
+        self.pause_s = PAUSE_S
+        """Seconds after which `advance` has to be called again, while there are stray writes."""
 
     def __len__(self) -> int:
         return len(self._waiting) + len(self._batch)
 
     def add(self, items: Iterable[tuple[bytes, bytes]]) -> None:
-        """Take the keys and records of copies that are about to be dropped.
+        """Take the keys and records of copies that were dropped.
 
         Registers are left out: they began from an empty key, so they continue no register of the
         cluster. So are the pages of ordered databases, which only such a register names.
         """
-        self._give_up_at = self._coordinator.time.now + GIVE_UP_S
-        self._waiting.extend(
-            (key, record)
-            for key, record in items
-            if not is_ballot(record) and not key.startswith(PREFIX)
-        )
+        coordinator = self._coordinator
+        for key, record in items:
+            if is_ballot(record) or key.startswith(PREFIX):
+                continue
+            if coordinator.routes.of_key(key).local:
+                coordinator.copies.table.apply(key, record)
+            self._waiting.append((key, record))
+            self._give_up_at = coordinator.time.now + GIVE_UP_S
 
     def advance(self) -> int:
         """Begin the next batch once the last one has ended; returns how many were given up now."""
+        self.pause_s = PAUSE_S
         if self._request is not None:
             if self._request.stage is not RequestStage.DONE:
                 return 0
-            self._end_batch(self._request)
+            if not self._end_batch(self._request):
+                self.pause_s = RETRY_S
+                return 0
         if self._coordinator.time.now >= self._give_up_at:
             return self._give_up()
         if self._waiting:
@@ -81,12 +90,15 @@ class StrayWrites:
         deadline = coordinator.time.now + BATCH_S
         self._request = coordinator.pusher.write_to_majority(keys, records, deadline)
 
-    def _end_batch(self, request: PendingRequest) -> None:
+    def _end_batch(self, request: PendingRequest) -> int:
+        """Queue the keys again that have failed; returns the number of the others."""
         failed = sorted(request.failures or ())
         self._waiting.extend(self._batch[index] for index in failed)
-        self._counters.stray_writes_passed_on += len(self._batch) - len(failed)
+        passed_on = len(self._batch) - len(failed)
+        self._counters.stray_writes_passed_on += passed_on
         self._batch = []
         self._request = None
+        return passed_on
 
     def _give_up(self) -> int:
         count = len(self._waiting)

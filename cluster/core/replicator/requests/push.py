@@ -104,6 +104,8 @@ class Pusher:
     ) -> PendingRequest:
         """Begin to write existing records to their owners; the next `flush` sends them.
 
+        The owners within reach get them even if these are no majority.
+
         Returns:
             The request. Once it is `DONE`, a majority has each key that is not in its `failures`.
         """
@@ -117,10 +119,9 @@ class Pusher:
             keys=keys,
             stage=RequestStage.MAINTAINING,
         )
-        groups = self._routes.groups_of(keys)
-        self._writes.submit(request, groups, records, WriteKind.COPY, Origin.REPAIR, mixes=False)
-        if request.open_parts == 0:  # too few owners can be reached for any key
-            request.stage = RequestStage.DONE
+        by_index = dict(enumerate(records))
+        self._writes.submit_some(request, by_index, WriteKind.COPY, Origin.REPAIR, mixes=False)
+        assert request.open_parts > 0, "existing records are sent, however few owners are reached"
         return request
 
     def report(self, request: PendingRequest) -> None:
