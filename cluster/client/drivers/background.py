@@ -4,9 +4,12 @@ They renew locks, release locks for which no node has answered, and reload stale
 only while it has work, apart from the one that watches idle connections.
 """
 
+import os
+import socket
 import threading
 import weakref
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
 from contextvars import copy_context
 from typing import Any, Final, TypeVar
 
@@ -125,13 +128,62 @@ class Background:
                 thread.join(max(0.0, until - host.now()))
 
 
+class _StopSignal:
+    """Tells one thread to end. That thread waits for it on a socket, not on a lock.
+
+    Since 3.13, Python keeps a table of the threads that wait on a lock. Programs such as uWSGI fork
+    without telling Python. Their child may crash or hang if that table has a thread of the parent.
+    """
+
+    def __init__(self) -> None:
+        self._process: Final = os.getpid()
+        self._lock: Final = threading.RLock()  # a signal handler may call in between
+        self._ringer: socket.socket | None = None
+        self.is_set = False
+
+    def set(self) -> None:
+        """Let the thread end, and wake it if it waits."""
+        self.is_set = True
+        if os.getpid() != self._process:  # the thread and its sockets belong to the parent
+            return
+        with self._lock:
+            if self._ringer is not None:
+                self._ringer.send(b"\0")
+
+    def repeat_until_set(self, act: Callable[[], float], pause_s: float) -> None:
+        """Call a function after this pause, and again after each pause that it returns.
+
+        It is not called at all if the process can open no further socket.
+        """
+        try:
+            bell, ringer = socket.socketpair()
+        except OSError:
+            return
+        self._ringer = ringer
+        try:
+            while not self._is_set_within(bell, pause_s):
+                pause_s = act()
+        finally:
+            with self._lock:
+                self._ringer = None
+            ringer.close()
+            bell.close()
+
+    def _is_set_within(self, bell: socket.socket, seconds: float) -> bool:
+        if not self.is_set:
+            bell.settimeout(seconds)
+            with suppress(TimeoutError):
+                bell.recv(1)
+        return self.is_set
+
+
 class IdleWatch:
     """A thread that checks the connections of a client while there are no calls.
 
     A cluster may move to other addresses while a program makes no calls, for instance in a rolling
     update at night. Its nodes send the new addresses of the others, as long as one of them is
-    connected. The thread never waits on the sockets, and delays no caller. It does not run during a
-    fork: `pause` ends it before, and `resume` starts a new one.
+    connected. The thread never waits on their sockets, and delays no caller. It does not run during
+    a fork: `pause` ends it before, and `resume` starts a new one.
 
     Args:
         look: handles events on the sockets, unless another thread does. Returns after how many
@@ -142,7 +194,7 @@ class IdleWatch:
         self._look: Final = look
         self._lock: Final = threading.RLock()  # a signal handler may call in between
         self._thread: threading.Thread | None = None
-        self._is_over = threading.Event()
+        self._is_over = _StopSignal()
         """Set to end the thread."""
         self._is_paused = False
         self._has_ended = False
@@ -157,10 +209,10 @@ class IdleWatch:
     def _start(self) -> None:
         if self.is_running or self._is_paused or self._has_ended:
             return
-        if self._thread is not None and self._thread.is_alive() and not self._is_over.is_set():
+        if self._thread is not None and self._thread.is_alive() and not self._is_over.is_set:
             self.is_running = True  # a signal handler had raised while it was started
             return
-        self._is_over = is_over = threading.Event()
+        self._is_over = is_over = _StopSignal()
         self._thread = thread = threading.Thread(
             target=self._run, args=(is_over,), name="cluster.client while idle", daemon=True
         )
@@ -192,11 +244,14 @@ class IdleWatch:
         self._has_ended = True
         self.pause()
 
-    def _run(self, is_over: threading.Event) -> None:
-        pause_s = CHECK_EVERY_S
+    def _run(self, is_over: _StopSignal) -> None:
         try:
-            while not is_over.wait(pause_s):
-                pause_s = min(max(CHECK_PAUSE_MIN_S, self._look()), CHECK_EVERY_S)
+            is_over.repeat_until_set(self._check, CHECK_EVERY_S)
         finally:
-            if is_over is self._is_over:  # else it was replaced
-                self.is_running = False
+            with self._lock:  # so that `_start` has ended
+                if is_over is self._is_over:  # else it was replaced
+                    self.is_running = False
+
+    def _check(self) -> float:
+        """Check the connections; returns the seconds until the next check."""
+        return min(max(CHECK_PAUSE_MIN_S, self._look()), CHECK_EVERY_S)

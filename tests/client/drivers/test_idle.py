@@ -1,6 +1,8 @@
 """A cluster that moves to other addresses while a program sends no requests."""
 
+import errno
 import socket
+import sys
 import threading
 
 import pytest
@@ -133,3 +135,29 @@ def test_an_interrupted_start_leaves_one_thread_that_ends(monkeypatch):
     watch.end()
     thread.join(PATIENCE_S)
     assert not thread.is_alive()
+
+
+def test_the_thread_does_not_wait_on_a_lock():
+    """With Python 3.13 or newer, a child that uWSGI forks meanwhile could crash."""
+    before, watch = set(watches()), IdleWatch(lambda: 1.0)
+    watch.start()
+    (thread,) = set(watches()) - before
+    wait_for(lambda: sys._current_frames()[thread.ident].f_code.co_name == "_is_set_within")
+    watch.end()
+    thread.join(PATIENCE_S)
+    assert not thread.is_alive()
+
+
+def test_the_thread_is_started_again_once_the_process_can_open_sockets(monkeypatch):
+    def refuse():
+        raise OSError(errno.EMFILE, "too many open files")
+
+    looked = threading.Event()
+    watch = IdleWatch(lambda: looked.set() or 1.0)
+    monkeypatch.setattr(socket, "socketpair", refuse)
+    watch.start()
+    wait_for(lambda: not watch.is_running)
+    monkeypatch.undo()
+    watch.start()
+    assert looked.wait(PATIENCE_S)
+    watch.end()
