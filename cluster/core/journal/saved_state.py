@@ -1,6 +1,7 @@
 """What a journal keeps beside records: the states of the copies, and the vote on the next ring.
 
 Both are saved in the same turn as the records, so they describe exactly the records on the disk.
+The roots of the node and the boots of the founders are saved with them.
 docs/protocol/full-stop.md says what they are for.
 """
 

@@ -5,7 +5,7 @@ this module. It uses a write round to that peer alone, which is resent until the
 acked or the deadline has passed. If the peer holds a newer record, that one stays, and the delivery
 counts as acked.
 
-Records of which this node keeps no copy go to a majority of their owners (`write_to_majority`).
+`write_to_majority` sends records to all their owners instead, for `recovery.stray_writes`.
 """
 
 from collections.abc import Sequence
