@@ -275,13 +275,13 @@ class RingTracker:
     def _is_of_earlier_boot(self, ring: RingSpec, founding: dict[NodeId, BootId]) -> bool:
         """Whether a later ring shows that an earlier boot of this founder has made its ring, too.
 
-        A sender does not know the founding if 0.4.0 or an earlier release has written its disk. But
-        the only member of a ring cannot miss the next one, since no change ends without it.
+        A sender lacks the founding only if 0.4.0 or an earlier release has written its disk. Its
+        cluster is taken to be older than this boot if this founder has missed one of its rings.
         """
         assert self.view is not None, "a founder has a ring"
         if founding:
             return founding != self.founding
-        return len(self.view.members) == 1 and ring.epoch > self.view.epoch + 1
+        return ring.epoch > self.view.epoch + 1
 
     def _is_followed_by(self, ring: RingSpec) -> bool:
         """Whether a ring came from this node's ring by later decisions."""

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.core.journal.saved_state import SavedState
 from cluster.core.replicator.recovery import stray_writes
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import empty_cluster
@@ -84,6 +85,17 @@ async def with_stray_writes(seed, founders, *, have_others_restarted=False):
 async def test_all_writes_reach_their_owners(any_seed, founders, have_others_restarted):
     case = with_stray_writes(any_seed, founders, have_others_restarted=have_others_restarted)
     async with case as split:
+        await split.mend(*OTHERS)
+        assert await split.read() == STRAY
+
+
+@pytest.mark.parametrize("founders", [1, 2, 3])
+@virtual()
+async def test_they_reach_owners_whose_disks_lack_the_founding(any_seed, founders, monkeypatch):
+    """Up to 0.4.0, the journal has no such row."""
+    as_rows = SavedState.as_rows
+    monkeypatch.setattr(SavedState, "as_rows", lambda state: as_rows(state)[:3])
+    async with with_stray_writes(any_seed, founders, have_others_restarted=True) as split:
         await split.mend(*OTHERS)
         assert await split.read() == STRAY
 

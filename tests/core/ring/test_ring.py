@@ -394,6 +394,16 @@ def test_a_first_node_notices_that_it_has_founded_its_cluster_again(has_ended, f
     assert first.is_founder != doubt
 
 
+@pytest.mark.parametrize(
+    ("founding", "doubt"), [({"a": 0, "b": 9}, False), ({"a": -1, "b": 8}, True), ({}, True)]
+)
+def test_one_of_two_founders_judges_a_ring_change_that_it_has_missed(founding, doubt):
+    first = state(A, expect=2)
+    founded = first.introduced(B, NO_EPOCH, 0, boot=9).changed
+    later = finish(begin(founded.spec, [A, B, C]))
+    assert first.learn("c", later, founding.items()).doubt == doubt
+
+
 def test_a_node_that_is_no_founder_takes_the_founding_of_a_later_ring():
     first = view(A, B)
     guest = state(C, expect=0)
