@@ -35,11 +35,19 @@ lappend ::skiptests {/^PubSubShard with CLIENT REPLY}
 set ::test_server_fd none
 set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|options of a node are set|nodes do not track}
 
-# Options that choose how values are kept in memory have no counterpart, and change no answer.
+# These tests look at what their woken pops have done, but never wait for the answers of these pops.
+# A woken pop is a step of its own here, so each of their pushes waits until no pop is left.
+set ::tests_of_woken_pops {^(Linked LMOVEs|Circular BRPOPLPUSH|PUSH resulting from BRPOPLPUSH)}
+
 rename r command_of_test
 proc r {args} {
+    # Options that choose how values are kept in memory have no counterpart, and change no answer.
     if {[string match -nocase "config set *-max-*" $args]} {return OK}
-    command_of_test {*}$args
+    set answer [command_of_test {*}$args]
+    if {[regexp $::tests_of_woken_pops $::cur_test] && [lindex $args 0] in {lpush rpush}} {
+        wait_for_blocked_clients_count 0 1000
+    }
+    return $answer
 }
 
 set ::opened {}
