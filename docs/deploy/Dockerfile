@@ -28,7 +28,7 @@ WORKDIR /var/lib/hypercache
 USER 10001:10001
 EXPOSE 7946 8946
 # Of the process, not of its data: some platforms replace an unhealthy container, and a node that only waits for its
-# data has to stay
-HEALTHCHECK --interval=30s --timeout=10s --start-period=1m CMD ["python", "-c", "import os, ssl, urllib.request as web; web.urlopen('http' + 's' * ('HYPERCACHE_TLS_CERT' in os.environ) + '://127.0.0.1:8946/healthz', context=ssl._create_unverified_context())"]
+# data has to stay. The check ignores http_proxy, which Docker may set in every container
+HEALTHCHECK --interval=30s --timeout=10s --start-period=1m CMD ["python", "-c", "import os, ssl, urllib.request as web; web.build_opener(web.ProxyHandler({}), web.HTTPSHandler(context=ssl._create_unverified_context())).open('http' + 's' * ('HYPERCACHE_TLS_CERT' in os.environ) + '://127.0.0.1:8946/healthz')"]
 ENTRYPOINT ["hypercache"]
 CMD ["node"]

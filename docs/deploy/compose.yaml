@@ -8,9 +8,9 @@ x-node: &node
   restart: unless-stopped
   depends_on: {identities: {condition: service_completed_successfully}}
   stop_grace_period: 45s  # a clean shutdown takes up to about 35 s
-  mem_limit: 1024m  # one and a half times HYPERCACHE_MEMORY_MAX, and 200 MiB
-  healthcheck:  # healthy: ready to serve
-    test: [CMD, python, -c, "import urllib.request as web; web.urlopen('http://127.0.0.1:8946/readyz')"]
+  mem_limit: 1280m  # at least one and a half times HYPERCACHE_MEMORY_MAX, and 500 MiB
+  healthcheck:  # healthy: ready to serve. The check ignores http_proxy, which Docker may set in every container
+    test: [CMD, python, -c, "import urllib.request as web; web.build_opener(web.ProxyHandler({})).open('http://127.0.0.1:8946/readyz')"]
     interval: 10s
     timeout: 10s
     start_period: 10m

@@ -1,6 +1,7 @@
 """The files under docs/deploy, and the service of the manual: nodes accept what these give them."""
 
 import base64
+import http.client
 import inspect
 import json
 import os
@@ -11,6 +12,7 @@ import sys
 import time
 import tomllib
 import urllib.error
+import urllib.request
 from pathlib import Path
 from unittest.mock import patch
 
@@ -42,6 +44,8 @@ LONGEST_STOP_S = (
     + inspect.signature(ActorSystem).parameters["stop_timeout_s"].default
 )
 """The steps of `Node.stop`, and the stop of all actors, in which the journal saves the rest."""
+MARGIN_BYTES = 300 << 20
+"""What the manual advises for a container beyond the planned memory."""
 
 
 def test_the_image_has_all_packages_and_asks_for_the_health_of_its_node():
@@ -58,6 +62,45 @@ def test_the_image_has_all_packages_and_asks_for_the_health_of_its_node():
     assert ASKED.findall(DOCKERFILE) == [(str(ports[1]), "/healthz")]
 
 
+@pytest.fixture
+def dialled(monkeypatch):
+    """Names a proxy for all requests. Returns the addresses that are dialled, which all refuse."""
+    addresses = []
+
+    def refuse(connection):
+        addresses.append((type(connection).__name__, connection.host, connection.port))
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(http.client.HTTPConnection, "connect", refuse)
+    monkeypatch.setattr(urllib.request, "_opener", None)  # it remembers the variables
+    monkeypatch.setenv("http_proxy", "http://127.0.0.1:3128")
+    monkeypatch.setenv("https_proxy", "http://127.0.0.1:3128")
+    monkeypatch.setenv("no_proxy", "127.0.0.0/8")
+    return addresses
+
+
+@pytest.mark.parametrize(
+    ("file", "variables", "kind"),
+    [
+        ("Dockerfile", {}, "HTTPConnection"),
+        ("Dockerfile", {"HYPERCACHE_TLS_CERT": "node.pem"}, "HTTPSConnection"),
+        ("compose.yaml", {}, "HTTPConnection"),
+    ],
+)
+def test_a_health_check_asks_its_node_and_no_proxy(file, variables, kind, dialled):
+    [check] = re.findall(r'-c"?, "(.*)"]', (DEPLOY / file).read_text())
+    with patch.dict(os.environ, variables), pytest.raises(urllib.error.URLError):
+        exec(check, {})
+    assert dialled == [(kind, "127.0.0.1", 8946)]
+
+
+def test_haproxy_remembers_its_node_while_all_connections_open_at_once():
+    text = (DEPLOY / "haproxy/haproxy.cfg").read_text()
+    [connections] = re.findall(r"(?m)^ +maxconn (\d+)", text)
+    [size_k] = re.findall(r"(?m)^ +stick-table .* size (\d+)k$", text)
+    assert int(size_k) * 1024 > int(connections)
+
+
 def check_for_applications(config, limit_mib):
     assert config.resp_ordered
     assert config.resp_redeliver == "all"
@@ -66,7 +109,7 @@ def check_for_applications(config, limit_mib):
     assert config.value_max_bytes == 16 << 20
     assert config.memory_max_bytes
     planned = planned_bytes(config.memory_max_bytes)
-    assert planned <= limit_mib << 20
+    assert planned + MARGIN_BYTES <= limit_mib << 20
     assert not config.client_memory_max_bytes, "a fixed budget would not shrink as records grow"
     records_bytes = config.memory_max_bytes * HARD_TENTHS // 10
     budget_bytes = left_for_clients(planned, records_bytes)
@@ -275,7 +318,7 @@ def test_a_set_is_gone_if_it_or_its_account_was_deleted(
     strict = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     strict.verify_flags |= ssl.VERIFY_X509_STRICT  # as from Python 3.13 on
 
-    def refuse(request, context, **_):
+    def refuse(_handler, _connection, request, context, **_):
         assert not context.verify_flags & ssl.VERIFY_X509_STRICT, "some clusters do not meet it"
         raise urllib.error.HTTPError(request.full_url, code, "", {}, None)
 
@@ -283,9 +326,20 @@ def test_a_set_is_gone_if_it_or_its_account_was_deleted(
     token = base64.urlsafe_b64encode(claims).decode().rstrip("=")
     (tmp_path / "namespace").write_text("shop")
     (tmp_path / "token").write_text(f"head.{token}.signature")
-    monkeypatch.setattr("urllib.request.urlopen", refuse)
+    monkeypatch.setattr("urllib.request.HTTPSHandler.do_open", refuse)
     monkeypatch.setattr("ssl.create_default_context", lambda **_: strict)
     assert pod_script(ACCOUNT=tmp_path)["find_replicas"]("hypercache") == replicas
+
+
+def test_a_pod_asks_the_api_and_no_proxy(dialled, pod_script, monkeypatch, tmp_path):
+    (tmp_path / "namespace").write_text("shop")
+    (tmp_path / "token").write_text("token")
+    monkeypatch.setattr(
+        "ssl.create_default_context", lambda **_: ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    )
+    script = pod_script(ACCOUNT=tmp_path, API="https://127.0.0.1:6443")
+    assert script["find_replicas"]("hypercache") is None
+    assert dialled == [("HTTPSConnection", "127.0.0.1", 6443)]
 
 
 def test_systemd_gives_a_node_its_directory_and_the_time_that_its_commands_take():

@@ -5,6 +5,7 @@ import os
 import re
 import select
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -33,6 +34,7 @@ pytestmark = pytest.mark.nightly
 PATIENCE_S = 120
 RESTARTS = 4
 HEALTH_CHECKS = 3
+BURSTS = 10
 
 
 def needs(*programs):
@@ -170,6 +172,50 @@ async def test_all_connections_meet_at_one_node_after_a_failover_and_a_return(tr
             wait_for(lambda: after[0].incr("count") and databases_led_by(nodes[1]) == 1)
 
     await beside_three_nodes(play, "--chaos")
+
+
+@needs("haproxy")
+async def test_connections_that_open_at_once_stay_away_from_a_node_that_is_back(tmp_path):
+    def node_at(link):
+        link.sendall(b"INFO server\r\n")
+        with link.makefile("rb") as lines:
+            return next(each.strip() for each in lines if each.startswith(b"hypercache_node:"))
+
+    def play(nodes):
+        with haproxy(nodes, tmp_path) as port, ExitStack() as stack:
+
+            def connect():
+                link = socket.create_connection(("127.0.0.1", port), PATIENCE_S)
+                return stack.enter_context(link)
+
+            with killed(nodes[0]):
+                wait_for_nodes(tmp_path, 2)
+                seen = {node_at(connect())}
+            wait_for_nodes(tmp_path, 3)
+            for _ in range(BURSTS):
+                links = [connect() for _ in range(8)]
+                seen.update(map(node_at, links))
+            assert seen == {b"hypercache_node:n2"}
+
+    await beside_three_nodes(play)
+
+
+@needs("haproxy")
+async def test_a_connection_from_before_a_reload_does_not_wait_at_a_frozen_node(tmp_path):
+    def play(nodes):
+        text = CONFIGURATION.read_text().replace(
+            "global\n", "global\n    master-worker\n    pidfile pid\n", 1
+        )
+        with haproxy(nodes, tmp_path, text=text) as port, ExitStack() as stack:
+            waiting = redis.Connection("127.0.0.1", port, socket_timeout=PATIENCE_S)
+            stack.callback(waiting.disconnect)
+            waiting.send_command("BLPOP", "jobs", 0)
+            os.kill(int((tmp_path / "pid").read_text()), signal.SIGUSR2)
+            wait_for(lambda: "stopped (cumulated conns" in (tmp_path / "output").read_text())
+            with frozen(nodes[0]), pytest.raises(redis.ConnectionError):
+                waiting.read_response()
+
+    await beside_three_nodes(play)
 
 
 @needs("haproxy", "node", "npm")

@@ -58,7 +58,8 @@ spec:
             - {name: HYPERCACHE_MEMORY_MAX, value: "1GiB"}
             - {name: HYPERCACHE_VALUE_MAX, value: "16MiB"}
             - {name: HYPERCACHE_DATA_DIR, value: /var/lib/hypercache}
-          resources: {requests: {cpu: "1", memory: 1800Mi}, limits: {memory: 1800Mi}}
+          # At least one and a half times HYPERCACHE_MEMORY_MAX, and 500 MiB
+          resources: {requests: {cpu: "1", memory: 2048Mi}, limits: {memory: 2048Mi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           # No liveness probe: a node that fails exits by itself, and one that waits or recovers has to stay
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 3}

@@ -82,7 +82,9 @@ def find_replicas(stateful_set: str) -> int | None:
         trust = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
         # The authorities of MicroK8s and older EKS lack a key usage, which Python 3.13 requires
         trust.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        with urllib.request.urlopen(request, timeout=API_TIMEOUT_S, context=trust) as answer:  # noqa: S310
+        no_proxy = urllib.request.ProxyHandler({})  # a proxy of https_proxy is outside the cluster
+        opener = urllib.request.build_opener(no_proxy, urllib.request.HTTPSHandler(context=trust))
+        with opener.open(request, timeout=API_TIMEOUT_S) as answer:
             found = json.load(answer)
     except urllib.error.HTTPError as error:
         error.close()
