@@ -39,6 +39,8 @@ SLOW_PER_S: Final = 20
 """Beyond so many slow calls in a second, only the slowest of their minute are listed."""
 NAMES_MAX: Final = 3
 """Commands in the name of a pipeline or transaction."""
+HIDDEN_ADDRESS: Final = "0.0.0.0:0"
+"""Stands for a client that the asker may not see. Libraries split an address into host and port."""
 
 _OUTCOMES: Final = {
     b"-CLUSTERDOWN": "unavailable",
@@ -301,18 +303,16 @@ class CommandLog:
         if (most := integer(rest[0]) if rest else 10) < -1:
             raise CommandError("ERR count should be greater than or equal to -1")
         return [
-            [
-                number,
-                row.at_ms // 1000,
-                round(row.took_s * 1e6),
-                [*row.op.encode().split(), *row.keys],
-                *client[::2],
-            ]
+            _slowlog_entry(number, row, asker)
             for number, row in (rows if most < 0 else rows[:most])
-            for client in [
-                (row.client if Scope.ADMIN in asker.scopes else "").encode().partition(b" ")
-            ]
         ]
+
+
+def _slowlog_entry(number: int, row: SlowRequest, asker: Identity) -> Answer:
+    client = row.client if Scope.ADMIN in asker.scopes else HIDDEN_ADDRESS
+    address, _, name = client.encode().partition(b" ")
+    words = [*row.op.encode().split(), *row.keys]
+    return [number, row.at_ms // 1000, round(row.took_s * 1e6), words, address, name]
 
 
 def _is_one_request(steps: Sequence[Step], node: str) -> bool:

@@ -164,7 +164,7 @@ async def test_slowlog_shows_each_identity_its_part():
         assert (number, took_us) == (1, pytest.approx(40_000, 0.1))
         assert rest == [[b"GET", b"other"], admin.client.remote.encode(), b"web"]
         assert [x[3] for x in await some("SLOWLOG GET -1")] == [[b"SET", f"{OWN}k".encode()]]
-        assert [x[4:] for x in await reader("SLOWLOG GET")] == [[b"", b""]] * 2
+        assert [x[4:] for x in await reader("SLOWLOG GET")] == [[b"0.0.0.0:0", b""]] * 2
         body = await cluster.ask("n1", "slow_requests")
         body = permitted("slow_requests", body, Identity("", frozenset({Scope.READ})), 9)
         assert [row["client"] for row in body["requests"]] == ["", ""]
