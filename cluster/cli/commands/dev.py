@@ -346,8 +346,8 @@ def _introduce(
         f"  {program} get{target} greeting",
         f"  {program} status{target}",
         f"Python client: {seeds} (from cluster.client.blocking import connect)",
-        f"Clients of Redis: {resp}",
-        f"Applications with queues or scripts (all databases ordered): {ordered}",
+        f"Redis clients, ordered port (if in doubt, use this one): {ordered}",
+        f"Redis clients, cache port (only for large caches): {resp}",
         f"Console, in a browser: {scheme}://{first.http}/",
         f"Logs: {local.log_dir}. Ctrl-C ends it"
         + (f"; {kept} keeps its data." if kept else ", and its data with it."),

@@ -145,8 +145,10 @@ async def test_a_local_cluster_that_is_interrupted_twice_leaves_nothing(options)
         said = b""
         while b"Ctrl-C ends it" not in said:
             said += await process.stdout.receive_some()
-        assert re.search(rb"Python client: 127.*\nClients of Redis: rediss?://127", said)
-        assert re.search(rb"\nApplications with .*: rediss?://127.*\nConsole", said)
+        assert re.search(
+            rb"Python client: 127.*\nRedis clients, ordered port .*: rediss?://127", said
+        )
+        assert re.search(rb"\nRedis clients, cache port .*: rediss?://127.*\nConsole", said)
         (ask,) = [shlex.split(line) for line in said.decode().splitlines() if " status" in line]
         assert b"ready" in (await trio.run_process(ask, capture_stdout=True)).stdout
         children = await trio.run_process(
