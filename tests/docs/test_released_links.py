@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-RELEASES = "a095549", "b9e35eb", "35fed48b", "2d5185de", "09a92d19", "d251ea40"
+RELEASES = "a095549", "b9e35eb", "35fed48b", "2d5185de", "09a92d19", "d251ea40", "9ba68ede"
 SHIPPED = "actors", "chaos", "cluster", "docs/deploy"
 ADDRESS = re.compile(r"(docs/[\w/-]+\.md)(?:#([\w-]+)|, ([A-Z][a-z ]*[a-z])[:)])?")
 HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)

@@ -1,4 +1,4 @@
-"""Nodes of this release and the last lead for each other; new commands get a clear refusal."""
+"""Nodes of this release and the last lead for each other; commands that 0.4.0 lacks are refused."""
 
 import random
 
@@ -9,6 +9,7 @@ import trio
 from cluster.launch import launch_cluster
 from tests.process.cluster.test_rolling_upgrade import (
     LAST_RELEASE,
+    RELEASE_WITH_CLAIMS,
     ROOT,
     install,
     lay_out,
@@ -61,8 +62,8 @@ def use_scripts(earlier, later):
             assert [script(["n"]) for _ in range(4)] == [1, 2, 3, 4]
 
 
-async def test_scripts_run_and_what_the_last_release_cannot_execute_is_refused(tmp_path):
-    lay_out(tmp_path, LAST_RELEASE)
+async def test_scripts_run_and_what_0_4_0_cannot_execute_is_refused(tmp_path):
+    lay_out(tmp_path, RELEASE_WITH_CLAIMS)
     for node_id in ("n2", "n3"):
         install(ROOT, tmp_path, node_id)
     install(tmp_path / "earlier", tmp_path, "n1")

@@ -28,7 +28,8 @@ FIRST_RELEASE = "a095549"
 RELEASE_WITH_DISKS = "35fed48b"
 RELEASE_WITH_QUEUES = "2d5185de"
 RELEASE_WITH_TYPES = "09a92d19"
-LAST_RELEASE = "d251ea40"
+RELEASE_WITH_CLAIMS = "d251ea40"
+LAST_RELEASE = "9ba68ede"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
 QUEUE_DATABASE = 19
@@ -262,6 +263,7 @@ async def assert_this_release_imports(backup, node):
         pytest.param(RELEASE_WITH_DISKS, marks=pytest.mark.nightly),
         pytest.param(RELEASE_WITH_QUEUES, marks=pytest.mark.nightly),
         pytest.param(RELEASE_WITH_TYPES, marks=pytest.mark.nightly),
+        pytest.param(RELEASE_WITH_CLAIMS, marks=pytest.mark.nightly),
         LAST_RELEASE,
     ],
 )
@@ -279,7 +281,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
             client.hset("saved", "field", "value")
             client.expire("saved", 86_400)
         await trio.run_process([*earlier, "-m", "cluster", "export", backup, "--target", first.ws])
-        if release in (RELEASE_WITH_TYPES, LAST_RELEASE):
+        if release in (RELEASE_WITH_TYPES, RELEASE_WITH_CLAIMS, LAST_RELEASE):
             await run_every_kind("store", earlier, first)
 
         with Users(cluster, earlier) as users:
@@ -310,7 +312,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
         assert not list(tmp_path.glob("*-data/*.old")), "a node has set its records aside"
         if release != RELEASE_WITH_DISKS:
             users.queue.assert_all_tasks_are_there_once(first)
-        if release in (RELEASE_WITH_TYPES, LAST_RELEASE):
+        if release in (RELEASE_WITH_TYPES, RELEASE_WITH_CLAIMS, LAST_RELEASE):
             await run_every_kind("check", python_with(ROOT), first)
 
         await assert_this_release_imports(backup, first)

@@ -36,7 +36,7 @@ print(*runs)
 """
 
 
-async def test_the_last_release_computes_what_it_cannot_read_and_leaves_it_stored(tmp_path):
+async def test_both_releases_read_and_invalidate_the_results_of_the_other(tmp_path):
     lay_out(tmp_path, LAST_RELEASE)
     earlier = tmp_path / "earlier"
     node = (*python_with(earlier), "-m", "cluster.node")
@@ -48,5 +48,7 @@ async def test_the_last_release_computes_what_it_cannot_read_and_leaves_it_store
             return ended.stdout.decode().split()
 
         assert await runs_of(ROOT) == ["model", "rows", "state", "plain"]
-        assert await runs_of(earlier, "rows") == ["model", "rows", "state"] * 2
-        assert await runs_of(ROOT) == ["rows"]
+        assert await runs_of(earlier, "rows") == []
+        assert await runs_of(earlier) == ["rows"]
+        assert await runs_of(ROOT, "model") == []
+        assert await runs_of(earlier) == ["model"]

@@ -108,7 +108,6 @@ async def test_a_killed_node_returns_by_itself_after_its_copies_became_void(
         await assert_all_replicas_answer_with(cluster, expected)
         assert await cache.get_many([*SESSIONS, *LOGGED_OUT], consistency="ALL") == SESSIONS
         users.queue.assert_all_tasks_are_there_once(first)
-        is_set_aside = bool(list((tmp_path / "n3-data").glob("*.old")))
-        assert is_set_aside == (absent_release == "earlier")
+        assert not list((tmp_path / "n3-data").glob("*.old"))
     for node in cluster.nodes:
         assert "Traceback" not in node.log_path.read_text()

@@ -1,4 +1,4 @@
-"""The last release sends no keyspace events. While it leads, subscribers are cut off."""
+"""Release 0.4.0 sends no keyspace events. While it leads, subscribers are cut off."""
 
 import pytest
 import redis
@@ -6,7 +6,7 @@ import trio
 
 from cluster.launch import launch_cluster
 from tests.process.cluster.test_rolling_upgrade import (
-    LAST_RELEASE,
+    RELEASE_WITH_CLAIMS,
     ROOT,
     install,
     lay_out,
@@ -43,8 +43,8 @@ def watch(earlier, later):
     with redis_at(later, 16) as own, redis_at(earlier, 16) as following:
         own.set("led here", 1)
         connection = subscribed(own)
-        following.set("through the last release", 1)
-        assert next_key(connection) == b"through the last release"
+        following.set("through 0.4.0", 1)
+        assert next_key(connection) == b"through 0.4.0"
         with redis_at(earlier, 17) as leading:
             leading.set("led there", 1)
         with pytest.raises(redis.ConnectionError):
@@ -53,8 +53,8 @@ def watch(earlier, later):
             own.config_set(SETTING, "E$")
 
 
-async def test_a_node_of_the_last_release_ignores_events_and_cannot_hide_its_writes(tmp_path):
-    lay_out(tmp_path, LAST_RELEASE)
+async def test_a_node_of_0_4_0_ignores_events_and_cannot_hide_its_writes(tmp_path):
+    lay_out(tmp_path, RELEASE_WITH_CLAIMS)
     for node_id in ("n1", "n2", "n3"):
         install(ROOT, tmp_path, node_id)
     command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
