@@ -15,6 +15,7 @@ import msgpack
 
 from actors._errors import TraceFormatError
 from actors._trace import Record, TraceRecord
+from actors._trace_files.compression import Content, compression_of
 from actors._trace_files.writer import FORMAT, VERSION
 
 READ_BYTES: Final = 64 << 10
@@ -79,6 +80,8 @@ class Decoder:
         Raises:
             TraceFormatError: If the file does not begin with the header of a trace.
         """
+        if not self._fed and (compression := compression_of(data)):
+            raise compression.refusal(self.name)
         self._fed += len(data)
         unpacker = self._unpacker
         try:
@@ -134,6 +137,8 @@ class Decoder:
 class TraceReader:
     """Reads one trace file as a stream; close it or use it in a `with`.
 
+    The file may be compressed by gzip, bzip2 or xz, and from Python 3.14 on by zstd.
+
     Raises:
         OSError: If the file cannot be opened.
         TraceFormatError: If it is no trace file of this version.
@@ -144,6 +149,7 @@ class TraceReader:
         self._file = self.path.open("rb")
         self._decoder = Decoder(str(self.path))
         try:
+            self._content = Content(str(self.path), self._file)
             self.header = self._read_header()
         except (OSError, TraceFormatError):
             self._file.close()
@@ -165,7 +171,7 @@ class TraceReader:
 
     def raw(self) -> Iterator[Record]:
         """Yield the records as plain tuples, which is several times cheaper."""
-        decoder, read = self._decoder, self._file.read
+        decoder, read = self._decoder, self._content.read
         yield from decoder.records()
         while chunk := read(READ_BYTES):
             decoder.feed(chunk)
@@ -174,13 +180,12 @@ class TraceReader:
 
     def _read_header(self) -> TraceHeader:
         decoder = self._decoder
-        while decoder.header is None:
-            chunk = self._file.read(READ_BYTES)
-            if not chunk:
-                decoder.finish()
-                raise TraceFormatError(f"{self.path}: not a trace file")
+        while chunk := self._content.read(READ_BYTES):
             decoder.feed(chunk)
-        return decoder.header
+            if decoder.header is not None:
+                return decoder.header
+        decoder.finish()
+        raise TraceFormatError(f"{self.path}: not a trace file")
 
 
 def _header_of(name: str, raw: Any) -> TraceHeader:

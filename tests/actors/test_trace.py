@@ -1,9 +1,13 @@
 """The ring of trace records, and writing and reading trace files."""
 
+import bz2
 import contextlib
 import gc
+import gzip
+import lzma
 import math
 import os
+import sys
 from collections import Counter
 
 import msgpack
@@ -371,6 +375,51 @@ def test_bad_files_are_named(tmp_path):
     bad(msgpack.packb(header), "the anchor 1e\\+300 is no time")
     bad(msgpack.packb(header | {"node": 3}), "lacks node")
     bad(b"\xdf\x00\x10\x00\x00" + b"\x01" * 200_000, "not a trace file")
+
+
+def written(path, count):
+    """Write a trace of so many records, and return them as they are read."""
+    trace = log(capacity=count)
+    for _ in range(count):
+        trace.append(record(trace))
+    write_ring(trace, path)
+    with TraceReader(path) as reader:
+        return list(reader)
+
+
+@pytest.mark.parametrize("module", [gzip, bz2, lzma])
+def test_a_compressed_file_is_read_whatever_its_name(tmp_path, module):
+    path = tmp_path / "n1.trace.1"
+    records = written(path, 2000)
+    assert path.stat().st_size > READ_BYTES
+    path.write_bytes(module.compress(path.read_bytes()))
+    with TraceReader(path) as reader:
+        assert list(reader) == records
+
+
+@pytest.mark.parametrize("module", [gzip, bz2, lzma])
+def test_damage_to_a_compressed_file_is_named(tmp_path, module):
+    path = tmp_path / "n1.trace.1"
+    records = written(path, 20)
+    packed = module.compress(path.read_bytes())
+    path.write_bytes(packed[:-2])
+    found = []
+    with pytest.raises(TraceFormatError, match="damaged or cut off"), TraceReader(path) as reader:
+        found.extend(reader)
+    assert found == records
+    path.write_bytes(packed[:10] + b"\xff" * 100)
+    with pytest.raises(TraceFormatError, match="damaged or cut off"):
+        TraceReader(path)
+
+
+@pytest.mark.parametrize(
+    ("begin", "program"), [(b"\x28\xb5\x2f\xfd", "zstd"), (b"\x04\x22\x4d\x18", "lz4")]
+)
+def test_a_compression_that_python_cannot_unpack_is_named(tmp_path, monkeypatch, begin, program):
+    monkeypatch.setitem(sys.modules, "compression.zstd", None)
+    (tmp_path / "f").write_bytes(begin + bytes(20))
+    with pytest.raises(TraceFormatError, match=f"f: compressed by {program}; unpack it first"):
+        TraceReader(tmp_path / "f")
 
 
 def test_a_cut_anywhere_gives_the_records_before_it(tmp_path):

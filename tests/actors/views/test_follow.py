@@ -1,5 +1,6 @@
 """`--follow`: files that grow, appear late, and are overwritten. Nothing here sleeps."""
 
+import gzip
 import json
 import os
 import signal
@@ -171,6 +172,9 @@ def test_a_damaged_file_is_told_of_once_and_followed_again_when_begun_anew(tmp_p
     path.write_text("no trace")
     assert [follower.step() for _ in range(2)] == [[], []]
     assert follower.complaints[2:] == [f"{path}: not a trace file"]
+    path.write_bytes(gzip.compress(bytes_of(new, path)))
+    assert [follower.step() for _ in range(2)] == [[], []]
+    assert follower.complaints[3:] == [f"{path}: compressed by gzip; unpack it first"]
 
 
 def test_a_large_file_does_not_keep_the_others_waiting(tmp_path, following, monkeypatch):

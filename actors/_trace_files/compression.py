@@ -1,0 +1,91 @@
+"""Unpacks trace files that another program, such as logrotate, has compressed.
+
+The first bytes of a file tell its compression, whatever its name is.
+"""
+
+import importlib
+from io import BufferedReader
+from types import ModuleType
+from typing import Final
+
+import attrs
+
+from actors._errors import TraceFormatError
+
+
+@attrs.frozen
+class Compression:
+    """One format of compressed files.
+
+    Attributes:
+        program: The program that makes and unpacks such files.
+        magic: The bytes with which they begin. No trace begins so.
+        module: The module of the standard library that reads them; empty if there is none.
+    """
+
+    program: str
+    magic: bytes
+    module: str = ""
+
+    def refusal(self, name: str) -> TraceFormatError:
+        """Return the error for such a file where it cannot be unpacked."""
+        return TraceFormatError(f"{name}: compressed by {self.program}; unpack it first")
+
+
+_COMPRESSIONS: Final = (
+    Compression("gzip", b"\x1f\x8b", "gzip"),
+    Compression("bzip2", b"BZh", "bz2"),
+    Compression("xz", b"\xfd7zXZ\x00", "lzma"),
+    Compression("zstd", b"\x28\xb5\x2f\xfd", "compression.zstd"),
+    Compression("lz4", b"\x04\x22\x4d\x18"),
+    Compression("lzip", b"LZIP"),
+    Compression("lzop", b"\x89LZO\x00"),
+    Compression("compress", b"\x1f\x9d"),
+    Compression("zip", b"PK\x03\x04"),
+)
+
+
+def compression_of(begin: bytes) -> Compression | None:
+    """Return the compression of a file that begins with these bytes, if it has one."""
+    return next((each for each in _COMPRESSIONS if begin.startswith(each.magic)), None)
+
+
+class Content:
+    """The bytes of an open file, unpacked if it is compressed. The caller closes the file.
+
+    Raises:
+        TraceFormatError: If this Python cannot unpack it.
+    """
+
+    def __init__(self, name: str, file: BufferedReader) -> None:
+        self._name = name
+        self._compression = compression_of(file.peek())
+        self._stream = file
+        if self._compression is not None:
+            self._stream = _module_for(name, self._compression).open(file)
+
+    def read(self, bytes_max: int) -> bytes:
+        """Return the next bytes; none at the end.
+
+        Raises:
+            TraceFormatError: After the last good bytes of a compressed file that is damaged.
+        """
+        if self._compression is None:
+            return self._stream.read(bytes_max)
+        try:
+            return self._stream.read1(bytes_max)  # `read` would drop good bytes before the damage
+        except Exception as error:  # the errors of the modules have no other common class
+            raise TraceFormatError(
+                f"{self._name}: compressed by {self._compression.program}, and damaged or cut "
+                f"off: {error}"
+            ) from error
+
+
+def _module_for(name: str, compression: Compression) -> ModuleType:
+    """Import the module only now, since Python may have been built without it."""
+    if not compression.module:
+        raise compression.refusal(name)
+    try:
+        return importlib.import_module(compression.module)
+    except ImportError as error:
+        raise compression.refusal(name) from error
