@@ -15,6 +15,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import product
 from pathlib import Path, PurePosixPath
 from typing import Final
 
@@ -29,6 +30,7 @@ CONTAINER_BYTES: Final = "hypercache_dist_container_memory_bytes"
 
 ROOT: Final = Path("/")
 MACHINE: Final = "the machine's memory"
+_CONTAINER: Final = "the container's limit"
 
 FOLLOW_S: Final = 1.0
 """How often the limits are read again. The system does not announce a change."""
@@ -75,20 +77,27 @@ class _GroupFiles:
     """The files of a control group, in one version of them.
 
     Attributes:
-        limit: has its limit.
+        limits: those that have a limit, each with what an operator calls it.
         usage: has the memory in use, including cached files.
         cached: the lines of `memory.stat` that count cached files, which the kernel can drop.
     """
 
-    limit: str
+    limits: tuple[tuple[str, str], ...]
     usage: str
     cached: tuple[str, ...]
 
 
 _VERSION_1: Final = _GroupFiles(
-    "memory.limit_in_bytes", "memory.usage_in_bytes", ("total_active_file", "total_inactive_file")
+    limits=(("memory.limit_in_bytes", _CONTAINER),),
+    usage="memory.usage_in_bytes",
+    cached=("total_active_file", "total_inactive_file"),
 )
-_VERSION_2: Final = _GroupFiles("memory.max", "memory.current", ("active_file", "inactive_file"))
+_VERSION_2: Final = _GroupFiles(
+    # Above memory.high the kernel kills no process, but slows it down until it hardly answers
+    limits=(("memory.max", _CONTAINER), ("memory.high", f"{_CONTAINER} (memory.high)")),
+    usage="memory.current",
+    cached=("active_file", "inactive_file"),
+)
 
 
 def resident_bytes(root: Path = ROOT) -> int:
@@ -247,14 +256,14 @@ def _group_limits(root: Path) -> Iterator[SystemLimit]:
     tell what the other containers use of it.
     """
     for directories, files in _groups(root):
-        for directory in directories:
-            texts = _lines_in(directory / files.limit)  # none or "max" if it has no limit
+        for directory, (file, limit_name) in product(directories, files.limits):
+            texts = _lines_in(directory / file)  # none or "max" if it has no limit
             if files is _VERSION_1 and directory == directories[-1]:
                 rows = (line.partition(" ") for line in _lines_in(directory / "memory.stat"))
                 texts += [number for name, _, number in rows if name == _INHERITED]
             if sizes := [int(text) for text in texts if text.isdecimal()]:
                 used = partial(_group_used_bytes, root, directory, files)
-                yield SystemLimit("the container's limit", min(sizes), used)
+                yield SystemLimit(limit_name, min(sizes), used)
 
 
 def _groups(root: Path) -> Iterator[tuple[list[Path], _GroupFiles]]:

@@ -29,6 +29,8 @@ LOOKALIKES = {
     # functions of Lua scripts
     *("redis.call", "redis.error_reply", "redis.pcall", "redis.setresp", "redis.sha1hex"),
     "redis.status_reply",
+    # files of control groups
+    *("memory.high", "memory.max"),
     # host names
     *("hypercache.default.svc", "tasks.NAME"),
     # values in logs and spans, which stay when modules move

@@ -78,6 +78,32 @@ def test_the_groups_above_count_and_those_beside_do_not(tmp_path):
     assert found(write(tmp_path, files)) == [(200 * MIB, 200 * PAGE), (400 * MIB, 200 * PAGE)]
 
 
+@pytest.mark.parametrize("group", ["system.slice", "system.slice/node"])
+@pytest.mark.parametrize(
+    ("high", "most", "size", "name"),
+    [
+        (300 * MIB, "max", 300 * MIB, "the container's limit (memory.high)"),
+        (300 * MIB, 400 * MIB, 300 * MIB, "the container's limit (memory.high)"),
+        (500 * MIB, 400 * MIB, 400 * MIB, "the container's limit"),
+        ("max", 400 * MIB, 400 * MIB, "the container's limit"),
+    ],
+)
+def test_the_size_above_which_a_group_is_slowed_down_is_a_limit(
+    tmp_path, group, high, most, size, name
+):
+    files = {
+        "proc/self/cgroup": "0::/system.slice/node\n",
+        "proc/self/mountinfo": V2.format("/"),
+        f"sys/fs/cgroup/{group}/memory.high": high,
+        f"sys/fs/cgroup/{group}/memory.max": most,
+        f"sys/fs/cgroup/{group}/memory.current": 250 * MIB,
+        f"sys/fs/cgroup/{group}/memory.stat": "active_file 0\ninactive_file 0\n",
+    }
+    memory = SystemMemory(write(tmp_path, files))
+    assert (memory.container.name, memory.container.size_bytes) == (name, size)
+    assert memory.spare().free_bytes == size - 250 * MIB
+
+
 @pytest.mark.parametrize(("mounted", "directory"), [("/", "docker/a:b/"), ("/docker/a:b", "")])
 def test_version_1_is_found_from_the_host_and_from_inside(tmp_path, mounted, directory):
     group = f"sys/fs/cgroup/memory/{directory}memory"
