@@ -39,7 +39,8 @@ class JoiningOptions:
         "127.0.0.1:7946",
         "address at which peers and clients connect; port 0 picks a free one",
     )
-    """IPv6 is written as `[::1]:7946`. The `listening` line shows the port that was picked."""
+    """IPv6 is written as `'[::1]:7946'`, with the quotes for the shell. The `listening` line
+    shows the port that was picked."""
 
     advertise: str = option(
         "advertise",

@@ -15,6 +15,7 @@ A cleaner of old files may delete a locked file. So the directory itself is lock
 import fcntl
 import json
 import os
+import shlex
 import stat
 from collections.abc import Iterator
 from contextlib import suppress
@@ -70,7 +71,8 @@ def check(directory: Path) -> None:
     if found.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         is_public = found.st_mode & stat.S_IWOTH and JOURNAL not in names  # such as an empty /tmp
         if is_public or any(each.st_uid != found.st_uid for _, each in own_files(directory)):
-            raise ConfigError(f"other users can change {directory}: chmod go-w {directory}")
+            mend = f"chmod go-w {shlex.quote(str(directory))}"
+            raise ConfigError(f"other users can change {directory}: {mend}")
         directory.chmod(0o700)
 
 

@@ -237,7 +237,7 @@ def host_port(text: str) -> str:
         except ValueError:
             raise ValueError(f"{text!r:.80} has no IPv6 address in its brackets") from None
     elif ":" in host:
-        raise ValueError(f"{text!r:.80} is ambiguous; write IPv6 as [::1]:7946")
+        raise ValueError(f"{text!r:.80} is ambiguous; write IPv6 as '[::1]:7946'")
     elif not _HOST.fullmatch(host):
         raise ValueError(f"{text!r:.80} has no host name; write host:port, as in 127.0.0.1:7946")
     return text

@@ -1,4 +1,4 @@
-"""Every `hypercache` command that the manual or a message names exists, with its flags."""
+"""Every `hypercache` command that the manual or a message names exists, and can be pasted."""
 
 import ast
 import re
@@ -18,6 +18,12 @@ FLAG = re.compile(r"(?<= )--[a-z][a-z-]*")
 END_OF_COMMAND = re.compile(r" -- | the | hypercache |[,.:] ")
 PROSE = {"iloveyou", "option"}
 """Words that follow `hypercache` where it is no command: a weak password, and a key of metadata."""
+FREE_ARGUMENT = re.compile(
+    r"(?:--(?:target|advertise|allowed-host|tls-\w+|[\w-]*(?:file|dir))[ =]|chmod \S+ )X"
+    r"|--(?:seed|bind) X(?! is | cannot )"
+)
+"""An advised address or path. Unlike names and numbers, it may have characters of the shell."""
+BARE_IPV6 = re.compile(r"--[a-z-]+[ =]\[[0-9a-f]*:")
 
 
 @cache
@@ -44,11 +50,17 @@ def missing_in(text):
     return missing
 
 
+def text_of_part(part):
+    if isinstance(part, ast.Constant):
+        return part.value
+    return "Q" if ast.unparse(part.value).startswith("shlex.") else "X"
+
+
 def texts_of(source):
-    """Yield the strings of a module; an f-string is one, with X for each value."""
+    """Yield the strings of a module; an f-string is one, with X for each value, or Q if quoted."""
     for each in ast.walk(ast.parse(source)):
         if isinstance(each, ast.JoinedStr):
-            yield "".join(part.value if type(part) is ast.Constant else "X" for part in each.values)
+            yield "".join(map(text_of_part, each.values))
         elif isinstance(each, ast.Constant) and isinstance(each.value, str):
             yield each.value
 
@@ -66,6 +78,17 @@ def test_all_that_is_advised_exists():
             missing += [f"{path.relative_to(ROOT)}: {each}" for each in missing_in(text)]
     assert calls > 300
     assert not missing, "\n".join(missing)
+
+
+@pytest.mark.slow
+def test_addresses_and_paths_in_advice_are_quoted_for_the_shell():
+    unquoted = []
+    for path in ROOT.glob("cluster/**/*.py"):
+        texts = texts_of(path.read_text())
+        unquoted += [each for each in texts if FREE_ARGUMENT.search(each) or BARE_IPV6.search(each)]
+    for path in [ROOT / "README.md", *ROOT.glob("docs/**/*.md")]:
+        unquoted += filter(BARE_IPV6.search, path.read_text().splitlines())
+    assert not unquoted
 
 
 def test_a_false_command_or_flag_is_noticed():

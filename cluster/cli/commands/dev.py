@@ -332,12 +332,12 @@ def _introduce(
     local: LocalCluster, files: TlsFiles, kept: str | None, no_resp: str, no_ordered: str
 ) -> None:
     first, program = local.nodes[0], _program()
-    target = "" if first.ws == f"{HOST}:{BASE_PORT}" else f" --target {first.ws}"
+    target = "" if first.ws == f"{HOST}:{BASE_PORT}" else f" --target {shlex.quote(first.ws)}"
     scheme = "https" if files.ca else "http"
     names = ", ".join(node.id for node in local.nodes)
     seeds = " ".join(node.ws for node in local.nodes)
     if files.ca:
-        target += f" --tls-ca {files.ca}"
+        target += f" --tls-ca {shlex.quote(files.ca)}"
     resp = no_resp or _for_redis([node.resp for node in local.nodes], files)
     ordered = no_ordered or _for_redis([node.resp_ordered for node in local.nodes], files)
     lines = [

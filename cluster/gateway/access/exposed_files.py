@@ -1,6 +1,7 @@
 """Warns of files about access that every user of this machine can read or change."""
 
 import os
+import shlex
 import stat
 from pathlib import Path
 
@@ -24,7 +25,9 @@ def exposure(option: str, path: str, *, is_secret: bool = True) -> str:
     except OSError:
         return ""  # the file was removed a moment ago
     if mode & stat.S_IWOTH or is_replaceable:
-        mend = f"chmod o-w {above}" if is_replaceable else f"chmod o-{'r' * is_secret}w {path}"
+        mend = f"chmod o-{'r' * is_secret}w {shlex.quote(path)}"
+        if is_replaceable:
+            mend = f"chmod o-w {shlex.quote(str(above))}"
         return (
             f"{option}: every user of this machine can change {path}, and so decide who gets in: "
             f"{mend}"
@@ -32,6 +35,6 @@ def exposure(option: str, path: str, *, is_secret: bool = True) -> str:
     if is_secret and mode & stat.S_IROTH:
         return (
             f"{option}: every user of this machine can read {path}, by which others may get in: "
-            f"chmod o-r {path}"
+            f"chmod o-r {shlex.quote(path)}"
         )
     return ""

@@ -5,6 +5,7 @@ with its keys is silent, may begin without writes that could have been kept. So 
 silent nodes come first, and nodes are started afterwards.
 """
 
+import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -134,7 +135,7 @@ def _as_before(situation: Situation) -> str:
     """Return the options with which a member comes back. Without a seed it may found a cluster."""
     options = "with the same options as before (--node-id, --data-dir)"
     if situation.with_ring:
-        options += f" and also --seed {situation.with_ring[0].address}"
+        options += f" and also --seed {shlex.quote(situation.with_ring[0].address)}"
     return options
 
 
@@ -143,11 +144,11 @@ def for_strays(situation: Situation) -> str:
     ids = ", ".join(each.id for each in situation.strays)
     home = situation.with_ring[0]
     holders = {x.status["ring"]["digest"]: x for x in situation.strays if x.status["records"]}
-    exports = [f"hypercache export --target {x.target} {x.id}.hc" for x in holders.values()]
-    imports = [f"hypercache import --target {home.target} {x.id}.hc" for x in holders.values()]
+    exports = [_copying("export", x.target, x.id) for x in holders.values()]
+    imports = [_copying("import", home.target, x.id) for x in holders.values()]
     them = "it" if len(situation.strays) == 1 else "them"
     disks = " an empty --data-dir," if any(each.has_disk for each in situation.strays) else ""
-    options = f"--seed {home.address},{disks} and no --bootstrap-expect"
+    options = f"--seed {shlex.quote(home.address)},{disks} and no --bootstrap-expect"
     steps = [
         f"clusters never merge, so give up the cluster of {ids}",
         *(f"save its keys by {each}" for each in exports),
@@ -160,6 +161,11 @@ def for_strays(situation: Situation) -> str:
             "--skip-existing gets the saved one"
         )
     return joined(*steps)
+
+
+def _copying(command: str, target: str, holder_id: str) -> str:
+    """Return the command that copies keys between a cluster and the file of their holder."""
+    return shlex.join(["hypercache", command, "--target", target, f"{holder_id}.hc"])
 
 
 def for_seeds(situation: Situation) -> str:

@@ -8,6 +8,7 @@ the others. Requests for data also count towards the requests that their identit
 """
 
 import re
+import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
@@ -149,7 +150,7 @@ CONTENT_TYPE_BY_ENCODING: Final[Mapping[int, str]] = {
 
 _FOREIGN: Final = (
     "a page of the web could have the name {0}, so browsers may not use it here: open this page by "
-    "the IP address of the node, or start the node with --allowed-host {0}"
+    "the IP address of the node, or start the node with --allowed-host {1}"
 )
 
 
@@ -269,7 +270,7 @@ class _ControlEndpoints:
                 scheme, headers = request.scope["scheme"], request.headers
                 if principal.claim is ANONYMOUS and (name := web_names.foreign(scheme, headers)):
                     access_control.forbidden(principal, "read as a web page")
-                    raise HTTPException(403, _FOREIGN.format(name))
+                    raise HTTPException(403, _FOREIGN.format(name, shlex.quote(name)))
                 if "authorization" not in headers and is_embedded(headers):
                     access_control.forbidden(principal, "read as a part of a web page")
                     raise HTTPException(403, "no page of another site may have this in it")

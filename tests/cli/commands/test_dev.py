@@ -1,7 +1,9 @@
+import shlex
 import shutil
 import socket
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from rich.console import Console
@@ -9,6 +11,7 @@ from rich.live import Live
 
 from cluster.cli.commands.dev import (
     RESP_OFFSET,
+    _introduce,
     _print_above,
     _table,
     attend,
@@ -20,6 +23,7 @@ from cluster.cli.commands.dev import (
 from cluster.cli.main import parse_line
 from cluster.errors import ConfigError
 from cluster.launch import NodeProcess
+from cluster.net.tls.files import TlsFiles
 from cluster.node import EXIT_UNSAVED
 
 
@@ -38,6 +42,27 @@ def test_the_printed_command_can_be_pasted_if_the_program_runs_as_a_module(monke
     monkeypatch.setattr(sys, "argv", ["/a b/cluster/__main__.py", "dev"])
     monkeypatch.setattr(sys, "executable", "/a b/python")
     assert start_line(node, ()).startswith("'/a b/python' -m cluster node --node-id n2 ")
+
+
+def introduction(capsys, files):
+    node = NodeProcess("n1", (), Path(), Path(), print, ws="127.0.0.1:7946")
+    node.resp, node.resp_ordered = "127.0.0.1:9946", "127.0.0.1:10946"
+    _introduce(SimpleNamespace(nodes=[node], log_dir="logs"), files, None, "", "")
+    return capsys.readouterr().out.splitlines()
+
+
+def test_redis_clients_are_offered_the_ordered_port_first(capsys):
+    first, second = (each for each in introduction(capsys, TlsFiles()) if "redis://" in each)
+    assert "ordered port" in first
+    assert "redis://127.0.0.1:10946" in first
+    assert "cache port" in second
+    assert "redis://127.0.0.1:9946" in second
+
+
+def test_the_first_commands_can_be_pasted_if_the_temporary_folder_has_a_blank(capsys):
+    lines = introduction(capsys, TlsFiles(cert="n.pem", key="n.key", ca="/a b/ca.pem"))
+    [status] = (each for each in lines if " status" in each)
+    assert shlex.split(status)[-2:] == ["--tls-ca", "/a b/ca.pem"]
 
 
 def test_words_after_two_dashes_are_options_of_all_nodes():

@@ -146,6 +146,26 @@ def test_the_keys_of_a_second_cluster_are_saved_before_it_is_given_up():
     assert "hypercache export --target n3:9 n3.hc" in ring.advice
 
 
+def at_ipv6_addresses(asked):
+    def moved(answer):
+        address = f"[fd00::{answer.member.id[1:]}]:7946"
+        return attrs.evolve(answer, member=SurveyedMember(answer.member.id, address))
+
+    return attrs.evolve(asked, statuses=[*map(moved, asked.statuses)])
+
+
+def test_advised_addresses_are_quoted_for_the_shell():
+    """Unquoted brackets are a pattern of file names, and zsh refuses one that matches nothing."""
+    alone = [{"id": "n3", "copies": 60, "primaries": 60}]
+    asked = with_ring_of(outage(), "n3", epoch=3, digest="cc", lineage="bb", nodes=alone)
+    ring, *_ = troubles(at_ipv6_addresses(asked))
+    assert "hypercache export --target '[fd00::3]:7946' n3.hc" in ring.advice
+    assert "hypercache import --target '[fd00::1]:7946' n3.hc" in ring.advice
+    assert "--seed '[fd00::1]:7946'" in ring.advice
+    absent, *_ = troubles(at_ipv6_addresses(outage(down=["n3"])))
+    assert "--seed '[fd00::1]:7946'" in absent.advice
+
+
 @pytest.mark.parametrize(
     ("fields", "advice"),
     [
