@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
 import attrs
 
 from cluster.client.adapters.runtimes import CacheSource, cache_from, run_with
+from cluster.client.drivers.time_check import check_time
 from cluster.client.methods import cache as _cache
 from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import warn
@@ -170,4 +171,6 @@ class RateLimit(Generic[H]):
             return self._per_s
         if entry is None or entry.expires_at is None:
             return 0.0
-        return max(0.0, entry.expires_at - cluster_time_s(cache._driver))  # noqa: SLF001 - as above
+        driver = cache._driver  # noqa: SLF001 - they are of one package
+        await check_time(driver, driver.deadline(self._timeout_s))
+        return max(0.0, entry.expires_at - cluster_time_s(driver))

@@ -8,6 +8,7 @@ A module imports only modules from the lines below its own:
                                                     | which calling thread leads and runs
     client_connections                              the connections of every driver
     framing                                         encoding of frames
+    time_check                                      asks the nodes for the time
     base   host   limits   access                   interface of a driver | clock and randomness
                                                     | limits | tls, token and route
     loops                                           which event loop runs the program

@@ -13,6 +13,7 @@ A module imports only modules from the lines below its own:
     in_flight                                       send, bundle, retry and give up operations
     routing   output                                which node to ask | actions for drivers
     heartbeat   near_feed                           idle connections | near cache invalidations
+    node_time                                       the wall clock of the nodes
     operation   statistics                          operations and their requests | counters
     coordinators                                    the coordinator of a key at LINEARIZABLE
     links   seen_stamps   trace_context             connections | stamps seen | the caller's span

@@ -27,6 +27,7 @@ from cluster.client.machine.in_flight.operations import IN_FLIGHT_MAX, Operation
 from cluster.client.machine.in_flight.refusals import RefusedKey
 from cluster.client.machine.in_flight.slow_nodes import SlowNodes, refusing_until
 from cluster.client.machine.links import ClientLink, Links, LinkState, NotAccepted
+from cluster.client.machine.node_time import NodeTime
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.output import Actions, Flush
 from cluster.client.machine.routing import Router
@@ -96,7 +97,9 @@ class ClientCore:
         home: Home | None = None,
         on_new_home: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self.session: Final = SeenStamps()
+        self._links: Final = Links(seeds, rng, members, home)
+        self.time: Final = NodeTime(self._links)
+        self.session: Final = SeenStamps(reached_ms=self.time.reached_ms)
         self.actions: Final = Actions()
         self.calls: Final = CallLog(session_id)
         self.feed: Feed | None = None
@@ -105,7 +108,6 @@ class ClientCore:
         """Largest value in bytes that the nodes store; infinite until a node has sent its limit."""
 
         # These parts know which nodes can be asked.
-        self._links: Final = Links(seeds, rng, members, home)
         self._connector: Final = Connector(self._links, self.actions, on_new_home)
         self._router: Final = Router(
             prefer_owners=prefer_owners,
@@ -316,6 +318,7 @@ class ClientCore:
         if node is None:
             return
         link.heard_at = now
+        self.time.welcomed(welcome.wall_ms, now)
         self._adopt_limits(link, welcome)
         # The ring of the only node holds even if it seems older: a cluster that was lost completely
         # may have been bootstrapped again, from epoch 1.
@@ -451,10 +454,12 @@ class ClientCore:
             then, callers that were just answered may add further requests.
         """
         link = self._links.by_address[address]
-        self.session.observe(header.clock)
+        link.reading = reading = header.clock
+        self.time.last_heard = link
+        self.session.observe(reading)
         direct = self._direct
         if direct is not None:
-            direct.clock.hear(header.clock, now)
+            direct.clock.hear(reading, now)
         link.heard_at = now
         for message in messages:
             if direct is not None and direct.take(link, message, now):

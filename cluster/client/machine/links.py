@@ -113,6 +113,8 @@ class ClientLink:
     """
     heard_at: float = -inf
     """When the last frame of the node arrived."""
+    reading: int = 0
+    """The clock reading in that frame; 0: there was none."""
     request_tag_max: int = 0
     """The highest tag of requests that the node knows."""
     takes_any_keys: bool = False

@@ -23,7 +23,7 @@ register although its stamp is lower. It is newer if its clock reading is later 
 owner was asked (`_outdates`).
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import repeat
 from typing import Final
 
@@ -55,11 +55,18 @@ class SeenStamps:
     Marks are kept in two generations. New ones go to the young generation; once it is full, it
     replaces the old one. This limits their number at the cost of one dict store per key; a strict
     order of use would need two.
+
+    Args:
+        keys_remembered: the size of a generation.
+        reached_ms: returns a time that the nodes have reached. By default no expiry is known to
+            have passed.
     """
 
-    __slots__ = ("_limit", "_newest", "_old", "_young", "ages", "clock")
+    __slots__ = ("_limit", "_newest", "_old", "_reached_ms", "_young", "ages", "clock")
 
-    def __init__(self, keys_remembered: int = KEYS_REMEMBERED) -> None:
+    def __init__(
+        self, keys_remembered: int = KEYS_REMEMBERED, *, reached_ms: Callable[[], int] = lambda: 0
+    ) -> None:
         self.clock = 0
         """Hybrid clock reading: milliseconds << 16 | counter."""
         self.ages = 0
@@ -67,6 +74,7 @@ class SeenStamps:
         not twice.
         """
         self._limit = keys_remembered
+        self._reached_ms = reached_ms
         self._young: dict[bytes, bytes] = {}
         self._old: dict[bytes, bytes] = {}
         self._newest = _NOTHING
@@ -179,7 +187,7 @@ class SeenStamps:
             return False
         if rec.is_tombstone(mark):
             return True
-        return rec.is_expired(mark, self.clock >> COUNTER_BITS)
+        return rec.is_expired(mark, self._reached_ms())
 
     def _raise(self, key: bytes, mark: bytes) -> None:
         known = self._young.get(key) or self._old.get(key, _NOTHING)

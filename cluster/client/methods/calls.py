@@ -35,7 +35,6 @@ from cluster.client.values import (
 )
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.telemetry.calls import Call
-from cluster.core.values import COUNTER_BITS
 from cluster.errors import BatchError, ClusterError, ValueTooLarge
 
 if TYPE_CHECKING:
@@ -198,8 +197,8 @@ def one_call(driver: "Driver", name: str) -> WholeCall:
 
 
 def cluster_time_s(driver: "Driver") -> float:
-    """Return the time of the nodes in seconds since the epoch, by their last answer."""
-    return (driver.core.session.clock >> COUNTER_BITS) / _MS
+    """Return the time of the nodes in seconds since the epoch, after `check_time`."""
+    return driver.core.time.wall_ms(driver.now()) / _MS
 
 
 def single(outcomes: list[Any]) -> Any:

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from math import inf
 from typing import Any, Final, overload
 
+from cluster.client.drivers.time_check import check_time
 from cluster.client.entry import Entry, Stamp
 from cluster.client.machine.operation import (
     DeleteOperation,
@@ -132,7 +133,10 @@ class DataCache(Calls):
         if not has_value(record):
             return None
         end = expires_at(record)
-        return inf if end is None else max(TTL_S_MIN, end - cluster_time_s(self._driver))
+        if end is None:
+            return inf
+        await check_time(self._driver, operation.deadline)
+        return max(TTL_S_MIN, end - cluster_time_s(self._driver))
 
     async def set(
         self,

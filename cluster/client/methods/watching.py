@@ -11,6 +11,7 @@ from typing import Final
 import attrs
 
 from cluster.client.drivers.base import Driver
+from cluster.client.drivers.time_check import check_time
 from cluster.client.entry import Entry
 from cluster.client.machine.near_feed import Feed, WatchedKey
 from cluster.client.machine.operation import ReadOperation
@@ -68,6 +69,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
                     self._on_failure(error)
                 self._plan(is_behind=True)
                 continue
+            await check_time(driver, deadline)
             self._known = record if has_value(record) else b""
             # An owner may tell of a write before a majority has it.
             self._plan(is_behind=watched.stamp > (record or b""))

@@ -24,6 +24,7 @@ from math import inf
 from sys import getsizeof
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from cluster.client.drivers.time_check import check_time
 from cluster.client.machine.near_feed import Feed
 from cluster.client.machine.operation import (
     AtomicOperation,
@@ -206,6 +207,8 @@ class NearCache:
             self._change(NearStore.end, operation.keys)
         try:
             await self._driver.run(operation, name)
+            if kind is ReadOperation:
+                await check_time(self._driver, operation.deadline)
         finally:
             self._change(self._rules[kind], operation, asked)
 
@@ -333,9 +336,9 @@ class NearCache:
         if life_s is None:
             life_s = inf
             if has_value(record) and (expiry_ms := expiry_of(record)):
-                # The clock of the session is that of a node at some moment since the request was
-                # sent.
-                life_s = (expiry_ms - (session.clock >> COUNTER_BITS)) / _MS
+                # This is the time of the nodes at some moment since the request was sent.
+                wall_ms = self._driver.core.time.wall_ms(self._driver.now())
+                life_s = (expiry_ms - wall_ms) / _MS
         store.keep(
             key,
             record,

@@ -233,8 +233,14 @@ def test_another_end_at_one_is_for_what_the_session_has_written(kind):
     assert levels.count(Level.QUORUM) == 1
 
 
+def with_right_clocks():
+    """Return a session for which the clock readings are the time."""
+    session = SeenStamps(reached_ms=lambda: session.clock >> 16)
+    return session
+
+
 def test_a_deleted_key_may_disappear():
-    session = SeenStamps()
+    session = with_right_clocks()
     session.wrote([b"k"], stamp_at(5), 0, deleted=True)
     assert not is_stale(session, b"k", None)
     assert is_stale(session, b"k", rec.make(stamp_at(4), BODY))
@@ -242,7 +248,7 @@ def test_a_deleted_key_may_disappear():
 
 
 def test_an_expiring_key_may_disappear_once_it_has_expired():
-    session = SeenStamps()
+    session = with_right_clocks()
     session.observe(WALL_MS << 16)
     session.wrote([b"k"], stamp_at(WALL_MS << 16), 1000, deleted=False)
     assert is_stale(session, b"k", None)
@@ -255,7 +261,7 @@ def test_an_expiring_key_may_disappear_once_it_has_expired():
 
 
 def test_an_expire_counts_for_what_may_disappear_whether_it_is_sooner_later_or_never():
-    session = SeenStamps()
+    session = with_right_clocks()
     session.observe(WALL_MS << 16)
     stamp = stamp_at(WALL_MS << 16)
     session.wrote([b"k"], stamp, 60_000, deleted=False)
@@ -269,7 +275,7 @@ def test_an_expire_counts_for_what_may_disappear_whether_it_is_sooner_later_or_n
 
 
 def test_a_miss_of_a_key_without_ttl_is_stale_even_after_a_touch():
-    session = SeenStamps()
+    session = with_right_clocks()
     session.observe(WALL_MS << 16)
     session.wrote([b"k"], stamp_at(WALL_MS << 16), 0, deleted=False)
     session.touched([b"k"], [stamp_at(WALL_MS << 16)], 1000)
@@ -278,7 +284,7 @@ def test_a_miss_of_a_key_without_ttl_is_stale_even_after_a_touch():
 
 
 def test_a_read_of_an_expiring_key_is_remembered_with_its_expiry():
-    session = SeenStamps()
+    session = with_right_clocks()
     record = rec.make(stamp_at(WALL_MS << 16), BODY, WALL_MS + 10)
     session.read([b"k"], [record])
     assert is_stale(session, b"k", None)

@@ -8,6 +8,8 @@ its guarantees.
 import random
 from types import SimpleNamespace
 
+from cluster.client.machine.links import Links
+from cluster.client.machine.node_time import NodeTime
 from cluster.client.machine.operation import DeleteOperation, ReadOperation, WriteOperation
 from cluster.client.machine.seen_stamps import KEYS_REMEMBERED, SeenStamps
 from cluster.client.near.near_cache import NearCache
@@ -58,7 +60,10 @@ class Town:
         """For each key, the newest version that an answer has shown to the session."""
         self.pending = []
         driver = SimpleNamespace(
-            core=SimpleNamespace(session=self.session),
+            core=SimpleNamespace(
+                session=self.session, time=NodeTime(Links(["n1:7946"], random.Random(1), {}, None))
+            ),
+            now=lambda: self.now,
             rng=random.Random(1),
             is_closed=False,
             deadline=lambda timeout_s: self.now + timeout_s,

@@ -6,7 +6,11 @@ the time that passes. So its stamps are behind by the time that a frame travels,
 the clocks of nodes differ. So a client that writes a key after another client rarely meets a higher
 stamp.
 
-The reading in a delayed frame is too old. So a lower reading changes the clock only slowly.
+The reading in a delayed frame is too old. So a lower reading changes the clock only slowly, unless
+the client knows when it has asked for that frame (`fall_back`).
+
+Readings stay ahead of the time after the clocks of the nodes were set back, and so does this clock.
+So it can show that a value has not expired, but not that it has. `machine.node_time` has the time.
 """
 
 from typing import Final
@@ -57,10 +61,20 @@ class ClusterClock:
             self._heard, self._at, self._offset_ms = reading, now, offset_ms
             self.is_known = True
 
-    def wall_ms(self, now: float) -> int:
-        """Return the wall clock of the nodes in milliseconds; it never goes back.
+    def fall_back(self, asked_at: float) -> None:
+        """Follow the last reading at once if it shows that this clock is far ahead.
 
-        Otherwise a record that has just expired could be visible again.
+        Args:
+            asked_at: when the request was sent whose answer had that reading.
+        """
+        most_ms = (self._heard >> COUNTER_BITS) - asked_at * 1000
+        if self._offset_ms > most_ms + AHEAD_MAX_MS:
+            self._offset_ms = most_ms
+
+    def wall_ms(self, now: float) -> int:
+        """Return the clock of the nodes in milliseconds; only `fall_back` sets it back.
+
+        It is never below the last reading, so a record that has expired there is not visible.
         """
         return int(now * 1000 + self._offset_ms + _ROUNDING_MS)
 

@@ -245,6 +245,8 @@ class DirectQuorums:
             round_.note_answer(node, "ok" if is_ok else answer_name(reply), now)
             if reply.refused:
                 self._note_refusal(round_, node, reply.refused, now)
+                if reply.refused == FailureCode.CLOCK_SKEW:
+                    self.clock.fall_back(round_.sent_at)
             elif not self._count(round_, node, reply, now):
                 return True
             self._advance(round_, now)
@@ -264,6 +266,8 @@ class DirectQuorums:
             round_.refused[node] = FailureCode.INTERNAL
             return True
         if findings is not None:
+            if findings.apart:  # Values may only seem to have expired.
+                self.clock.fall_back(round_.sent_at)
             self._apply(round_, findings, now)
         if round_.is_alone and not round_.is_over:
             self._apply(round_, round_.settle_some(self.clock, now), now)

@@ -26,6 +26,7 @@ A task of the client reloads it (`refreshes`).
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.client._interruption import is_of_signal_handler
+from cluster.client.drivers.time_check import check_time
 from cluster.client.machine.call_log import waiting_for
 from cluster.client.machine.statistics import LoadStatistics
 from cluster.client.methods.calls import cluster_time_s, one_call
@@ -39,7 +40,7 @@ from cluster.client.methods.loading.turns import Failed, Loaded, LoadTurns, Turn
 from cluster.client.methods.loading.unkept_notes import Unkept, leave_note, read_note
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.near.outcomes import MISSED
-from cluster.client.values import expires_at, record_of
+from cluster.client.values import expires_at, has_value, record_of
 from cluster.core.storage.record import LOADING_SUFFIX, body_of
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Contended, StoreFull
@@ -177,7 +178,7 @@ class Loads:
                     raise
                 await waiting.pause(error)
                 continue
-            if awaited is not None and self._was_released(awaited, lease.other):
+            if awaited is not None and await self._was_released(awaited, lease.other):
                 turn.vain_loads += 1
                 if await self._is_waiting_useless(turn, body_of(awaited)):
                     return None
@@ -202,10 +203,11 @@ class Loads:
         turn.has_no_copy = why is Unkept.NO_COPY
         return why is not None or await self._stored.is_unreadable(turn.wanted)
 
-    def _was_released(self, awaited: bytes, present: bytes | None) -> bool:
+    async def _was_released(self, awaited: bytes, present: bytes | None) -> bool:
         """Whether a lease has lost its holder before its expiry, given two records of it."""
         if present is not None and body_of(present) == body_of(awaited):
             return False
+        await check_time(self._driver)
         return cluster_time_s(self._driver) < (expires_at(awaited) or 0.0)
 
     def _lease_of(self, wanted: Loading) -> Lease:
@@ -269,6 +271,8 @@ class Loads:
     async def _load(self, turn: Turn, lease: Lease, miss: Miss) -> Any:
         """Call the loader, and store its value."""
         wanted = turn.wanted
+        if has_value(miss.record):
+            await check_time(self._driver)
         hit = self._stored.hit_in(wanted, miss.record)
         if hit is not None and hit.is_fresh:  # another caller has just loaded it
             turn.is_stored = True

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any, AnyStr, Final
 
 import attrs
 
+from cluster.client.drivers.time_check import check_time
 from cluster.client.machine.statistics import LoadStatistics
 from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import kind_of, warn
@@ -90,6 +91,8 @@ class StoredValues:
                 self._probe_at = self._driver.now() + PROBE_PAUSE_S
             return error
         self._probe_at = None
+        if record is not None:
+            await check_time(self._driver, now + timeout_s)
         return self.hit_in(wanted, record)
 
     def hit_in(self, wanted: Loading, record: bytes | None) -> StoredValue | None:

@@ -30,7 +30,7 @@ class Ends:
 
     def __init__(self):
         self.actions = Actions()
-        self.session = SeenStamps()
+        self.session = SeenStamps(reached_ms=lambda: self.session.clock >> COUNTER_BITS)
         router = Router()
         router.set_ring(ring_of("n1", "n2", "n3", epoch=7))
         self.choice = PathChoice(router, always=False)
