@@ -50,13 +50,15 @@ class RingState:
 
     Only a receiver that adopts the view checks it thoroughly. `founding` holds the boots of its
     members at bootstrap, as far as the sender knows. `driver` is the change driver of the ring
-    change under way. `roots` are those of `Welcome`, for clients.
+    change under way. `roots` are those of `Welcome`, for clients. `skipped_epoch` is the first ring
+    that the sender has skipped as a founder; 0: none.
     """
 
     view: list[Any]
     founding: list[tuple[str, int]] = attrs.field(factory=list)
     driver: str = ""
     roots: list[int] = attrs.field(factory=list)
+    skipped_epoch: int = 0
 
 
 @attrs.frozen

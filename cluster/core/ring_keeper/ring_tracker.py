@@ -31,6 +31,7 @@ from cluster.core.ring.ring_spec import (
     RingMember,
     RingSpec,
 )
+from cluster.core.ring_keeper.earlier_cluster import EarlierClusterProof
 from cluster.core.values import BootId, NodeId
 
 NO_EPOCH = 0
@@ -57,7 +58,10 @@ class RingOutput:
     """Send the other node this node's view."""
 
     doubt: bool = False
-    """This node has bootstrapped a cluster that already existed: an earlier boot used its ring."""
+    """This node may have bootstrapped a cluster that already existed, and voted in it before."""
+
+    proven: bool = False
+    """It is now certain that this node has bootstrapped a cluster that already existed."""
 
 
 class RingTracker:
@@ -104,6 +108,10 @@ class RingTracker:
         """Conflicting rings by digest, as far as they were received."""
         self.founding: dict[NodeId, BootId] = {}
         """The boots of the members at the bootstrap; empty if unknown."""
+        self.skipped_epoch = NO_EPOCH
+        """The first ring that this node has skipped as a founder, if that made it doubt."""
+        self.earlier_cluster: EarlierClusterProof | None = None
+        """The evidence that the cluster is older than this founder; None: it has no such doubt."""
 
     @property
     def epoch(self) -> int:
@@ -124,6 +132,11 @@ class RingTracker:
     def is_founder(self) -> bool:
         """Whether the ring was bootstrapped in this boot of this node."""
         return self.founding.get(self._own.id) == self._boots[self._own.id]
+
+    @property
+    def has_bootstrapped_again(self) -> bool:
+        """Whether it is proven that this node has bootstrapped a cluster that already existed."""
+        return self.earlier_cluster is not None and self.earlier_cluster.is_complete
 
     @property
     def yields(self) -> bool:
@@ -242,7 +255,11 @@ class RingTracker:
         return self._is_followed_by(ring)
 
     def learn(
-        self, sender: NodeId, ring: RingSpec, founding: Iterable[tuple[NodeId, BootId]] = ()
+        self,
+        sender: NodeId,
+        ring: RingSpec,
+        founding: Iterable[tuple[NodeId, BootId]] = (),
+        skipped_epoch: int = NO_EPOCH,
     ) -> RingOutput:
         """Adopt the ring of another node, if it is a successor of this node's ring.
 
@@ -252,10 +269,25 @@ class RingTracker:
             sender: The node that sent the ring; this node itself if it had that ring before.
             ring: The ring; its owners are computed only if it is adopted.
             founding: The boots of its members at the bootstrap, as far as the sender knows.
+            skipped_epoch: The `skipped_epoch` of the sender.
 
         Raises:
             InvalidRingError: The ring is invalid; see `RingSpec`.
         """
+        founded = dict(founding)
+        was_proven = self.has_bootstrapped_again
+        output = self._adopt_if_later(sender, ring, founded)
+        if (
+            self.earlier_cluster is not None
+            and self.view is not None
+            and ring.lineage == self.view.lineage
+        ):
+            self.earlier_cluster.add(sender, founded, skipped_epoch)
+        return attrs.evolve(output, proven=self.has_bootstrapped_again and not was_proven)
+
+    def _adopt_if_later(
+        self, sender: NodeId, ring: RingSpec, founded: dict[NodeId, BootId]
+    ) -> RingOutput:
         if self.view is None:
             if not self._is_near(sender, ring):
                 return RingOutput()
@@ -263,8 +295,9 @@ class RingTracker:
                 return RingOutput(conflict=objection)
         elif not self._is_followed_by(ring):
             return self._compare(sender, ring)
-        founded = dict(founding)
-        doubt = self.is_founder and self._is_of_earlier_boot(ring, founded)
+        doubt = self.is_founder and self._may_be_of_earlier_boot(ring, founded)
+        if doubt:
+            self._begin_proof(ring)
         if founded or doubt:
             self.founding = founded
         self._others = {d: each for d, each in self._others.items() if each.lineage != ring.lineage}
@@ -272,11 +305,20 @@ class RingTracker:
         self.view = RingView.of(ring)
         return RingOutput(changed=self._readdressed(before) or self.view, doubt=doubt)
 
-    def _is_of_earlier_boot(self, ring: RingSpec, founding: dict[NodeId, BootId]) -> bool:
-        """Whether a later ring shows that an earlier boot of this founder has made its ring, too.
+    def _begin_proof(self, ring: RingSpec) -> None:
+        """Begin to collect evidence, before this founder leaves its ring for a doubtful one."""
+        assert self.view is not None, "a founder has a ring"
+        if ring.epoch > self.view.epoch + 1:
+            self.skipped_epoch = self.view.epoch + 1
+        own = self._own.id
+        self.earlier_cluster = EarlierClusterProof(self.view, own, self._boots[own])
+        self.earlier_cluster.add(own, {}, self.skipped_epoch)
 
-        A sender lacks the founding only if 0.4.0 or an earlier release has written its disk. Its
-        cluster is taken to be older than this boot if this founder has missed one of its rings.
+    def _may_be_of_earlier_boot(self, ring: RingSpec, founding: dict[NodeId, BootId]) -> bool:
+        """Whether a later ring may come from a bootstrap by an earlier boot of this founder.
+
+        A sender lacks the founding if 0.4.0 or an earlier release has written its disk. Then there
+        is a doubt if this founder has skipped a ring.
         """
         assert self.view is not None, "a founder has a ring"
         if founding:

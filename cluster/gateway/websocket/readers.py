@@ -696,7 +696,9 @@ class PeerReader:
         elif isinstance(message, TransferReply):
             refs.rebalancer.tell(TransferHeard(self._sender, message))
         elif isinstance(message, RingState):
-            heard = RingHeard(self._sender, message.view, message.founding, message.driver)
+            heard = RingHeard(
+                self._sender, message.view, message.founding, message.driver, message.skipped_epoch
+            )
             refs.ring_keeper.tell(heard)
         elif isinstance(message, RingRequest):
             refs.ring_keeper.tell(RingAsked(self._sender))

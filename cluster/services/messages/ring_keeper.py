@@ -49,6 +49,8 @@ class RingHeard:
     founding: list[tuple[str, int]] = attrs.field(factory=list)
     driver: str = ""
     """Id of the node that has proposed the ring change under way, as far as the peer knows."""
+    skipped_epoch: int = 0
+    """The first ring that the peer has skipped as a founder; 0: none."""
 
 
 @attrs.frozen
@@ -78,6 +80,9 @@ class RingChanged:
     """Whether it is certain that this node did not work by a later ring in an earlier boot. Until
     it is, the node coordinates and takes writes, but pulls nothing, and its copies do not vote. The
     message is sent again when this changes."""
+    has_bootstrapped_again: bool = False
+    """Whether it is proven that this node has bootstrapped a cluster that already existed, so that
+    the records of that time are stray writes. The replicator is told again when this changes."""
 
 
 @attrs.frozen

@@ -290,7 +290,10 @@ class CopyRecovery:
                 Until then, the node pulls nothing and its copies do not vote.
         """
         dropped_before = self.recovery.counters.copies_dropped
+        aside_before = len(self.recovery.stray_writes.aside)
         self.recovery.enter_ring(view, founding, confirmed=confirmed)
+        if aside := len(self.recovery.stray_writes.aside) - aside_before:
+            self._report_set_aside(ctx, aside)
         if dropped := self.recovery.counters.copies_dropped - dropped_before:
             what = "drops partitions that it no longer owns"
             record_decision(self._node.trace, ctx, what, amount=dropped)
@@ -305,6 +308,23 @@ class CopyRecovery:
         self._plan_freeing(ctx)
         self._plan_stray_writes(ctx)
 
+    def _report_set_aside(self, ctx: Context[RecoveryTimer], count: int) -> None:
+        self._node.log(
+            "warning",
+            f"{count} records are set aside: this node may have taken them while it ran as a "
+            "separate cluster, and passes them on only if that is proven",
+        )
+        record_decision(self._node.trace, ctx, "sets aside possible stray writes", amount=count)
+
+    def release_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
+        """Pass on the records that are set aside: the cluster is older than this boot."""
+        if count := len(self.recovery.stray_writes.aside):
+            text = f"this node has run as a separate cluster, and passes on {count} records"
+            self._node.log("info", text)
+            record_decision(self._node.trace, ctx, "passes on stray writes", amount=count)
+            self.recovery.stray_writes.release()
+            self._plan_stray_writes(ctx)
+
     def _plan_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
         if self.recovery.stray_writes:
             self._stray_timer.set_after(ctx, self.recovery.stray_writes.pause_s)
@@ -312,7 +332,11 @@ class CopyRecovery:
     def pass_on_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
         """Begin the next batch of stray writes, and plan the one after it."""
         self._stray_timer.fired()
-        if given_up := self.recovery.stray_writes.advance():
+        are_unproven = bool(self.recovery.stray_writes.aside)
+        given_up = self.recovery.stray_writes.advance()
+        if given_up and are_unproven:
+            self._log_unproven(given_up)
+        elif given_up:
             self._log_stray_writes(
                 given_up, "their replicas were full or out of reach for too long"
             )
@@ -320,8 +344,18 @@ class CopyRecovery:
 
     def on_stop(self) -> None:
         """Report the stray writes that this node has not passed on, since it stops."""
-        if count := len(self.recovery.stray_writes):
+        if count := len(self.recovery.stray_writes.aside):
+            self._log_unproven(count)
+        elif count := len(self.recovery.stray_writes):
             self._log_stray_writes(count, "it stops before it has passed them on")
+
+    def _log_unproven(self, count: int) -> None:
+        on_disk = "" if self._journal is None else "; the files that end in .old keep them"
+        self._node.log(
+            "warning",
+            f"{count} records that were set aside are not passed on: they are outdated, unless "
+            f"this node took them while it ran as a separate cluster{on_disk}",
+        )
 
     def _log_stray_writes(self, count: int, why: str) -> None:
         taken = "this node took them while it ran as a separate cluster"

@@ -94,6 +94,8 @@ class _Learned:
     founding: list[tuple[str, int]]
     """The boots of the founders at the bootstrap; empty if unknown."""
     driver: str
+    skipped_epoch: int = 0
+    """The first ring that the sender has skipped as a founder; 0: none."""
 
 
 @attrs.frozen
@@ -352,7 +354,10 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         except CoreError as error:
             self._refuse(f"{message.sender} sent an invalid ring: {error}")
             return
-        self._learn(ctx, state, _Learned(message.sender, ring, message.founding, message.driver))
+        told = _Learned(
+            message.sender, ring, message.founding, message.driver, message.skipped_epoch
+        )
+        self._learn(ctx, state, told)
         if message.sender != self._node.node_id:
             self._agreement.heard(message.sender, ring.epoch)
 
@@ -439,8 +444,21 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         ring = told.ring
         if state.would_adopt(told.sender, ring) and self._defer_until_placed(ctx, ring, told):
             return
-        learned = state.learn(told.sender, ring, told.founding)
+        learned = state.learn(told.sender, ring, told.founding, told.skipped_epoch)
         self._carry_out(ctx, learned, told.sender, told.driver)
+        if learned.doubt:
+            self._tell_other_founders(ctx, state)
+        if learned.proven and learned.changed is None:
+            assert state.view is not None, "the proof is about a ring that was adopted"
+            changed = self._ring_changed(state, state.view)
+            self._node.refs.replicator.tell_control(changed, cause=ctx.message_id)
+
+    def _tell_other_founders(self, ctx: _Context, state: RingTracker) -> None:
+        """Send the doubtful ring to the members of the one before it, as evidence for them."""
+        assert state.earlier_cluster is not None, "a doubt begins the proof"
+        for member in state.earlier_cluster.members:
+            if member != self._node.node_id:
+                self._exchange_rings(ctx, RingOutput(tell=True), member)
 
     def _on_met(self, ctx: _Context, state: RingTracker, message: MemberMet) -> None:
         """Pass a member's description of itself to the core, which may bootstrap the ring."""
@@ -474,7 +492,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             driver: the node that drives the change that a new ring begins; empty: unknown.
         """
         if output.doubt:
-            # This node has bootstrapped a cluster that existed already, so it may have voted.
+            # If the cluster is older than this boot, an earlier boot may have voted in it.
             self._agreement.register.mark_restarted()
             self._agreement.save_vote(ctx)
         if output.changed is not None:
@@ -513,7 +531,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             return None
         view = state.view
         driver = self._agreement.change_driver.proposer if view.is_changing else ""
-        return RingState(list(view.as_wire()), list(state.founding.items()), driver)
+        founding = list(state.founding.items())
+        return RingState(list(view.as_wire()), founding, driver, skipped_epoch=state.skipped_epoch)
 
     def _enter_ring(self, ctx: _Context, view: RingView, driver: str, *, is_own: bool) -> None:
         """Report a new ring, and pass it to the agreement and then to the other actors.
@@ -613,4 +632,5 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
 
     def _ring_changed(self, state: RingTracker, view: RingView) -> RingChanged:
         founding = tuple(state.founding.items())
-        return RingChanged(view, founding, self._agreement.register.confirmed)
+        confirmed = self._agreement.register.confirmed
+        return RingChanged(view, founding, confirmed, state.has_bootstrapped_again)

@@ -332,9 +332,9 @@ async def test_slow_placement_of_a_new_ring_does_not_delay_requests(monkeypatch)
 async def test_a_lagging_node_is_not_sent_the_ring_with_every_frame(monkeypatch):
     told = []
 
-    def tell(*what):
+    def tell(*what, **more):
         told.append(trio.current_time())
-        return RingState(*what)
+        return RingState(*what, **more)
 
     monkeypatch.setattr(ring_keeper, "RingState", tell)
     async with memory_cluster(3) as cluster, cluster.only("n1") as cache:

@@ -6,6 +6,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from chaos.runner.scenario import Scenario, run_simulated
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.replicator.recovery import stray_writes
 from tests.cli.kit.simulated_shell import SimulatedShell
@@ -66,6 +67,12 @@ class Split:
             return await cache.get_many(STRAY)
 
 
+def save_no_founding(monkeypatch):
+    """Up to 0.4.0, the journal has no such row."""
+    as_rows = SavedState.as_rows
+    monkeypatch.setattr(SavedState, "as_rows", lambda state: as_rows(state)[:3])
+
+
 @asynccontextmanager
 async def with_stray_writes(seed, founders, *, have_others_restarted=False):
     async with empty_cluster(seed, boots_max=3) as cluster:
@@ -89,15 +96,70 @@ async def test_all_writes_reach_their_owners(any_seed, founders, have_others_res
         assert await split.read() == STRAY
 
 
-@pytest.mark.parametrize("founders", [1, 2, 3])
+@pytest.mark.parametrize("founders", [1, 2, 3, pytest.param(5, marks=pytest.mark.slow)])
 @virtual()
 async def test_they_reach_owners_whose_disks_lack_the_founding(any_seed, founders, monkeypatch):
-    """Up to 0.4.0, the journal has no such row."""
-    as_rows = SavedState.as_rows
-    monkeypatch.setattr(SavedState, "as_rows", lambda state: as_rows(state)[:3])
+    save_no_founding(monkeypatch)
     async with with_stray_writes(any_seed, founders, have_others_restarted=True) as split:
         await split.mend(*OTHERS)
         assert await split.read() == STRAY
+
+
+@pytest.mark.slow
+@virtual()
+async def test_they_are_set_aside_until_another_founder_gives_the_proof(any_seed, monkeypatch):
+    save_no_founding(monkeypatch)
+    async with with_stray_writes(any_seed, 3, have_others_restarted=True) as split:
+        cuts = split.cluster.network.faults.partition(("n2", "n3"), ("n1", *OTHERS))
+        await split.mend(*OTHERS)
+        assert split.cluster.logged("40 records are set aside")
+        assert not split.cluster.logged("passes on 40 records")
+        for cut in cuts:
+            cut.stop()
+        await trio.sleep(3 * NOTICED_S)
+        assert split.cluster.logged("passes on 40 records")
+        assert await split.read() == STRAY
+
+
+@pytest.mark.swarm
+def test_a_founder_that_was_only_away_brings_no_deleted_key_back(monkeypatch):
+    save_no_founding(monkeypatch)
+
+    async def scenario(world):
+        async with world.cache(timeout=5) as cache:
+            await cache.set_many(STRAY, consistency="ALL")
+        for node in ("n1", "n2"):
+            await world.stop_node(node)
+        for node in ("n1", "n2"):
+            await world.restart(node)
+        await world.sleep(NOTICED_S)
+        cut = world.isolate("n3")
+        await world.sleep(NOTICED_S)
+        async with world.cache(timeout=5, direct=False) as cache:
+            await cache.delete_many(STRAY)
+        await world.sleep(240)
+        assert (await world.status("n1"))["tombstone_bytes"] == 0
+        cut.stop()
+        await world.sleep(20)
+        async with world.cache(timeout=5) as cache:
+            assert await cache.get_many(STRAY, consistency="ALL") == {}
+        assert (await world.status("n3"))["disk"]["set_aside_bytes"] > 0
+
+    options = {"data_dir": "disk", "memory_max": "16MiB", "tombstone_bytes_max": "4kB"}
+    run = run_simulated(Scenario("away", scenario, nodes=3, options=options), seed=1, flows=False)
+    assert not run.error
+    assert not run.violations
+
+
+@virtual()
+async def test_the_log_says_how_many_were_never_proven(any_seed, monkeypatch):
+    save_no_founding(monkeypatch)
+    monkeypatch.setattr(stray_writes, "GIVE_UP_S", 3.0)
+    async with with_stray_writes(any_seed, 3, have_others_restarted=True) as split:
+        split.cluster.kill("n2")
+        split.cluster.kill("n3")
+        await split.mend(*OTHERS)
+        assert split.cluster.logged("40 records that were set aside are not passed on")
 
 
 @virtual()

@@ -25,8 +25,8 @@ class RecoveryCounters:
         copies_without_all_owners: replicas that were recovered while other replicas were absent.
         stray_writes_passed_on: writes that this node took while it ran as a separate cluster, and
             has since written to a majority of their replicas.
-        stray_writes_given_up: writes that this node took while it ran as a separate cluster, and
-            could not pass on within an hour.
+        stray_writes_given_up: writes that this node took, or may have taken, while it ran as a
+            separate cluster, and could not pass on within an hour.
     """
 
     transfer_pages_given: int = 0

@@ -110,6 +110,8 @@ class Recovery:
         astray = self._follow_founding(founding, dropped)
         if self.disk is not None:
             self.disk.enter_ring(view, before, dropped)
+            if astray:
+                self.disk.note_dropped(dropped, sets_aside=True)
         self._drop(dropped)
         if before is None or view.epoch != before.epoch:
             self.receiver.start_over(view.epoch)
@@ -118,7 +120,7 @@ class Recovery:
         self.announcer.enter_ring(view)
         self._discard_superseded()
         self._publish_copies()
-        self.stray_writes.add(astray)
+        self.stray_writes.set_aside(astray)
 
     def _follow_founding(
         self, founding: Mapping[NodeId, BootId], dropped: Sequence[int]
@@ -127,7 +129,7 @@ class Recovery:
 
         Returns:
             The keys and records of the `dropped` copies if the node leaves a ring that it has
-            bootstrapped for one that it has not, since the owners in that ring lack them.
+            bootstrapped for one that it may not have, since the owners in that ring may lack them.
         """
         settings = self._coordinator.settings
         was_founder = self._is_founder

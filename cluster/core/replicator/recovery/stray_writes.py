@@ -5,6 +5,10 @@ They take writes in it until they learn the later ring, and must then drop their
 of these copies are *stray writes*. Each is written to a majority of its owners under its own stamp,
 so a later write of the same key wins. If this node is an owner, it stores its own copy at once.
 
+A founder that was only away drops its copies in the same way. Its records are outdated, and would
+bring deleted keys back. So the records are *set aside* until the ring keeper has proven that the
+cluster is older than this boot; see `earlier_cluster`. Without that proof they are never written.
+
 The records wait in memory, outside the table. There are at most as many as the table has held.
 """
 
@@ -25,10 +29,10 @@ BATCH_S: Final = 5.0
 PAUSE_S: Final = 0.1
 RETRY_S: Final = 2.0
 """Seconds until the next call of `StrayWrites.advance`: usually, and after a batch that failed as a
-whole."""
+whole or while the records are set aside."""
 
 GIVE_UP_S: Final = 3_600.0
-"""Seconds after which the records are dropped that no majority has taken."""
+"""Seconds after which the records are dropped that are set aside, or that no majority has taken."""
 
 
 class StrayWrites:
@@ -37,6 +41,8 @@ class StrayWrites:
     def __init__(self, coordinator: Coordinator, counters: RecoveryCounters) -> None:
         self._coordinator: Final = coordinator
         self._counters: Final = counters
+        self.aside: Final[list[tuple[bytes, bytes]]] = []
+        """The keys and records that are not known to be stray writes."""
         self._waiting: Final[deque[tuple[bytes, bytes]]] = deque()
         self._batch: list[tuple[bytes, bytes]] = []
         self._request: PendingRequest | None = None
@@ -46,26 +52,32 @@ class StrayWrites:
         """Seconds after which `advance` has to be called again, while there are stray writes."""
 
     def __len__(self) -> int:
-        return len(self._waiting) + len(self._batch)
+        return len(self.aside) + len(self._waiting) + len(self._batch)
 
-    def add(self, items: Iterable[tuple[bytes, bytes]]) -> None:
+    def set_aside(self, items: Iterable[tuple[bytes, bytes]]) -> None:
         """Take the keys and records of copies that were dropped.
 
         Registers are left out: they began from an empty key, so they continue no register of the
         cluster. So are the pages of ordered databases, which only such a register names.
         """
-        coordinator = self._coordinator
         for key, record in items:
-            if is_ballot(record) or key.startswith(PREFIX):
-                continue
+            if not is_ballot(record) and not key.startswith(PREFIX):
+                self.aside.append((key, record))
+                self._give_up_at = self._coordinator.time.now + GIVE_UP_S
+
+    def release(self) -> None:
+        """Begin to pass on the records that are set aside, since they are proven stray writes."""
+        coordinator = self._coordinator
+        for key, record in self.aside:
             if coordinator.routes.of_key(key).local:
                 coordinator.copies.table.apply(key, record)
             self._waiting.append((key, record))
             self._give_up_at = coordinator.time.now + GIVE_UP_S
+        self.aside.clear()
 
     def advance(self) -> int:
         """Begin the next batch once the last one has ended; returns how many were given up now."""
-        self.pause_s = PAUSE_S
+        self.pause_s = RETRY_S if self.aside else PAUSE_S
         if self._request is not None:
             if self._request.stage is not RequestStage.DONE:
                 return 0
@@ -101,7 +113,8 @@ class StrayWrites:
         return passed_on
 
     def _give_up(self) -> int:
-        count = len(self._waiting)
+        count = len(self)
+        self.aside.clear()
         self._waiting.clear()
         self._counters.stray_writes_given_up += count
         return count

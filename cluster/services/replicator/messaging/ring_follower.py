@@ -44,6 +44,8 @@ class RingFollower:
         self._recovering.enter_ring(
             ctx, message.view, dict(message.founding), confirmed=message.confirmed
         )
+        if message.has_bootstrapped_again:
+            self._recovering.release_stray_writes(ctx)
         self._readiness.check()
 
     def republish(self, ctx: Context[RecoveryTimer], message: Republish[RingHeard]) -> None:

@@ -1,0 +1,65 @@
+"""Proves that a founder has bootstrapped a cluster that existed already.
+
+Founders that restart empty behind a cut compute their first ring again. A later ring of the earlier
+cluster then looks like a successor of theirs. Only if that is proven are their records stray
+writes. Otherwise the founder may just have been away, and its records may be deleted by now.
+
+There are two proofs:
+
+1. The later ring names another boot of this founder.
+2. Too many members have *skipped* the same ring: they went from the ring before it to one after it.
+   Each ring is decided by a majority of the members of the ring before, while they work by that
+   ring. So if the others are no majority, the later ring was not decided in this cluster.
+
+The second proof is for rings that name no boots, since 0.4.0 or an earlier release has saved them.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from cluster.core.ring.ring import RingView
+from cluster.core.values import BootId, NodeId, quorum
+
+
+class EarlierClusterProof:
+    """The evidence of a founder that has adopted a ring which may be of an earlier cluster.
+
+    Attributes:
+        members: the members of the ring that the founder has left, and of its target.
+        is_complete: whether the earlier cluster is proven.
+    """
+
+    def __init__(self, left: RingView, founder: NodeId, boot: BootId) -> None:
+        """Begin without evidence.
+
+        Args:
+            left: the last ring that is known to come from the founder's own bootstrap.
+            founder: its id.
+            boot: its present boot, in which it has bootstrapped.
+        """
+        self._founder: Final = founder
+        self._boot: Final = boot
+        self._next_epoch: Final = left.epoch + 1
+        tables = (left.members, left.target) if left.is_changing else (left.members,)
+        self._possible_voters: Final = [{member.id for member in table} for table in tables]
+        """The members of the next ring are one of these sets."""
+        self._skippers: Final[set[NodeId]] = set()
+        self.members: Final = sorted(set().union(*self._possible_voters))
+        self.is_complete = False
+
+    def add(self, node: NodeId, founding: Mapping[NodeId, BootId], skipped_epoch: int) -> None:
+        """Weigh what a node has sent with a ring of the same lineage.
+
+        Args:
+            node: the sender, which may be the founder itself.
+            founding: the boots of the founders of its ring; empty: unknown.
+            skipped_epoch: the first ring that it has skipped as a founder; 0: none.
+        """
+        if skipped_epoch == self._next_epoch and node in self.members:
+            self._skippers.add(node)
+        names_other_boot = bool(founding) and founding.get(self._founder) != self._boot
+        lacks_majority = all(
+            len(voters - self._skippers) < quorum(len(voters)) for voters in self._possible_voters
+        )
+        if names_other_boot or lacks_majority:
+            self.is_complete = True
