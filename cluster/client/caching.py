@@ -19,12 +19,12 @@ get `Contended` only if `timeout` is set and another caller takes longer than th
 
 import functools
 import inspect
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from cluster.client.adapters.cached_methods import CachedMethod, lacks_receiver, receiver_of
 from cluster.client.adapters.call_keys import CallKeys
-from cluster.client.adapters.descriptions import name_of
+from cluster.client.adapters.names import name_of
 from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited, run_with
 from cluster.client.entry import Consistency
 from cluster.client.methods import cache as _cache
@@ -212,11 +212,19 @@ class _Results(Generic[P]):
     ) -> None:
         # A delete at ONE may miss the owners that decide whether a running load is stored.
         is_weak = cache._consistency is Consistency.ONE  # noqa: SLF001 - of this package
+        level = Consistency.QUORUM if is_weak else None
         try:
-            key = self.key_of(*args, **kwargs)
-            await cache.delete(key, consistency=Consistency.QUORUM if is_weak else None)
+            usual, *others = self._keys_to_delete(args, kwargs)
+            await cache.delete(usual, consistency=level)
+            if others:
+                await cache.delete_many(others, consistency=level)
         except InvalidKey as error:  # such a call is never cached
             warn(f"{self._name} has no result to invalidate for such arguments", error)
+
+    def _keys_to_delete(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Sequence[Key]:
+        if self._keys is None:
+            return [self.key_of(*args, **kwargs)]
+        return self._keys.keys_to_delete(*args, **kwargs)
 
     async def _get(self, args: tuple[Any, ...], kwargs: dict[str, Any], cache: _cache.Cache) -> Any:
         async def call() -> Any:
@@ -247,8 +255,9 @@ class _Results(Generic[P]):
         self, args: tuple[Any, ...], kwargs: dict[str, Any], load: Callable[[], Any]
     ) -> Loading | None:
         """Return the cache request of a call; None if no key distinguishes it from others."""
+        key_of = self.key_of if self._keys is None else self._keys.key_to_load
         try:
-            key = self.key_of(*args, **kwargs)
+            key = key_of(*args, **kwargs)
         except InvalidKey as error:
             warn(f"{self._name} is called without its cache: {error}")
             return None

@@ -5,31 +5,53 @@ call: `shop.views.report(7, False)`. An argument can be part of a key only if a 
 completely, in the same way in every process. Texts that contain a `hash` or an address in memory
 differ from process to process. `descriptions` makes the texts.
 
-Lambdas, and functions defined inside another function, may share a name. Their keys differ by their
-code and by the variables of the outer function that they use (`_marks`). The keys of callable
+Lambdas, nested functions and the wrappers of one function may share a name. Their keys differ by
+their code and by the variables of the outer function that they use (`_marks`). The keys of callable
 objects differ by their attributes. A bound method or a `functools.partial` has the key of its
 function, with the first arguments given.
+
+A wrapper that takes `*args` shows the signature of the function inside, but may add arguments or
+defaults of its own. So a call that does not fit that signature has a key of its arguments as they
+are given. And a call that spells out a default has a key of its own, which `invalidate` deletes
+together with the others.
 """
 
 import inspect
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
+from inspect import BoundArguments, Parameter, Signature
+from itertools import combinations
 from types import BuiltinMethodType, ModuleType
 from typing import Any, Final
 
 from cluster.client.adapters.descriptions import (
     TooEarly,
+    check_state_is_visible,
     digest,
-    name_of,
-    parts_of,
+    memos_left_out,
+    only_caches,
     text_of,
+    text_of_class,
     text_of_state,
     text_of_used,
+)
+from cluster.client.adapters.names import (
+    is_identified_by_name,
+    layers_of,
+    layers_under_name,
+    name_of,
+    parts_of,
 )
 from cluster.errors import InvalidKey
 
 TEXT_CHARS_MAX: Final = 200
 """Longest text of the arguments in a key; a longer one is replaced by its digest."""
+DEFAULTS_MAX: Final = 8
+"""Arguments with their default value among which a call of a wrapper may spell out some. Each
+doubles the keys that `invalidate` deletes.
+"""
+
+_POSITIONAL: Final = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
 
 
 class CallKeys:
@@ -37,26 +59,26 @@ class CallKeys:
 
     Attributes:
         flaw: why no key can distinguish the function from others of its name; empty: keys can. If
-            the function uses another one that is defined later, this is known from the first key
-            on.
+            that depends on what is defined later, it is known from the first key on.
     """
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self.flaw = ""
         self._name = self._front = name_of(function)
         self._function, self._first, self._options = parts_of(function)
-        self._is_marked = True
+        self._is_marked = False
         """Whether the part of the key that distinguishes the function from others is known."""
+        self._wrappers: list[Signature] = []
+        """The own signatures of the wrappers that may change the arguments, the outermost first."""
         try:
             self._signature = _signature_of(self._function)
-            self._front += _marks(self._function)
         except ValueError:
             self._signature = inspect.signature(_any)
             self.flaw = "it does not say which arguments it takes"
-        except TooEarly:
-            self._is_marked = False
-        except InvalidKey as error:
-            self.flaw = str(error)
+            return
+        self._wrappers = _signatures_of_wrappers(self._function, self._signature)
+        if not _has_global_name(self._function):  # such a name gets its value only afterwards
+            self._mark(may_wait=True)
 
     def key_of(self, /, *args: Any, **kwargs: Any) -> str:
         """Return the key of a call.
@@ -65,38 +87,165 @@ class CallKeys:
             InvalidKey: an argument has a type that no text describes completely.
             TypeError: the function does not take these arguments.
         """
+        text, defaults = self._describe(args, kwargs)
+        spelled_out = [name for name, is_given in defaults.items() if is_given]
+        if spelled_out and len(defaults) > DEFAULTS_MAX:
+            raise InvalidKey(
+                f"{self._name}: more than {DEFAULTS_MAX} arguments have their default value below "
+                "another decorator: leave them all out, or give `key`"
+            )
+        return self._key(text, spelled_out)
+
+    def key_to_load(self, /, *args: Any, **kwargs: Any) -> str:
+        """Return the key of a call like `key_of`, but only if its result may be read and stored."""
+        with memos_left_out() as memos:
+            key = self.key_of(*args, **kwargs)
+        if memos:
+            raise InvalidKey(f"{self._name}: an argument {_holds_memo(memos)}")
+        return key
+
+    def keys_to_delete(self, /, *args: Any, **kwargs: Any) -> list[str]:
+        """Return the keys of a call, whichever of its defaults are spelled out."""
+        text, defaults = self._describe(args, kwargs)
+        most = len(defaults) if len(defaults) <= DEFAULTS_MAX else 0
+        choices = (each for count in range(most + 1) for each in combinations(defaults, count))
+        return [self._key(text, spelled_out) for spelled_out in choices]
+
+    def _key(self, text: str, spelled_out: Sequence[str]) -> str:
+        if spelled_out:
+            text = f"{text}; {', '.join(spelled_out)}"
+        if len(text) > TEXT_CHARS_MAX:
+            text = digest(text)
+        return f"{self._front}({text})"
+
+    def _describe(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[str, dict[str, bool]]:
+        """Return the text of a call's arguments, and the defaults that a wrapper may not share.
+
+        These are the arguments that have their default value, each with whether the call gives it.
+        """
         if not self._is_marked:
-            self._mark_late()
-        call = self._signature.bind(*self._first, *args, **{**self._options, **kwargs})
+            self._mark(may_wait=False)
+        args = (*self._first, *args)
+        kwargs = {**self._options, **kwargs}
+        call = self._bound(args, kwargs)
+        if call is None:
+            return self._text_as_given(args, kwargs), {}
+        given = set(call.arguments)
         call.apply_defaults()
+        texts = dict(zip(call.arguments, self._texts_of(call.arguments.values()), strict=True))
+        parameters = self._signature.parameters.values() if self._wrappers else ()
+        defaults = [each.name for each in parameters if _is_default(each, texts[each.name])]
+        return ", ".join(texts.values()), {name: name in given for name in defaults}
+
+    def _bound(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> BoundArguments | None:
+        """Match arguments with parameters; None if only a wrapper knows how they match."""
+        if not self._wrappers:
+            return self._signature.bind(*args, **kwargs)
+        self._wrappers[0].bind(*args, **kwargs)
+        if kwargs and not all(_begins_like(each, self._signature) for each in self._wrappers):
+            return None
         try:
-            text = ", ".join(map(text_of, call.arguments.values()))
+            return self._signature.bind(*args, **kwargs)
+        except TypeError:
+            return None
+
+    def _text_as_given(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+        kinds = [each.kind for each in self._signature.parameters.values()]
+        names = list(kwargs) if Parameter.VAR_KEYWORD in kinds else sorted(kwargs)
+        by_position, by_name = self._texts_of([args, {name: kwargs[name] for name in names}])
+        return f"*{by_position}, **{by_name}"
+
+    def _texts_of(self, arguments: Iterable[Any]) -> list[str]:
+        try:
+            return list(map(text_of, arguments))
         except InvalidKey as error:
             raise InvalidKey(f"{self._name}: an argument {error}") from None
         except RecursionError:
             raise InvalidKey(
                 f"{self._name}: an argument contains itself, or is nested too deeply: give `key`"
             ) from None
-        if len(text) > TEXT_CHARS_MAX:
-            text = digest(text)
-        return f"{self._front}({text})"
 
-    def _mark_late(self) -> None:
-        """Determine at the first call what distinguishes the function from others."""
+    def _mark(self, *, may_wait: bool) -> None:
+        """Determine what distinguishes the function from others of its name."""
         try:
-            self._front = self._name + _marks(self._function)
+            with memos_left_out() as memos:
+                self._front = self._name + _marks(self._function)
         except InvalidKey as error:
+            if may_wait and isinstance(error, TooEarly):
+                return
             self.flaw = str(error)
+        else:
+            if memos:
+                self.flaw = f"an object that it uses {_holds_memo(memos)}"
         self._is_marked = True
 
 
-def _signature_of(function: Callable[..., Any]) -> inspect.Signature:
+def _holds_memo(memos: list[str]) -> str:
+    return (
+        f"holds a value for the cached_property {memos[0]}, which may have been assigned: make "
+        "that a `property`, or give `key`"
+    )
+
+
+def _is_default(parameter: Parameter, text: str) -> bool:
+    """Whether the text of an argument is that of its default."""
+    if parameter.default is Parameter.empty:
+        return False
+    try:
+        with memos_left_out():
+            return text_of(parameter.default) == text
+    except InvalidKey:  # the argument has a text, so it is another value
+        return False
+
+
+def _signatures_of_wrappers(function: Any, shown: Signature) -> list[Signature]:
+    """Return what the wrappers of a function take, unless the first takes just what it shows."""
+    wrappers = [each for each in layers_of(function)[:-1] if not only_caches(each)]
+    signatures = list(map(_own_signature_of, wrappers))
+    if signatures and _is_alike(signatures[0], shown):
+        return []
+    return signatures
+
+
+def _own_signature_of(wrapper: Any) -> Signature:
+    try:
+        return _signature_of(wrapper, follow_wrapped=False)
+    except ValueError:  # it is not written in Python
+        return inspect.signature(_any)
+
+
+def _is_alike(one: Signature, other: Signature) -> bool:
+    """Whether two signatures have the same parameters, apart from their annotations."""
+    first, second = (
+        [(each.name, each.kind, id(each.default)) for each in signature.parameters.values()]
+        for signature in (one, other)
+    )
+    return first == second
+
+
+def _begins_like(wrapper: Signature, inner: Signature) -> bool:
+    """Whether the positions that a wrapper names have the same names in the function inside."""
+    names = [each.name for each in wrapper.parameters.values() if each.kind in _POSITIONAL]
+    return names == list(inner.parameters)[: len(names)]
+
+
+def _signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> Signature:
     """Return a signature without evaluating annotations, which may name classes defined later."""
     if sys.version_info >= (3, 14):
         import annotationlib  # noqa: PLC0415 - earlier releases of Python lack it
 
-        return inspect.signature(function, annotation_format=annotationlib.Format.STRING)
-    return inspect.signature(function)
+        return inspect.signature(
+            function, follow_wrapped=follow_wrapped, annotation_format=annotationlib.Format.STRING
+        )
+    return inspect.signature(function, follow_wrapped=follow_wrapped)
+
+
+def _has_global_name(function: Any) -> bool:
+    """Whether a function is named like one at the top level of a module or class."""
+    is_builtin = isinstance(function, BuiltinMethodType)
+    return not is_builtin and "<" not in getattr(function, "__qualname__", "<")
 
 
 def _marks(function: Any) -> str:
@@ -106,13 +255,36 @@ def _marks(function: Any) -> str:
         InvalidKey: the function uses a value that no text describes completely.
     """
     if not hasattr(function, "__qualname__"):  # a callable object
+        text_of_class(type(function))  # raises unless its name identifies it
+        check_state_is_visible(type(function))
         state = object.__getstate__(function)
         return f"<{digest(text_of_state(state))}>" if state else ""
+    if inspect.ismethod(function):  # below a cache, so its object is none of the arguments
+        return f"<{digest(text_of(function.__self__))}>{_marks(function.__func__)}"
     if isinstance(function, BuiltinMethodType) and _is_of_object(function):
         return f"<{digest(text_of(function.__self__))}>"
-    if "<" not in function.__qualname__:
+    if isinstance(function, type):
+        text_of_class(function)  # raises unless its name identifies it
         return ""
+    if only_caches(function):
+        return _marks(function.__wrapped__)
+    if is_identified_by_name(function):
+        return _mark_of_layer(function)
     return f"<{digest(text_of_used(function, []))}>"
+
+
+def _mark_of_layer(function: Any) -> str:
+    """Distinguish the layers of one decorated function, of which several may be cached.
+
+    The plain name goes to the first layer below `cached`, or else to the outermost one.
+    """
+    named = layers_under_name(function)
+    if not any(layer is function for layer in named):
+        return ""
+    is_cached = [only_caches(layer) and hasattr(layer, "key_of") for layer in named]
+    first = is_cached.index(True) if any(is_cached) else 0
+    owner = next(layer for layer in named[first:] if not only_caches(layer))
+    return "" if owner is function else f"<{len(layers_of(function))}>"
 
 
 def _is_of_object(function: BuiltinMethodType) -> bool:

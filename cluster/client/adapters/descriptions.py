@@ -10,24 +10,32 @@ for values that release 0.3.0 took for one another. It wrote no braces, so they 
 """
 
 import enum
-import functools
 import hashlib
 import inspect
 import logging
 import math
-import sys
 from collections import OrderedDict, defaultdict
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from pathlib import PosixPath, PurePath, WindowsPath
-from types import CodeType, FunctionType, ModuleType
+from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
 from typing import Any, Final
 
 from cluster.client.adapters.cached_methods import CachedMethod
+from cluster.client.adapters.names import (
+    NAMELESS,
+    imported_name,
+    is_identified_by_name,
+    is_importable,
+    name_of,
+)
 from cluster.errors import InvalidKey
 
+ATTRS_HASH: Final = "_attrs_cached_hash"
+"""The attribute in which attrs remembers a hash. Hashes differ from process to process."""
+
 _DIGEST_BYTES: Final = 16
-_CLASSES_REMEMBERED: Final = 1024
 _PLAIN: Final = (str, int, float, bytes)
 _EXACT: Final = frozenset((type(None), bool, *_PLAIN))
 _CONTAINERS: Final = (list, tuple, set, frozenset, dict)
@@ -51,31 +59,26 @@ _ZONE_NAMES: Final = {
     "dateutil.tz.tz.tzfile": "_filename",
 }
 """Classes of zones from the time zone database, and the attribute that names the zone."""
-_METHOD_WRAPPERS: Final = {
-    classmethod: "__func__",
-    staticmethod: "__func__",
-    property: "fget",
-    functools.cached_property: "func",
-}
-"""Decorators of methods, and the attribute that holds the function."""
 _DECLARED: Final = ("__dataclass_fields__", "__attrs_attrs__", "__pydantic_fields_set__")
 """Attributes that dataclasses, attrs and pydantic add to classes whose objects consist of their
 fields.
 """
+_memos: Final = ContextVar[list[str] | None]("memos", default=None)
 
 
-def name_of(function: Callable[..., Any]) -> str:
-    """Return module and name of a function, the same if its file is run as a program.
+@contextmanager
+def memos_left_out() -> Iterator[list[str]]:
+    """Collect the name of each `cached_property` whose value the texts of this block leave out.
 
-    A callable object has the name of its class.
+    Such a value appears on first use, which must not change the key that `invalidate` deletes. But
+    it may also have been assigned, so the text does not describe the object completely.
     """
-    function, _, _ = parts_of(function)
-    named = function if hasattr(function, "__qualname__") else type(function)
-    module = named.__module__
-    if module == "__main__":
-        with suppress(OSError, TypeError):  # defined at a prompt, or not written in Python
-            module = PurePath(inspect.getfile(inspect.unwrap(named))).stem
-    return f"{module}.{named.__qualname__}"
+    names: list[str] = []
+    token = _memos.set(names)
+    try:
+        yield names
+    finally:
+        _memos.reset(token)
 
 
 class TooEarly(InvalidKey):
@@ -98,8 +101,8 @@ def text_of(value: Any) -> str:
         return _text_of_items(value, kind)
     if issubclass(kind, enum.Enum):
         return _text_of_member(value)
-    if issubclass(kind, type) and "<" not in value.__qualname__:
-        return f"type[{name_of(value) if _is_importable(value) else text_of_class(value)}]"
+    if issubclass(kind, type):
+        return f"type[{text_of_class(value)}]"
     if issubclass(kind, PurePath):
         text = f"Path[{str(value)!r}]"
         is_plain = kind in (PosixPath, WindowsPath)
@@ -127,8 +130,16 @@ def _text_by_base(value: Any, kind: type) -> str:
         if base in _CONTAINERS:
             return _text_of_object(value, _text_of_items(value, base), *_hidden_parts(value))
     if any(hasattr(kind, mark) for mark in _DECLARED):
+        check_state_is_visible(kind)
         return _text_of_object(value)
     raise _no_text(kind)
+
+
+def check_state_is_visible(kind: type) -> None:
+    """Raise `InvalidKey` if a base class such as `deque` has data that is in no attribute."""
+    constructors = (vars(base).get("__new__") for base in kind.__mro__[:-1])
+    if any(type(each) is BuiltinMethodType for each in constructors):
+        raise _no_text(kind)
 
 
 def _no_text(kind: type) -> InvalidKey:
@@ -177,7 +188,7 @@ def _hidden_parts(container: Any) -> list[str]:
 def _text_of_member(member: enum.Enum) -> str:
     """Return the text of a member of an enumeration; with its value, unless its name implies it."""
     kind = type(member)
-    is_declared = kind.__members__.get(member.name) is member and _is_importable(kind)
+    is_declared = kind.__members__.get(member.name) is member
     inner = repr(member.name) if is_declared else text_of((member.name, member.value))
     return f"{text_of_class(kind)}{{{inner}}}"
 
@@ -228,18 +239,26 @@ def _text_of_object(value: Any, *parts: str, base: type = object) -> str:
     in_dict, in_slots = state if type(state) is tuple else (state, {})
     attributes = {name: held for name, held in in_slots.items() if not hasattr(base, name)}
     attributes.update(in_dict or {})
-    attributes = {name: held for name, held in attributes.items() if not _is_memo(value, name)}
-    texts = [*parts, text_of_state(attributes)] if attributes else parts
     kind: type = type(value)
+    attributes = _without_memos(kind, attributes)
+    texts = [*parts, text_of_state(attributes)] if attributes else parts
     return f"{text_of_class(kind)}{{{', '.join(texts)}}}"
 
 
-def _is_memo(value: Any, name: str) -> bool:
-    """Whether an attribute holds the result of a `cached_property` of Python or Django.
+def _without_memos(kind: type, attributes: dict[str, Any]) -> dict[str, Any]:
+    """Return the attributes of an object as they are before its first use."""
+    memos = [name for name in attributes if _is_memo(kind, name)]
+    if (noted := _memos.get()) is not None:
+        noted.extend(f"{kind.__name__}.{name}" for name in memos)
+    kept = {name: held for name, held in attributes.items() if name not in memos}
+    if ATTRS_HASH in kept:
+        kept[ATTRS_HASH] = None
+    return kept
 
-    It follows from the others, and appears on first use: the key of a call must not change by that.
-    """
-    definitions = (vars(base).get(name) for base in type(value).__mro__)
+
+def _is_memo(kind: type, name: str) -> bool:
+    """Whether an attribute holds the value of a `cached_property` of Python or Django."""
+    definitions = (vars(base).get(name) for base in kind.__mro__)
     return any(type(each).__name__ == "cached_property" for each in definitions)
 
 
@@ -253,71 +272,26 @@ def text_of_state(state: Any) -> str:
     return f"dict[{', '.join(pairs)}]"
 
 
-@functools.lru_cache(_CLASSES_REMEMBERED)
 def text_of_class(kind: type) -> str:
-    """Return the full name of a class, and what distinguishes it from others of that name.
+    """Return the full name of a class.
 
-    Classes that functions make may share a name, like the named tuples for the rows of queries.
+    Raises:
+        InvalidKey: other classes may have that name, too.
     """
-    name = f"{imported_name(kind.__module__)}.{kind.__qualname__}"
-    if _is_importable(kind):
-        return name
-    texts = [text_of_class(base) for base in kind.__bases__]
-    for attribute, held in sorted(vars(kind).items()):
-        if not _is_generated(kind, attribute, held):
-            texts.append(f"{attribute}={_text_of_definition(kind, held)}")
-    return f"{name}<{digest(str(texts))}>"
-
-
-def imported_name(module: str) -> str:
-    """Return the name by which others import a module, also if it runs as the program."""
-    if module not in ("__main__", "__mp_main__"):
-        return module
-    program = sys.modules[module]
-    if program.__spec__ is not None:
-        return program.__spec__.name
-    return PurePath(getattr(program, "__file__", module)).stem
-
-
-def _is_importable(kind: type) -> bool:
-    """Whether the full name of a class leads to it, so that no other class has that name."""
-    found: object = sys.modules.get(kind.__module__)
-    for name in kind.__qualname__.split("."):
-        found = getattr(found, name, None)
-    return found is kind
-
-
-def _is_generated(kind: type, attribute: str, held: Any) -> bool:
-    """Whether an attribute of a class was added by Python or a library, and not by its author."""
-    function = held.__func__ if type(held) in (classmethod, staticmethod) else held
-    if type(function) is FunctionType and attribute.startswith("_"):
-        is_in_body = function.__code__.co_qualname == f"{kind.__qualname__}.{function.__name__}"
-        return not is_in_body or attribute.startswith("__annotate")
-    return attribute == "_abc_impl" or (attribute.startswith("_") and attribute.endswith("_"))
-
-
-def _text_of_definition(kind: type, held: Any) -> str:
-    """Return the text of a method, property or constant of a class."""
-    for wrapper, attribute in _METHOD_WRAPPERS.items():
-        if type(held) is wrapper:
-            return text_of_used(getattr(held, attribute), [kind])
-    if type(held) is kind or inspect.isdatadescriptor(held):  # a member, or the place of a field
-        return "-"
-    return text_of_used(held, [kind])
-
-
-def parts_of(function: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
-    """Return the inner function, and the arguments that a partial or bound method adds."""
-    first: tuple[Any, ...] = ()
-    options: dict[str, Any] = {}
-    while True:
-        if isinstance(function, functools.partial):
-            first, options = function.args + first, function.keywords | options
-            function = function.func
-        elif inspect.ismethod(function):
-            first, function = (function.__self__, *first), function.__func__
-        else:
-            return function, first, options
+    module = imported_name(kind.__module__)
+    generic = vars(kind).get("__pydantic_generic_metadata__", {})
+    if module == NAMELESS or not is_importable(generic.get("origin") or kind):
+        raise InvalidKey(
+            f"needs the class {kind.__name__}, which cannot be imported by its name: define it at "
+            "the top level of a module, or give `key`"
+        )
+    # Pydantic makes `Page[User]` on first use, and its name does not say where `User` is from.
+    arguments = generic.get("args", ())
+    near = ("builtins", kind.__module__)
+    texts = ", ".join(map(text_of, arguments))
+    is_clear = all(isinstance(each, type) and each.__module__ in near for each in arguments)
+    origins = "" if is_clear else f"<{texts}>"
+    return f"{module}.{kind.__qualname__}{origins}"
 
 
 def text_of_used(value: Any, above: list[Any]) -> str:
@@ -332,24 +306,40 @@ def text_of_used(value: Any, above: list[Any]) -> str:
             return f"#{depth}"
     kind = type(value)
     if issubclass(kind, ModuleType):
-        return str(value.__name__)
-    if hasattr(kind, "get_or_load") or issubclass(kind, logging.Logger):  # changes no result
+        return imported_name(value.__name__)
+    if _is_client(kind) or issubclass(kind, logging.Logger):  # changes no result
         return "-"
-    is_cached = kind in (FunctionType, CachedMethod) and hasattr(value, "key_of")
-    if is_cached or hasattr(kind, "cache_info"):
+    if only_caches(value):
         return text_of_used(value.__wrapped__, above)
     if kind is not FunctionType:
         return text_of(value)
     return _text_of_function(value, above)
 
 
+def _is_client(kind: type) -> bool:
+    is_ours = any(base.__module__.startswith("cluster.client.") for base in kind.__mro__)
+    return is_ours and hasattr(kind, "get_or_load")
+
+
+def only_caches(wrapper: Any) -> bool:
+    """Whether a wrapper was made by `cached` or `functools.cache`, which change no call."""
+    kind = type(wrapper)
+    if kind not in (FunctionType, CachedMethod):
+        return hasattr(kind, "cache_info") and hasattr(wrapper, "__wrapped__")
+    if not hasattr(wrapper, "key_of") or not hasattr(wrapper, "__wrapped__"):
+        return False
+    # `functools.wraps` copies the attributes of a cached function to the wrappers above it.
+    return wrapper.key_of is not getattr(wrapper.__wrapped__, "key_of", None)
+
+
 def _text_of_function(function: FunctionType, above: list[Any]) -> str:
     """Return a function's name, and what distinguishes it from others of that name."""
     name = name_of(function)
-    if "<" not in name:
+    if is_identified_by_name(function):
         return name
     texts = [_text_of_code(function.__code__)]
-    if above:  # the defaults of the cached function itself are among its arguments
+    # The defaults of the cached function itself are among its arguments, unlike a wrapper's.
+    if above or hasattr(function, "__wrapped__"):
         defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
         texts += [f"default{{{text_of_used(each, [*above, function])}}}" for each in defaults]
     used = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)

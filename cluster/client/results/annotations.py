@@ -12,18 +12,20 @@ from collections import ChainMap, defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property
+from itertools import chain
 from types import NoneType, UnionType
 from typing import Annotated, Any, Final, ForwardRef, Literal, Union
 
 import attrs
 
 from cluster.client._interruption import is_of_signal_handler
-from cluster.client.adapters.descriptions import digest, parts_of
-from cluster.client.results.forms import is_kept_in_tree
-from cluster.client.results.shapes import annotations_of, fields_of, is_typed_dict
+from cluster.client.adapters.descriptions import digest
+from cluster.client.adapters.names import parts_of
+from cluster.client.results.shapes import DeclaredField, annotations_of, fields_of, is_typed_dict
 
 _COLLECTION_MODULES: Final = ("builtins", "collections", "collections.abc")
 """The arguments of the generic classes in these modules describe their items."""
+_COLLECTIONS: Final = (dict, list, set, frozenset)
 _WRAPPERS: Final = (Annotated, typing.Final, typing.Required, typing.NotRequired)
 """Annotations whose first argument is the type."""
 
@@ -40,31 +42,46 @@ class Expected:
     kind: type
     arguments: tuple["Expected", ...] = ()
 
-    @cached_property
-    def has_objects(self) -> bool:
-        """Whether the annotation leads to a class whose objects are no plain values."""
-        return any(map(is_kept_in_tree, self.reachable_classes()))
+    def fits(self, values: list[Any]) -> bool:
+        """Whether all these plain values have this type.
 
-    def fits(self, value: Any) -> bool:
-        """Whether a plain value has this type. Only parts that should have objects are checked."""
+        They are checked together, column by column, since a result may have many rows.
+        """
+        if self.kind is object or not values:
+            return True
         if self.kind is UnionType:
-            return any(each.fits(value) for each in self.arguments)
-        if not _is_instance(value, self.kind):
+            return self._fit_alternatives(values)
+        if not all(_is_instance(value, self.kind) for value in _one_of_each_type(values)):
             return False
-        checked = [each for each in self._parts_of(value) if each[0].has_objects]
-        return all(expected.fits(part) for expected, parts in checked for part in parts)
+        if is_typed_dict(self.kind) and not all(self._required <= row.keys() for row in values):
+            return False
+        return all(expected.fits(parts) for expected, parts in self._parts_of(values))
 
-    def _parts_of(self, value: Any) -> Iterable[tuple["Expected", Iterable[Any]]]:
-        """Pair each type inside this one with the parts of a collection that should have it."""
+    def _fit_alternatives(self, values: list[Any]) -> bool:
+        for sample in _one_of_each_type(values):
+            alike = [value for value in values if type(value) is type(sample)]
+            if any(each.fits(alike) for each in self.arguments):
+                continue
+            if len(alike) == 1 or not all(self.fits([value]) for value in alike):
+                return False
+        return True
+
+    def _parts_of(self, values: list[Any]) -> Iterator[tuple["Expected", list[Any]]]:
+        """Pair each type inside this one with the parts of collections that should have it."""
         if is_typed_dict(self.kind):
-            return [(each, [value[name]]) for name, each in self._fields.items() if name in value]
-        if self.kind is object or self.kind.__module__ not in _COLLECTION_MODULES:
-            return []
-        if isinstance(value, dict):
-            return zip(self.arguments, (value.keys(), value.values()), strict=False)
-        if isinstance(value, list | set | frozenset):
-            return zip(self.arguments, [value], strict=False)
-        return []
+            for name, expected in self._fields.items():
+                yield expected, [row[name] for row in values if name in row]
+        elif self.arguments and self.kind.__module__ in _COLLECTION_MODULES:
+            collections = [each for each in values if isinstance(each, _COLLECTIONS)]
+            yield self.arguments[0], list(chain.from_iterable(collections))
+            for expected in self.arguments[1:2]:
+                held = (each.values() for each in collections if isinstance(each, dict))
+                yield expected, list(chain.from_iterable(held))
+
+    @cached_property
+    def _required(self) -> set[str]:
+        """The keys that a `TypedDict` has to have."""
+        return {field.name for field in fields_of(self.kind) if _is_required(self.kind, field)}
 
     @cached_property
     def _fields(self) -> dict[str, "Expected"]:
@@ -131,12 +148,29 @@ def _outer_variables(function: Any) -> dict[str, Any]:
 
 def _expected_fields(kind: type) -> dict[str, Expected]:
     """Return the types of the fields of a class, by name."""
-    fields = {}
-    for field in fields_of(kind):
-        module = getattr(sys.modules.get(field.owner.__module__), "__dict__", {})
-        names = ChainMap({kind.__name__: kind}, module, dict(vars(field.owner)))
-        fields[field.name] = _resolve(field.annotation, names)
-    return fields
+    return {
+        field.name: _resolve(field.annotation, _names_around(kind, field))
+        for field in fields_of(kind)
+    }
+
+
+def _names_around(kind: type, field: DeclaredField) -> ChainMap[str, Any]:
+    """Return the variables that the annotation of a field may use."""
+    module = getattr(sys.modules.get(field.owner.__module__), "__dict__", {})
+    return ChainMap({kind.__name__: kind}, module, dict(vars(field.owner)))
+
+
+def _is_required(kind: Any, field: DeclaredField) -> bool:
+    """Whether a `TypedDict` needs a key. Python overlooks `NotRequired` in a text."""
+    annotation = field.annotation
+    if isinstance(annotation, ForwardRef):
+        annotation = _meaning_of(annotation.__forward_arg__, _names_around(kind, field))
+    while typing.get_origin(annotation) is Annotated:
+        annotation = typing.get_args(annotation)[0]
+    origin = typing.get_origin(annotation)
+    if origin in (typing.Required, typing.NotRequired):
+        return origin is typing.Required
+    return field.name in kind.__required_keys__
 
 
 def _expected_inside(kind: type) -> Iterator[Expected]:
@@ -202,6 +236,10 @@ def _is_alias(annotation: Any) -> bool:
 def _with_fallbacks(names: ChainMap[str, Any]) -> ChainMap[str, Any]:
     """Add the names of `typing`, which may be imported only for type checkers, and then `Any`."""
     return ChainMap(*names.maps, vars(builtins), vars(typing), defaultdict(lambda: Any))
+
+
+def _one_of_each_type(values: list[Any]) -> Iterable[Any]:
+    return dict(zip(map(type, values), values, strict=True)).values()
 
 
 def _is_instance(value: Any, kind: type) -> bool:

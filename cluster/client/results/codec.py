@@ -1,28 +1,31 @@
 """Decides how the results of one cached function are stored, and which stored ones it may use.
 
 A plain result is stored as `set` would store it, so it does not say which release of the function
-has made it. It is not used where the return annotation asks for objects: an earlier release may
-have returned a dict in place of a model.
+has made it. It is used only if it fits the return annotation: an earlier release may have returned
+a dict in place of a model, or one that lacks a key.
 
 Any other result is stored as a tree, with the fingerprints of the annotation and of its classes. A
 process builds only objects of classes that it knows for this function: those that the annotation
 leads to, and those that the function has returned in this process. A result with any other class,
-with another shape of one, or with another annotation is computed again.
+with another shape of one, or with another annotation is computed again. A class that is made at run
+time has no name that identifies it, so it is known only from the annotation.
 
 Any thread may call this module. A race can only cost a further call of the function.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cached_property
 from typing import Any, Final
 
 from cluster.client._interruption import is_of_signal_handler
-from cluster.client.adapters.descriptions import name_of
+from cluster.client.adapters.names import name_of
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.loading.load_codec import CopyDiffers, LoadCodec, check_copy
 from cluster.client.results.annotations import Expected, expected_of
 from cluster.client.results.forms import STANDARD_FORMS, Form, form_of_class
+from cluster.client.results.shapes import is_identified_by_fingerprint
 from cluster.client.results.trees import decode_tree, encode_tree, is_tree, take_apart
 from cluster.client.values import ValueCodec
 from cluster.errors import InvalidValue
@@ -50,8 +53,9 @@ class ResultCodec(LoadCodec):
     @cached_property
     def _declared(self) -> dict[str, Form]:
         """The forms of the classes that the annotation leads to, by name."""
-        forms = map(form_of_class, self._expected.reachable_classes())
-        return {form.name: form for form in forms if form is not None}
+        forms = list(filter(None, map(form_of_class, self._expected.reachable_classes())))
+        counts = Counter(form.name for form in forms)
+        return {form.name: form for form in forms if counts[form.name] == 1}
 
     @cached_property
     def _annotation(self) -> str:
@@ -82,9 +86,7 @@ class ResultCodec(LoadCodec):
 
     def accepts(self, value: Any, /) -> bool:
         """Whether a plain value fits the annotation, or the function is known to return such."""
-        if not self._expected.has_objects or type(value) in self._undeclared:
-            return True
-        return self._expected.fits(value)
+        return type(value) in self._undeclared or self._expected.fits([value])
 
     def _note_undeclared(self, kind: type) -> None:
         if len(self._undeclared) >= RETURNED_CLASSES_MAX:
@@ -99,8 +101,21 @@ class ResultCodec(LoadCodec):
         with _as_invalid_value("it cannot be taken apart and built again"):
             tree = take_apart(result, bytes_max)
             check_copy(result, tree.build())
+            for form in tree.forms:
+                self._check_identified(form)
             self._remember(tree.forms)
             return encode_tree(tree, self._annotation)
+
+    def _check_identified(self, form: Form) -> None:
+        """Refuse a class for which a hit could build another one of its name."""
+        if form.kind is None or is_identified_by_fingerprint(form.kind):
+            return
+        declared = self._declared.get(form.name)
+        if declared is None or declared.kind is not form.kind:
+            raise InvalidValue(
+                f"the class {form.kind.__qualname__} cannot be imported by its name: define it at "
+                "the top level of a module, or name it in the return annotation"
+            )
 
     def _remember(self, forms: list[Form]) -> None:
         if len(self._returned) >= RETURNED_CLASSES_MAX:

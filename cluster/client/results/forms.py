@@ -12,28 +12,35 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
 from datetime import UTC
 from fractions import Fraction
-from functools import lru_cache, partial
-from pathlib import PosixPath, PurePath, PurePosixPath
+from functools import cache, lru_cache, partial
+from pathlib import PosixPath, PurePosixPath
 from types import MemberDescriptorType
 from typing import Any, Final
 
 import attrs
 
 from cluster.client import typed_values
+from cluster.client.adapters.descriptions import ATTRS_HASH
 from cluster.client.methods.loading.load_codec import check_copy
-from cluster.client.results.shapes import fingerprint_of, is_model, is_named_tuple, slots_of
+from cluster.client.results.shapes import (
+    fingerprint_of,
+    given_fields_of,
+    is_model,
+    is_named_tuple,
+    slots_of,
+)
 from cluster.errors import InvalidValue
 
 _CLASSES_REMEMBERED: Final = 1024
 _QUERIES_REMEMBERED: Final = 256
 
-_ATTRS_HASH: Final = "_attrs_cached_hash"
-"""The attribute in which attrs remembers a hash. Hashes differ from process to process."""
 _GENERIC_ALIAS: Final = "__orig_class__"
 """The attribute in which `typing` notes that an object was made by `Page[User](...)`."""
 
 _URL_CLASSES: Final = frozenset(("AnyUrl", "_BaseMultiHostUrl", "Url", "MultiHostUrl"))
 """The base classes of the URLs of pydantic, in its several releases."""
+_COLUMN_NAMES_MODULE: Final = "sqlalchemy.sql.elements"
+_COLUMN_NAMES: Final = ("quoted_name", "_truncated_label", "_anonymous_label", "conv")
 _FACTORIES: Final = {kind.__name__: kind for kind in (list, set, dict, int, float, str)}
 """The factories that a stored `defaultdict` may have."""
 
@@ -46,11 +53,13 @@ class Form:
         name: stands for the class in stored data.
         parts_of: returns the values of which an object consists.
         build: makes an object from these values.
+        kind: the class, if it is one of the program; None: every process knows it.
     """
 
     name: str
     parts_of: Callable[[Any], Iterable[Any]]
     build: Callable[[list[Any]], Any]
+    kind: type | None = None
 
 
 def _collection_form(kind: type) -> Form:
@@ -74,6 +83,15 @@ def _typed_value_form(name: str) -> Form:
         return [text]
 
     return Form(name, parts_of, lambda parts: typed_values.typed(name, parts[0]))
+
+
+def _column_name_form(name: str) -> Form:
+    """Return the form of a subclass of `str` in which SQLAlchemy gives the names of columns."""
+    return Form(
+        f"{_COLUMN_NAMES_MODULE}.{name}",
+        lambda text: [str.__str__(text), text.quote],
+        lambda parts: getattr(sys.modules[_COLUMN_NAMES_MODULE], name)(*parts),
+    )
 
 
 def _parts_of_defaultdict(mapping: defaultdict[Any, Any]) -> list[Any]:
@@ -109,18 +127,10 @@ STANDARD_FORMS: Final[Mapping[str, Form]] = {
     for form in (
         *_STANDARD_BY_CLASS.values(),
         *map(_typed_value_form, ("datetime", "date", "time", "timedelta", "decimal", "uuid")),
+        *map(_column_name_form, _COLUMN_NAMES),
     )
 }
-"""The forms of Python's own classes by name. Every process knows them."""
-
-
-def is_kept_in_tree(kind: type) -> bool:
-    """Whether the objects of a class are kept by a form, and never as plain values."""
-    if kind in _STANDARD_BY_CLASS:
-        return kind not in (list, set, frozenset, int)
-    if is_named_tuple(kind) or _is_sqlite_row(kind):
-        return True
-    return issubclass(kind, enum.Enum | PurePath) or is_model(kind) or _is_url(kind)
+"""The forms of Python's own classes and of SQLAlchemy's texts, by name. All processes have them."""
 
 
 def form_of_value(value: Any) -> Form | None:
@@ -128,37 +138,93 @@ def form_of_value(value: Any) -> Form | None:
     kind: type = type(value)
     if kind in _STANDARD_BY_CLASS:
         return _STANDARD_BY_CLASS[kind]
+    if kind.__module__ == _COLUMN_NAMES_MODULE and kind.__name__ in _COLUMN_NAMES:
+        return STANDARD_FORMS[f"{_COLUMN_NAMES_MODULE}.{kind.__name__}"]
     name = typed_values.name_of_type(value)
     return form_of_class(kind) if name is None else STANDARD_FORMS[name]
 
 
 @lru_cache(_CLASSES_REMEMBERED)
 def form_of_class(kind: type) -> Form | None:
-    """Return the form of a class of the program or its libraries; None if it has none.
-
-    Raises:
-        InvalidValue: the class has no fingerprint.
-    """
+    """Return the form of a class of the program or its libraries; None if it has none."""
     if issubclass(kind, enum.Enum):
         return _member_form(kind)
-    if is_named_tuple(kind):
-        return Form(fingerprint_of(kind), _parts_of_named_tuple, partial(_build_named_tuple, kind))
     if _is_url(kind):
         return _text_form(kind, fingerprint_of(kind))
-    if is_model(kind) and _consists_of_attributes(kind):
-        slots = slots_of(kind)
-        parts_of = partial(_parts_of_model, slots)
-        return Form(fingerprint_of(kind), parts_of, partial(_build_model, kind, slots))
     if _is_sqlite_row(kind):
         return Form("sqlite3.Row", lambda row: [tuple(row.keys()), *row], _build_sqlite_row)
+    if has_own_way_to_copy(kind):
+        return None
+    if is_named_tuple(kind):
+        build = partial(_build_named_tuple, kind)
+        return Form(fingerprint_of(kind), _parts_of_named_tuple, build, kind)
+    if is_model(kind) and _consists_of_attributes(kind):
+        return _model_form(kind)
     return None
+
+
+def has_own_way_to_copy(kind: type) -> bool:
+    """Whether a class says by `__reduce__` that a copy takes more than the attributes."""
+    bases = (base for base in kind.__mro__ if base.__module__ != "builtins")
+    return any("__reduce__" in vars(base) or "__reduce_ex__" in vars(base) for base in bases)
+
+
+def _model_form(kind: type) -> Form:
+    slots = slots_of(kind)
+    given = given_fields_of(kind)
+    complete_once = cache(partial(_complete, kind))
+
+    def build(parts: list[Any]) -> Any:
+        complete_once()
+        return _build_model(kind, slots, parts)
+
+    def parts_of(model: Any) -> list[Any]:
+        parts = _parts_of_model(slots, model)
+        if kind.__hash__ not in (None, object.__hash__):
+            numbers = _derived_numbers(slots, given, parts)
+            if numbers and _has_hash_among(build(parts), numbers):
+                raise InvalidValue(
+                    f"{kind.__qualname__} remembers its hash, which differs from process to "
+                    "process: let `__hash__` compute it each time"
+                )
+        return parts
+
+    return Form(fingerprint_of(kind), parts_of, build, kind)
+
+
+def _complete(kind: Any) -> None:
+    """Let pydantic complete a class. It would do so at the first validation, which a hit lacks."""
+    if getattr(kind, "__pydantic_complete__", True):
+        return
+    if hasattr(kind, "model_rebuild"):
+        kind.model_rebuild(raise_errors=False)
+    elif "__pydantic_complete__" in vars(kind):
+        sys.modules["pydantic.dataclasses"].rebuild_dataclass(kind, raise_errors=False)
+
+
+def _derived_numbers(
+    slots: list[MemberDescriptorType], given: set[str], parts: list[Any]
+) -> list[int]:
+    """Return the integers among the attributes that a model has given to itself."""
+    attributes, in_slots = parts
+    by_name = attributes | {slots[number].__name__: held for number, held in in_slots.items()}
+    by_name |= by_name.get("__pydantic_private__") or {}
+    return [held for name, held in by_name.items() if type(held) is int and name not in given]
+
+
+def _has_hash_among(model: Any, numbers: list[int]) -> bool:
+    try:
+        own = hash(model)
+    except TypeError:  # one of its fields has no hash
+        return False
+    return any(own in (number, hash(number)) for number in numbers)
 
 
 def _member_form(kind: type[enum.Enum]) -> Form:
     name = fingerprint_of(kind)
     if issubclass(kind, enum.Flag):  # a combination of flags has no name of its own
-        return Form(name, lambda flags: [flags.value], lambda parts: kind(parts[0]))
-    return Form(name, lambda member: [member._name_], lambda parts: kind[parts[0]])
+        return Form(name, lambda flags: [flags.value], lambda parts: kind(parts[0]), kind)
+    return Form(name, lambda member: [member._name_], lambda parts: kind[parts[0]], kind)
 
 
 def _is_url(kind: type) -> bool:
@@ -196,12 +262,12 @@ def _parts_of_model(slots: list[MemberDescriptorType], model: Any) -> list[Any]:
     """Return the attributes of an object by name, and the values of its slots by number."""
     attributes = dict(vars(model)) if type(model).__dictoffset__ else {}
     attributes.pop(_GENERIC_ALIAS, None)
-    if _ATTRS_HASH in attributes:
-        attributes[_ATTRS_HASH] = None
+    if ATTRS_HASH in attributes:
+        attributes[ATTRS_HASH] = None
     in_slots = {}
     for number, slot in enumerate(slots):
         with suppress(AttributeError):  # the slot is empty
-            in_slots[number] = None if slot.__name__ == _ATTRS_HASH else slot.__get__(model)
+            in_slots[number] = None if slot.__name__ == ATTRS_HASH else slot.__get__(model)
     return [attributes, in_slots]
 
 

@@ -1,8 +1,7 @@
 """The shape of a class: what has to stay the same for its stored objects to be used.
 
 A shape is made from the class as it is written, so it is the same in every process. Defaults and
-the code of methods are no part of it: a default may differ from process to process. They count only
-for a class that is defined in a function, since all classes that it makes have the same name.
+the code of methods are no part of it: a default may differ from process to process.
 """
 
 import dataclasses
@@ -18,8 +17,9 @@ from typing import Annotated, Any, Final, ForwardRef, Literal, Union
 import attrs
 
 from cluster.client._interruption import is_of_signal_handler
-from cluster.client.adapters.descriptions import digest, imported_name, text_of, text_of_class
-from cluster.errors import InvalidKey, InvalidValue
+from cluster.client.adapters.descriptions import digest, text_of
+from cluster.client.adapters.names import imported_name, is_importable
+from cluster.errors import InvalidKey
 
 _INITIALISERS: Final = ("__init__", "__post_init__", "__attrs_post_init__", "model_post_init")
 """Methods that may give an object attributes that are no fields."""
@@ -35,11 +35,7 @@ class DeclaredField:
 
 
 def fingerprint_of(kind: type) -> str:
-    """Return the full name of a class, followed by a digest of its shape.
-
-    Raises:
-        InvalidValue: nothing distinguishes the class from others that the same function makes.
-    """
+    """Return the full name of a class, followed by a digest of its shape."""
     shape = [f"{each.name}: {_text_of_annotation(each.annotation)}" for each in fields_of(kind)]
     shape += [base.__name__ for base in kind.__mro__]
     shape += [slot.__name__ for slot in slots_of(kind)]
@@ -47,20 +43,19 @@ def fingerprint_of(kind: type) -> str:
     if issubclass(kind, enum.Enum):
         members = kind.__members__.items()
         shape += [f"{name} = {_text_of_constant(member.value)}" for name, member in members]
-    if "<locals>" in kind.__qualname__:
-        shape.append(_text_of_local_class(kind))
     return f"{imported_name(kind.__module__)}.{kind.__qualname__}#{digest(str(shape))}"
 
 
-def _text_of_local_class(kind: type) -> str:
-    """Return a text of the methods and constants, in which the classes of one function differ."""
-    try:
-        return text_of_class(kind)
-    except InvalidKey:
-        raise InvalidValue(
-            f"{kind.__qualname__} cannot be told from other classes that its function makes: "
-            "define it outside of the function"
-        ) from None
+def is_identified_by_fingerprint(kind: type) -> bool:
+    """Whether all classes with the fingerprint of this one behave alike.
+
+    Classes that are made at run time may differ in their methods and settings. Those of
+    `namedtuple` have none of their own, and pydantic's `Page[User]` has those of `Page`.
+    """
+    if is_named_tuple(kind) and kind.__bases__ == (tuple,) and "<" not in kind.__qualname__:
+        return True
+    origin = vars(kind).get("__pydantic_generic_metadata__", {}).get("origin")
+    return is_importable(origin or kind)
 
 
 def is_named_tuple(kind: type) -> bool:
@@ -84,6 +79,15 @@ def fields_of(kind: type) -> list[DeclaredField]:
         for name, annotation in annotations_of(base).items()
     }
     return [declared.get(name, DeclaredField(name, Any, kind)) for name in names]
+
+
+def given_fields_of(kind: Any) -> set[str]:
+    """Return the names of the fields that the maker of a model gives to it."""
+    if attrs.has(kind):
+        return {field.name for field in attrs.fields(kind) if field.init}
+    if dataclasses.is_dataclass(kind):
+        return {field.name for field in dataclasses.fields(kind) if field.init}
+    return set(_field_names(kind)) - set(getattr(kind, "__private_attributes__", ()))
 
 
 def slots_of(kind: type) -> list[MemberDescriptorType]:

@@ -6,26 +6,28 @@ import logging
 import os
 import subprocess
 import sys
-from collections import OrderedDict
-from dataclasses import dataclass
+from collections import OrderedDict, deque
+from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
-from functools import cache, cached_property, partial
+from functools import cache, cached_property, partial, wraps
 from ipaddress import ip_address
 from pathlib import Path
 from random import Random
-from typing import NamedTuple
+from types import SimpleNamespace
+from typing import Generic, NamedTuple, TypeVar
 
 import attrs
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from pydantic import BaseModel
+from pydantic import BaseModel, create_model
 
 from cluster.client.adapters.call_keys import CallKeys
 from cluster.client.adapters.descriptions import text_of
 from cluster.client.caching import cached
 from cluster.errors import InvalidKey
 
+T = TypeVar("T")
 UTC = dt.UTC
 
 
@@ -163,7 +165,8 @@ def test_the_order_of_further_keywords_counts():
     assert KEYS.key_of(7, a=1, b=2) != KEYS.key_of(7, b=2, a=1)
 
 
-def test_values_of_derived_types_have_keys_of_their_own_if_they_may_mean_something_else():
+def test_values_of_derived_types_have_keys_of_their_own(monkeypatch):
+    monkeypatch.setitem(sys.modules, "numpy", SimpleNamespace(generic=Number))
     values = [
         "a", Safe("a"), Path("a"), 20, (20,), Celsius(20), Fahrenheit(20), {"a": 1},
         Plain("a"), Number(20), Number(21),
@@ -392,15 +395,159 @@ def test_proxies_are_not_asked_what_they_stand_for():
     assert "type Proxy" in CallKeys(scaled(Proxy())).flaw
 
 
-def test_the_use_of_a_cached_property_changes_no_key():
-    @dataclass(frozen=True)
-    class Query:
-        number: int
+@dataclass
+class Query:
+    number: int
 
-        @cached_property
-        def double(self):
-            return 2 * self.number
+    @cached_property
+    def double(self):
+        return 2 * self.number
 
-    used = Query(1)
+
+def test_a_filled_cached_property_stops_loading_but_not_invalidating():
+    used, assigned = Query(1), Query(1)
     assert used.double == 2
-    assert text_of(used) == text_of(Query(1)) != text_of(Query(2))
+    assigned.double = 3
+    for query in (used, assigned):
+        assert KEYS.keys_to_delete([query]) == [KEYS.key_to_load([Query(1)])]
+        with pytest.raises(InvalidKey, match=r"cached_property Query\.double"):
+            KEYS.key_to_load([query])
+        assert "cached_property Query.double" in CallKeys(scaled(query)).flaw
+
+
+@attrs.frozen(cache_hash=True)
+class Tag:
+    name: str
+
+
+def test_a_hash_that_attrs_remembers_changes_no_key():
+    (hashed,) = {Tag("a")}
+    assert KEYS.key_to_load(hashed) == KEYS.key_to_load(Tag("a"))
+
+
+@dataclass
+class Backlog(deque):
+    name: str = ""
+
+    def __call__(self, item):
+        """Not called."""
+
+
+@dataclass
+class Buffer(bytearray):
+    name: str = ""
+
+
+def test_an_object_with_data_outside_of_its_attributes_is_refused():
+    for value in (Backlog(), Buffer()):
+        with pytest.raises(InvalidKey, match="has no text"):
+            KEYS.key_of(value)
+    assert "has no text" in CallKeys(Backlog()).flaw
+
+
+def test_classes_that_are_made_at_run_time_are_refused_with_their_objects():
+    made = [make_dataclass("Row", []), attrs.make_class("Row", []), create_model("Row")]
+    members = enum.Enum("Row", "A")
+    for value in (*made, *(kind() for kind in made), members, members.A):
+        with pytest.raises(InvalidKey, match="class Row, which cannot be imported"):
+            KEYS.key_of(value)
+    callable_class = type("Row", (), {"__call__": report})
+    assert "cannot be imported" in CallKeys(callable_class()).flaw
+
+
+class Listing(BaseModel, Generic[T]):
+    pass
+
+
+def test_a_generic_model_has_a_key_wherever_it_was_first_used():
+    assert text_of(Listing[int]) == f"type[{__name__}.Listing[int]]"
+    assert text_of(Listing[Decimal]).endswith("Listing[Decimal]<type[decimal.Decimal]>]")
+
+
+# ---------------------------------------------------------------- wrappers
+
+
+def passing(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+def connected(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function("database", *args, **kwargs)
+
+    return wrapper
+
+
+def times(rate, function):
+    @wraps(function)
+    def wrapper(*args, by=rate):
+        return function(*args) * by
+
+    return wrapper
+
+
+@passing
+def passed(user, full=False):
+    """Not called."""
+
+
+@connected
+def rows(database, user, limit=10, offset=0):
+    """Not called."""
+
+
+@cached(None, 60)
+@passing
+@cached(None, 60)
+def stacked(user):
+    """Not called."""
+
+
+def test_a_wrapper_that_passes_its_arguments_on_has_the_keys_of_its_function():
+    keys = CallKeys(passed)
+    assert keys.key_of(7) == keys.key_of(user=7) == f"{__name__}.passed(7, False)"
+    both = [keys.key_of(7), keys.key_of(7, False)]
+    assert keys.keys_to_delete(7) == keys.keys_to_delete(user=7, full=False) == both
+
+
+def test_a_wrapper_may_add_an_argument():
+    keys = CallKeys(rows)
+    found = [keys.key_of(7), keys.key_of(user=8), keys.key_of(7, 5), keys.key_of(7, 5, 10)]
+    assert len(set(found)) == len(found)
+    assert keys.key_of(7, limit=1, offset=2) == keys.key_of(7, offset=2, limit=1)
+
+
+def test_the_wrappers_of_one_function_are_told_apart():
+    functions = [report, times(1, report), times(170, report), passing(report), connected(report)]
+    functions += [passed, passed.__wrapped__, passing(passed), passing(cached(None, 60)(passed))]
+    functions += [twice(times(rate, cached(None, 60)(report))) for rate in (1, 170)]
+    keys = [CallKeys(function).key_of(1) for function in functions]
+    assert keys[7] == keys[8], "a cache changes no result"
+    assert len(set(keys)) == len(keys) - 1
+    assert key_of(times(170, report)) == key_of(times(170, report))
+
+
+def test_two_caches_around_one_function_have_keys_of_their_own():
+    inner = stacked.__wrapped__.__wrapped__
+    assert stacked.key_of(7) == f"{__name__}.stacked(7)" != inner.key_of(7)
+
+
+def test_the_objects_of_wrapped_methods_count():
+    for wrap in (passing, cache):
+        keys = CallKeys(wrap(Shop(1).price))
+        keys.key_of(1)
+        assert "has no text" in keys.flaw
+
+
+class Repository:
+    def get_or_load(self):
+        """Has the name of a method of the client."""
+
+
+def test_only_a_client_is_left_out_of_the_variables_of_a_function():
+    assert "type Repository" in CallKeys(scaled(Repository())).flaw

@@ -6,19 +6,16 @@ import os
 import subprocess
 import sys
 import time
-from collections import Counter, OrderedDict, defaultdict, namedtuple
-from dataclasses import dataclass
+from collections import Counter, OrderedDict, defaultdict
 from decimal import Decimal
 from fractions import Fraction
 from ipaddress import ip_address, ip_interface
 from pathlib import Path, PurePosixPath, PureWindowsPath
-from typing import NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-import attrs
 import pytest
-from pydantic import BaseModel, TypeAdapter
+from pydantic import TypeAdapter
 
 from cluster.client.adapters.descriptions import text_of
 
@@ -59,39 +56,6 @@ class Rights(enum.IntFlag):
     READ = 1
 
 
-def objects_of_made_classes(rate):
-    @dataclass
-    class Price:
-        net: int = 1
-
-        @property
-        def gross(self):
-            return self.net * rate
-
-    @attrs.frozen
-    class Tax:
-        net: int
-
-        def __call__(self):
-            return Tax(self.net * rate)
-
-    class Order(BaseModel):
-        net: int = 1
-
-        def _gross(self):
-            return self.net * rate
-
-    class Pair(NamedTuple):
-        net: int = rate
-
-    class Rate(enum.Enum):
-        USUAL = rate
-
-    row = namedtuple("Row", f"column{rate}")  # noqa: PYI024 - as drivers of databases do
-    elsewhere = type("Name", (str,), {"__module__": f"shop{rate}"})
-    return [Price(), Tax(1), Order(), Pair(1), Rate.USUAL, row(1), elsewhere("a")]
-
-
 def lookalikes():
     """Return values that release 0.3.0 took for another one, or for a plain one."""
     moved = OrderedDict(a=1, b=2)
@@ -106,7 +70,6 @@ def lookalikes():
         *(time.struct_time((*time.gmtime(0), zone, 0)) for zone in ("UTC", "GMT")),
         Money(1, "EUR"), Money(1, "USD"), Money(2, "USD"), UserId(int=1), -float("nan"),
         PurePosixPath("a"), PureWindowsPath("a"), Rights(0), Rights.READ, Rights(8), Rights(16),
-        *objects_of_made_classes(7), *objects_of_made_classes(19),
     ]  # fmt: skip
 
 

@@ -232,19 +232,6 @@ async def test_a_method_of_a_metaclass_is_invalidated_through_its_class(town):
         assert not await cache.exists("Shop")
 
 
-def test_the_key_of_an_object_does_not_depend_on_whether_its_methods_are_cached():
-    def key_with(decorate):
-        @dataclasses.dataclass
-        class Shop:
-            @decorate
-            def price(self):
-                """Never called."""
-
-        return cached(None, 60)(first).key_of(Shop())
-
-    assert key_with(cached(None, 60)) == key_with(lambda method: method)
-
-
 def test_an_argument_named_self_may_be_given_by_name():
     key_of = cached(None, 60)(Source.baskets).key_of
     assert key_of(self=1, user=7) == key_of(1, 7)

@@ -22,6 +22,7 @@ from typing import (
     Literal,
     NamedTuple,
     NewType,
+    NotRequired,
     Optional,
     TypedDict,
     TypeVar,
@@ -130,6 +131,11 @@ class Summary(TypedDict):
     best: Price
 
 
+class Profile(TypedDict):
+    name: str
+    email: "NotRequired[str]"
+
+
 Tree = dict[str, "Tree | Price"]
 TEA = Price(amount=3)
 ADA = User(userName="Ada", note="n", joined="2030-01-31T09:30:00", home="http://a.b", age=3)
@@ -186,6 +192,7 @@ def in_another_process(annotation, result):
         (list["Price"], [TEA]),
         (list[Price], (TEA,)),
         (Country, Country.UK),
+        (list[Profile | dict[str, float] | None], [{"name": "Ada"}, {"tea": 1}, None]),
     ],
 )
 def test_a_hit_in_another_process_is_the_same_as_the_miss(annotation, result):
@@ -291,9 +298,13 @@ def test_what_the_annotation_does_not_tell_is_learned_from_one_result(annotation
         ([{"best": {"amount": 3}}], list[Summary]),
         ({"a": 2}, collections.Counter[str]),
         ("/a", Path),
+        (1.1, Decimal),
+        ([1, "2"], list[int]),
+        ({"email": "a@b.c"}, Profile),
+        ({7: [{"name": "Ada"}, {"name": 7}]}, dict[int, list[Profile | None]]),
     ],
 )
-def test_a_plain_result_is_not_used_where_objects_are_declared(earlier, annotation):
+def test_a_plain_result_is_not_used_unless_it_fits_the_annotation(earlier, annotation):
     with pytest.raises(InvalidValue, match="not fit"):
         read(codec_for(annotation), write(codec_for(), earlier))
 
@@ -392,6 +403,20 @@ def test_a_result_whose_class_has_changed_is_not_used(before, after):
         read(codec_for(list[new]), body)
 
 
+@pytest.mark.parametrize(
+    "source",
+    [
+        "class Item(pydantic.BaseModel, defer_build=True):\n a: int = 1",
+        "@pydantic.dataclasses.dataclass(config={'defer_build': True})\nclass Item:\n a: int = 1",
+    ],
+)
+def test_a_hit_completes_its_class_as_the_miss_does(source):
+    writer, reader = (module_of(source).Item for _ in "ab")
+    hit = read(codec_for(reader), write(codec_for(writer), writer()))
+    assert reader.__pydantic_complete__
+    assert pydantic.TypeAdapter(Any).dump_json(hit) == b'{"a":1}'
+
+
 def test_classes_that_one_function_makes_are_not_taken_for_each_other():
     def price_in(currency):
         class Local(pydantic.BaseModel, frozen=True):
@@ -408,12 +433,11 @@ def test_classes_that_one_function_makes_are_not_taken_for_each_other():
 
         return Local()
 
-    codec = codec_for()
-    euros, dollars = (write(codec, price_in(currency)) for currency in ("EUR", "USD"))
-    assert [read(codec, body).text() for body in (euros, dollars)] == ["3 EUR", "3 USD"]
-    assert write(codec, price_in("EUR")) == euros
-    with pytest.raises(InvalidValue, match="define it outside of the function"):
-        write(codec, price_in(object()))
+    euros, dollars = price_in("EUR"), price_in("USD")
+    assert in_another_process(type(euros), euros).text() == "3 EUR"
+    for annotation in (Any, type(dollars), type(euros) | type(dollars)):
+        with pytest.raises(InvalidValue, match="Local cannot be imported by its name"):
+            write(codec_for(annotation), euros)
 
 
 def test_rows_are_kept_if_each_has_a_class_of_its_own_as_in_the_manual_of_sqlite3():
@@ -453,6 +477,30 @@ class RowOfOrm:
     def _asdict(self): ...
 
 
+@dataclasses.dataclass(eq=False)
+class Nobody:
+    def __reduce__(self):
+        return "NOBODY"
+
+
+@dataclasses.dataclass
+class Word:
+    text: str
+
+    def __post_init__(self):
+        self._hash = hash(self.text)
+
+    def __hash__(self):
+        return self._hash
+
+
+class Term(pydantic.BaseModel):
+    _hash: int = hash("sesame")
+
+    def __hash__(self):
+        return self._hash
+
+
 def in_a_circle():
     category = Category("all", [])
     category.children.append(category)
@@ -474,8 +522,11 @@ def in_a_circle():
         (Basket(7), "Basket cannot be stored: .* without a base class like list"),
         (Download("sesame"), "Download cannot be stored: return a model without `__del__`"),
         (("sesame\ud800",), "UnicodeEncodeError"),
+        (Nobody(), "Nobody cannot be stored: .* without its own `__reduce__`"),
+        (Word("sesame"), "Word remembers its hash"),
+        (Term(), "Term remembers its hash"),
     ],
-    ids=range(12),
+    ids=range(15),
 )
 def test_a_refusal_names_the_cause_and_no_value(result, text):
     with pytest.raises(InvalidValue, match=text) as refused:
