@@ -37,7 +37,7 @@ _FORMS: Final = {
     "level": "[OQAL]",
     "code": "FULL|OVERLOADED",
     "origin": "REPAIR|HINT",
-    "decision": "finish|cancel|[1-9]+",
+    "decision": "finish|cancel|[1-9]+|void[1-9]*",
 }
 """The forms of the arguments of steps, by their names."""
 

@@ -4,6 +4,8 @@ import shlex
 import pytest
 
 from chaos.explore import command
+from chaos.explore.replay import make_world
+from chaos.explore.search import THEMES, search
 from tests.chaos.explore.mutation import mutated
 
 
@@ -24,6 +26,17 @@ def test_a_failure_comes_with_the_command_that_replays_it(capsys):
     assert "never reached: WRITE_IN_NEW_RING" in told
     assert "ReplicaWriteReply" in capsys.readouterr().out
     assert explore(*again) == 0
+
+
+@pytest.mark.swarm
+def test_the_command_takes_every_step_that_a_search_draws():
+    decisions = set()
+    for schedule, _ in search(0, 3 * len(THEMES)):
+        world = make_world(schedule.setup)
+        for step in schedule.steps:
+            command._check_arguments(world, step)
+        decisions.update(step[2] for step in schedule.steps if step[0] == "ring")
+    assert any(each.startswith("void") for each in decisions)
 
 
 @pytest.mark.parametrize(
