@@ -7,8 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.core.membership.restart import LASTING, obstacles
-from cluster.core.ring.decisions import begin
+from cluster.core.ring.decisions import begin, finish
 from cluster.core.ring.ring import RingView
+from cluster.core.ring_tenders.absence import change_without
 from cluster.core.values import quorum
 from tests.core.replicator.replication.coordination import view_of
 
@@ -108,6 +109,13 @@ def test_a_change_of_the_ring_would_wait_for_it():
     assert obstacles("n9", leaving, everybody, set(), {}) == []
     removing = RingView.of(begin(stable.spec, target, removed=["n4"]))
     assert obstacles("n4", removing, everybody, set(), {}) == []
+
+
+def test_a_void_member_is_no_replica_even_if_it_is_reachable():
+    change = change_without(ring(3), {"n3"})
+    view = RingView.of(finish(begin(ring(3).spec, change.target, removed=change.removed)))
+    found = obstacles("n1", view, {"n1", "n2", "n3"}, set(), {})
+    assert found == ["copies are being recovered at n3"]
 
 
 def test_a_node_that_owns_nothing_may_stop():

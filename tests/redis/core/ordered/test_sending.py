@@ -6,6 +6,7 @@ from math import inf
 import attrs
 import pytest
 
+from cluster.redis.core.ordered.answers.ahead import _receipt_text
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -25,10 +26,13 @@ from cluster.redis.core.ordered.sending.route import (
     RouteState,
 )
 from cluster.redis.core.ordered.transactions import (
+    AnswersAhead,
     BatchCommitted,
+    Ending,
     Transaction,
     TransactionBatch,
     TransactionKind,
+    TransactionOutcome,
 )
 
 
@@ -198,6 +202,16 @@ def test_after_an_unbound_copy_only_a_saved_answer_holds(scheduler, host):
     assert [batch.next_copy(message, term).term for term in (5, 0, 5)] == [5, 0, 0]
     assert not batch.accept("n2", BatchCommitted(1, [], 1, is_unsaved=True))
     assert batch.accept("n2", BatchCommitted(1, [], 1))
+
+
+def test_late_answers_of_the_batch_before_do_not_replace_those_of_this_one(scheduler, host):
+    own, late = (TransactionOutcome(Ending.DONE, [text]) for text in (b"own", b"late"))
+    batch = SentBatch(scheduler, host, 2, [write()])
+    assert batch.hold(AnswersAhead(2, 5, {0: own}))
+    assert batch.hold(AnswersAhead(1, 5, {0: late}))
+    receipt = TransactionOutcome(Ending.UNKNOWN, [_receipt_text(5)])
+    assert batch.accept("n2", BatchCommitted(2, [receipt], 2))
+    assert batch.answer.outcomes == [own]
 
 
 def test_a_late_copy_has_only_the_writes_of_patient_clients(node, scheduler, host):
