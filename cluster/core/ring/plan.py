@@ -10,7 +10,7 @@ about the same size.
 """
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 import attrs
 
@@ -137,7 +137,7 @@ def ring_spec_of(
     check_ready(ring)
     try:
         target = target_of(ring, request, reports)
-        _check_target(ring, target, reports)
+        _check_target(ring, request, target, reports)
         return begin(ring, target.members, removed=target.removed), target
     except InvalidRingError as error:
         raise ChangeRefusedError(str(error)) from None
@@ -191,7 +191,9 @@ def planning(
     )
 
 
-def _check_target(ring: RingSpec, target: RingTarget, reports: Reports) -> None:
+def _check_target(
+    ring: RingSpec, request: ChangeRequest, target: RingTarget, reports: Reports
+) -> None:
     """Refuse a change that changes nothing, cannot be decided, or could not finish."""
     if not target.members:
         raise ChangeRefusedError(
@@ -208,10 +210,10 @@ def _check_target(ring: RingSpec, target: RingTarget, reports: Reports) -> None:
         )
     for each in target.members:
         if silence := _silence(each, reports):
+            other_way = f"; {_giving_up(away, request.join)}" if each.id in away else ""
             raise NotNowError(
                 f"{each.id} cannot be reached ({silence}), and the change could not end without "
-                "it: start it again"
-                + (", or remove it in the same change" if each.id in away else "")
+                f"it: start it again{other_way}"
             )
         if each.is_void:
             raise NotNowError(
@@ -220,6 +222,18 @@ def _check_target(ring: RingSpec, target: RingTarget, reports: Reports) -> None:
             )
         if unfit := reports[each.id].unfit:
             raise ChangeRefusedError(f"{each.id} cannot own a part of this ring: {unfit}")
+
+
+def _giving_up(away: Collection[NodeId], joining: Collection[NodeId]) -> str:
+    """Name the command that gives up all members that are away, since no change can leave one."""
+    removing = f"hypercache plan remove {' '.join(sorted(away))} --commit"
+    if len(away) > 1:
+        return f"if {listed(away)} are lost for good, remove them first: {removing}"
+    [lost] = away
+    if not joining:
+        return f"if it is lost for good, remove it first: {removing}"
+    replacing = f"hypercache plan replace {lost} --with {min(joining)} --commit"
+    return f"if it is lost for good, replace it: {replacing}"
 
 
 def _silence(member: RingMember, reports: Reports) -> str:

@@ -121,6 +121,20 @@ def for_absent(situation: Situation, silent: Sequence[str], down: Sequence[str])
     return joined(*steps, keep_running(situation))
 
 
+def for_replacing(situation: Situation) -> str:
+    """Name the other way if an idle node can take the place of a missed one; else empty.
+
+    Only the operator knows whether the missed node will return.
+    """
+    lost, idle = situation.replaceable, situation.idle
+    if not (lost and idle):
+        return ""
+    successor = situation.successor_of(lost)
+    new = successor if successor in idle else idle[0]
+    command = f"hypercache plan replace {lost} --with {new} --commit"
+    return f"if {lost} is lost for good, run this instead: {command}"
+
+
 def for_addresses(situation: Situation, reasons: Mapping[str, str]) -> str:
     """Return the advice about nodes that are known only by their addresses and failed dials."""
     names = {each: list[str]() for each in Presence}

@@ -12,7 +12,13 @@ from cluster.client.control.answers import copies_per_key
 from cluster.core.ring.waiting import void_text
 from cluster.core.telemetry.history import percentile
 from cluster.core.telemetry.load import RECENT
-from cluster.management.diagnosis.advice import as_consequence, when_settled, with_restarts
+from cluster.management.diagnosis.advice import (
+    as_consequence,
+    for_replacing,
+    joined,
+    when_settled,
+    with_restarts,
+)
 from cluster.management.diagnosis.answers import Answer, database_text, memory_of, span_text
 from cluster.management.diagnosis.findings import (
     Finding,
@@ -314,8 +320,7 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
 
 def check_ownership(situation: Situation) -> Finding:
     """Check for nodes that own no keys. That is wrong while keys lack copies for it."""
-    joining = (situation.ring.get("change") or {}).get("join", ())
-    idle = [x.id for x in situation.with_ring if not x.is_owner and x.id not in joining]
+    idle = situation.idle
     wanted = max(each.status.get("replication_factor", 0) for each in situation.nodes)
     lacks_copies = 0 < situation.copies < wanted
     headline = nodes_that(idle, "owns no keys", "own no keys")
@@ -324,10 +329,11 @@ def check_ownership(situation: Situation) -> Finding:
         copies = "1 copy" if situation.copies == 1 else f"{situation.copies} copies"
         headline = f"Keys have only {copies} of {wanted}"
         seen = f"no keys are stored on {named(idle, ', ')}, so each key has only {copies}"
+    joining = when_settled(situation, f"run hypercache plan join {' '.join(idle)} --commit")
     return judged(
         "every node owns keys",
         seen if idle else "",
-        when_settled(situation, f"run hypercache plan join {' '.join(idle)} --commit"),
+        joined(joining, for_replacing(situation)),
         headline=headline,
         is_warning=not lacks_copies,
     )

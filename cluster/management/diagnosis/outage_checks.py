@@ -120,7 +120,11 @@ def _members(situation: Situation) -> Finding:
         for node_id in down
         if (successor := situation.successor_of(node_id))
     )
-    told = advice.joined(named(successors), advice.for_absent(situation, silent, down))
+    told = advice.joined(
+        named(successors),
+        advice.for_absent(situation, silent, down),
+        advice.for_replacing(situation),
+    )
     return judged(check, wrong, told, well, headline=headline)
 
 

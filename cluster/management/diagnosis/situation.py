@@ -115,6 +115,28 @@ class Situation:
         return [each["id"] for each in self.ring.get("nodes", ()) if each.get("void")]
 
     @property
+    def idle(self) -> list[str]:
+        """The ids of the nodes that run, own no keys, and are not joining."""
+        joining = (self.ring.get("change") or {}).get("join", ())
+        return [x.id for x in self.with_ring if not x.is_owner and x.id not in joining]
+
+    @property
+    def missed(self) -> list[str]:
+        """The ids of the owners that are down or silent."""
+        return self.that_are(Presence.DOWN) + self.that_are(Presence.SILENT)
+
+    @property
+    def replaceable(self) -> str:
+        """The id of the only missed owner, if it can be replaced without loss; else empty."""
+        members = len(self.ring.get("nodes", ()))
+        is_agreed = members - 1 >= quorum(max(1, members))
+        is_busy = self.ring.get("change") or self.recovering
+        has_other_faults = self.strays or self.cuts or self.failing_disks
+        if len(self.missed) != 1 or is_busy or has_other_faults:
+            return ""
+        return self.missed[0] if is_agreed and self.copies > 1 else ""
+
+    @property
     def failed_seeds(self) -> list[Cut]:
         """The seeds that nodes cannot connect to, without the addresses of known members."""
         members = {each.member.address for each in self.survey.statuses}
@@ -143,8 +165,7 @@ class Situation:
     @property
     def is_broken(self) -> bool:
         """Whether a node or the network has a fault that a person has to mend."""
-        missed = self.that_are(Presence.DOWN) + self.that_are(Presence.SILENT)
-        return bool(self.strays or self.cuts or missed)
+        return bool(self.strays or self.cuts or self.missed)
 
     @property
     def is_settled(self) -> bool:

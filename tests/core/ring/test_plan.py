@@ -154,7 +154,13 @@ def test_a_node_is_weighed_as_it_runs_or_as_is_said():
     [
         ({"join": "x"}, known("abc"), NotNowError, "x is not known here: start it first"),
         ({"join": "x"}, known("abcx", silent="x"), NotNowError, "x cannot be reached .* again$"),
-        ({"join": "d"}, known(silent="b"), NotNowError, "b cannot be .* in the same change"),
+        (
+            {"join": "d"},
+            known(silent="b"),
+            NotNowError,
+            "again; .* plan replace b --with d --commit$",
+        ),
+        ({"leave": "c"}, known(silent="b"), NotNowError, "again; .* plan remove b --commit$"),
         ({"join": "b"}, known(), ChangeRefusedError, "b is a member already"),
         ({"join": "b"}, known(silent="b"), ChangeRefusedError, "started again under its name"),
         (
@@ -225,3 +231,11 @@ def test_a_change_is_told_in_words():
     changing = begin(ring, target, removed=["c"])
     assert change_text(changing) == "x joins, c is removed, d gets weight 2"
     assert change_text(begin(ring, ring.members[:3])) == "d leaves"
+
+
+def test_members_that_are_away_together_are_given_up_together():
+    ring, reports = ring_of("abcde"), known("abcdef", silent="bc")
+    with pytest.raises(NotNowError, match=r"hypercache plan remove b c --commit$"):
+        ring_spec_of(ring, ChangeRequest(replace={"b": "f"}), reports)
+    _, target = ring_spec_of(ring, ChangeRequest(remove="bc"), reports)
+    assert target.removed == ("b", "c")

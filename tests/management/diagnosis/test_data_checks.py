@@ -66,7 +66,7 @@ def test_a_possible_loss_is_wrong_for_a_day():
 def with_fields(asked, **by_node):
     """Return a survey in which nodes report further fields of their status."""
     statuses = [
-        attrs.evolve(each, body=each.body | by_node.get(each.member.id, {}))
+        attrs.evolve(each, body=each.body and each.body | by_node.get(each.member.id, {}))
         for each in asked.statuses
     ]
     return attrs.evolve(asked, statuses=statuses)

@@ -95,6 +95,39 @@ def test_a_silent_node_is_looked_for_before_another_is_started():
     assert re.fullmatch(r"look for n2: .*; then start n3 again.*stop n1, n2, .*", node.advice)
 
 
+def beside_idle_node(size=3, copies=3, **faults):
+    """Return the survey of an outage in which one more node runs, and owns nothing."""
+    asked = outage(size + 1, copies, **faults)
+    rings = [Answer(x.member, x.body | {"nodes": x.body["nodes"][:size]}) for x in asked.rings]
+    return with_fields(
+        attrs.evolve(asked, rings=rings), **{f"n{size + 1}": {"role": "coordinator"}}
+    )
+
+
+@pytest.mark.parametrize("fault", ["down", "silent"])
+def test_a_missed_node_may_be_started_or_replaced_by_an_idle_one(fault):
+    node, idle = troubles(beside_idle_node(**{fault: ["n3"]}))
+    replacing = "if n3 is lost for good, run this instead: hypercache plan replace n3 --with n4"
+    assert "with the same options as before" in node.advice
+    assert replacing in node.advice
+    assert "hypercache plan join n4 --commit" in idle.advice
+    assert replacing in idle.advice
+
+
+@pytest.mark.parametrize(
+    "faults",
+    [
+        {"down": ["n2", "n3"]},
+        {"down": ["n3"], "cuts": [("n1", "n2")]},
+        {"down": ["n3"], "copies": 1},
+        {"down": ["n2"], "size": 2, "copies": 2},
+        {"hidden": ["n3"]},
+    ],
+)
+def test_no_replacement_is_advised_that_would_be_refused_or_is_needless(faults):
+    assert not any("plan replace" in each.advice for each in troubles(beside_idle_node(**faults)))
+
+
 def test_a_node_with_another_cluster_name_is_no_fault_of_the_network():
     refusal = "n3:1 refused the connection: this is the cluster other"
     dials = [{"address": "n3:1", "reason": refusal, "seed": False}]

@@ -201,6 +201,7 @@ CLAUSES = {
     r"stop (\w+), which has taken the address of \w+": Operator.stop,
     r"check --target.*": None,
     r"if there is no such node, correct --\w+.*": None,
+    r"if \w+ is lost for good, run this instead: .*": None,
     r"clusters never merge.*": None,
     r"save its keys by (.*)": Operator.run,
     r"only then stop (.*), and start \w+ (with .*)": Operator.stop_and_start,
