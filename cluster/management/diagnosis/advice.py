@@ -7,7 +7,7 @@ silent nodes come first, and nodes are started afterwards.
 
 import shlex
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from cluster.management.diagnosis.findings import named
@@ -69,6 +69,28 @@ def keep_running(situation: Situation) -> str:
     if not last:
         return ""
     return f"do not stop {named(last, ', ')}, which may hold the last copies of writes"
+
+
+def for_load(situation: Situation, busy: Iterable[str]) -> str:
+    """Return the advice about these busy nodes.
+
+    Nodes do not measure which part of their load is that of ordered databases. So for a leader,
+    the advice names what helps against each kind.
+    """
+    general = (
+        "slow down the busiest clients, which hypercache top shows, or give the nodes more CPU "
+        "time; add nodes only if all are about equally busy "
+        "(docs/operating/sizing.md#headroom-for-the-loss-of-a-node)"
+    )
+    leaders = sorted(situation.leaders.intersection(busy))
+    if not leaders:
+        return general
+    return (
+        f"one core of the leader ({named(leaders, ', ')}) executes all commands of an ordered "
+        "database, so more nodes do not help with these: use a faster core, keep caches at the "
+        "cache port, or send fewer commands (docs/queues.md#how-many-jobs-a-second); "
+        f"for other load, {general}"
+    )
 
 
 def for_cuts(situation: Situation) -> str:

@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.core.telemetry.history import SAMPLES_MAX
 from cluster.core.telemetry.load import BUSY_MAX, RECENT, busy_after_loss, load_of
-from cluster.management.diagnosis.advice import with_restarts
+from cluster.management.diagnosis.advice import for_load, with_restarts
 from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.diagnosis.situation import Situation
@@ -25,16 +25,16 @@ UNLIMITED_SHARE_MAX: Final = 0.7
 
 def check_load(situation: Situation) -> Iterator[Finding]:
     """Run all checks of this module."""
-    yield _refusals(situation.nodes)
-    yield _headroom(situation.nodes)
+    yield _refusals(situation)
+    yield _headroom(situation)
     if any(each.metric("container_memory_bytes") for each in situation.nodes):
         yield _containers(situation)
 
 
-def _refusals(nodes: Sequence[NodeAnswers]) -> Finding:
+def _refusals(situation: Situation) -> Finding:
     """Check whether nodes refuse requests that have waited too long, or have lately done so."""
-    now = _shed_by_node(nodes, RECENT)
-    shed = now or _shed_by_node(nodes, SAMPLES_MAX)
+    now = _shed_by_node(situation.nodes, RECENT)
+    shed = now or _shed_by_node(situation.nodes, SAMPLES_MAX)
     when = "the last minute" if now else "the last ten minutes"
     if now:
         headline = "Requests are refused for overload"
@@ -43,8 +43,7 @@ def _refusals(nodes: Sequence[NodeAnswers]) -> Finding:
     return judged(
         "no requests are refused for overload",
         named(f"{node_id} refused {count:,} in {when}" for node_id, count in shed.items()),
-        "hypercache top shows the busiest clients: slow them down, or add nodes "
-        "(docs/operating/sizing.md#headroom-for-the-loss-of-a-node)",
+        for_load(situation, shed),
         "in the last ten minutes, by the nodes that count them",
         headline=headline,
         is_warning=not now,
@@ -57,10 +56,11 @@ def _shed_by_node(nodes: Sequence[NodeAnswers], samples: int) -> dict[str, int]:
     return {node_id: count for node_id, count in counts.items() if count}
 
 
-def _headroom(nodes: Sequence[NodeAnswers]) -> Finding:
+def _headroom(situation: Situation) -> Finding:
     """Check whether the other nodes would have the CPU time for the work of a failed one."""
     check = "the others can take the load of a node"
     headline = "The cluster may not bear the loss of a node"
+    nodes = situation.nodes
     loads = {each.id: load_of(each.samples[-RECENT:]) for each in nodes}
     busy = {
         node_id: load.busy
@@ -84,8 +84,7 @@ def _headroom(nodes: Sequence[NodeAnswers]) -> Finding:
     return judged(
         check,
         seen if after > BUSY_MAX else "",
-        "add nodes, give them more CPU time, or slow down the busiest clients, which hypercache "
-        "top shows (docs/operating/sizing.md#headroom-for-the-loss-of-a-node)",
+        for_load(situation, [busiest]),
         seen,
         headline=headline,
         is_warning=True,

@@ -32,6 +32,7 @@ METRICS: Final = (
     "resp_transactions_total",
     "resp_refused_total",
     "resp_refused_timestamp_seconds",
+    "ordered_led",
     "ordered_unprotected_pops_total",
     "resident_memory_bytes",
     "container_memory_bytes",

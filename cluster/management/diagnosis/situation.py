@@ -137,6 +137,18 @@ class Situation:
         return self.missed[0] if is_agreed and self.copies > 1 else ""
 
     @property
+    def leaders(self) -> set[str]:
+        """The ids of the nodes that lead ordered databases.
+
+        A busy leader may not answer `databases` in time, and earlier releases leave the metric out
+        of their reports. So both count.
+        """
+        answer = self.survey.databases
+        rows = answer.body["databases"] if answer and answer.body else ()
+        by_metric = {each.id for each in self.nodes if each.metric("ordered_led")}
+        return by_metric | {each["leader"] for each in rows if each.get("leader")}
+
+    @property
     def failed_seeds(self) -> list[Cut]:
         """The seeds that nodes cannot connect to, without the addresses of known members."""
         members = {each.member.address for each in self.survey.statuses}

@@ -7,7 +7,12 @@ now shows in the other checks; these are warnings.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.management.diagnosis.advice import as_consequence, when_settled, with_restarts
+from cluster.management.diagnosis.advice import (
+    as_consequence,
+    for_load,
+    when_settled,
+    with_restarts,
+)
 from cluster.management.diagnosis.answers import ALIVE
 from cluster.management.diagnosis.findings import Finding, judged, named
 from cluster.management.diagnosis.node_answers import NodeAnswers, age_text
@@ -31,7 +36,7 @@ def check_traffic(situation: Situation) -> Iterator[Finding]:
     """Run all checks of this module; at least one node must have answered."""
     nodes = situation.nodes
     yield _failures(situation)
-    yield _load(nodes)
+    yield _load(situation)
     yield _suspicions(situation)
     yield _hints(situation)
     yield _comparisons(situation)
@@ -68,17 +73,14 @@ def _failures(situation: Situation) -> Finding:
     return _warning("requests succeed", seen, advice, well, "Requests have failed")
 
 
-def _load(nodes: Sequence[NodeAnswers]) -> Finding:
+def _load(situation: Situation) -> Finding:
     """Check whether the processes of the nodes are held up."""
-    late_s = {each.id: each.percentile("loop_lag_seconds", "p99") for each in nodes}
-    seen = [
-        f"{node}: timers fire {late * 1000:.0f} ms late"
-        for node, late in late_s.items()
-        if late > LAG_S_MAX
-    ]
+    late_s = {each.id: each.percentile("loop_lag_seconds", "p99") for each in situation.nodes}
+    held_up = [node for node, late in late_s.items() if late > LAG_S_MAX]
+    seen = [f"{node}: timers fire {late_s[node] * 1000:.0f} ms late" for node in held_up]
     advice = (
-        "look for other programs on these machines, and for swapping; if a node uses a whole core, "
-        "add nodes"
+        "look for other programs on these machines, and for swapping; if a node uses a whole core: "
+        f"{for_load(situation, held_up)}"
     )
     headline = "Nodes have been short of CPU time"
     well = "timers fire in time"

@@ -93,6 +93,29 @@ def test_refusals_are_wrong_for_a_minute_and_then_worth_a_look():
     assert finding(with_samples(calm, calm, old), REFUSALS).word == "ok"
 
 
+def led_by(leader, asked):
+    rows = [{"database": 0, "keys": 1, "leader": leader}]
+    return attrs.evolve(asked, databases=Answer(asked.statuses[0].member, {"databases": rows}))
+
+
+@pytest.mark.parametrize("check", [HEADROOM, REFUSALS])
+def test_more_nodes_are_not_advised_against_the_load_of_a_leader(check):
+    calm = minutes(1, busy=0.3)
+    asked = with_samples(calm, minutes(1, busy=0.95, shed=5), calm)
+    advice = finding(led_by("n2", asked), check).advice
+    assert advice.startswith("one core of the leader (n2) executes all commands")
+    assert "more nodes do not help" in advice
+    for other in (asked, led_by("n1", asked)):
+        advice = finding(other, check).advice
+        assert "leader" not in advice
+        assert "add nodes only if all are about equally busy" in advice
+
+
+def test_a_leader_whose_timers_are_late_is_known_by_its_metric():
+    asked = seen_by("n2", metrics=[("ordered_led", 1), ("loop_lag_seconds", {"p99": 0.2})])
+    assert "the leader (n2)" in finding(asked, "nodes are not overloaded").advice
+
+
 def in_container(resident_mib, **fields):
     sizes = {"resident_memory_bytes": resident_mib * MIB, "container_memory_bytes": 500 * MIB}
     return seen_by("n1", metrics=sizes.items(), **fields)
