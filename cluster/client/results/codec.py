@@ -86,7 +86,10 @@ class ResultCodec(LoadCodec):
 
     def accepts(self, value: Any, /) -> bool:
         """Whether a plain value fits the annotation, or the function is known to return such."""
-        return type(value) in self._undeclared or self._expected.fits([value])
+        try:
+            return type(value) in self._undeclared or self._expected.fits([value])
+        except RecursionError:  # it is nested too deeply to be checked
+            return False
 
     def _note_undeclared(self, kind: type) -> None:
         if len(self._undeclared) >= RETURNED_CLASSES_MAX:

@@ -324,6 +324,16 @@ def test_a_result_of_an_earlier_annotation_is_not_used(before, result, after):
         read(codec_for(after), write(codec_for(before), result))
 
 
+class Chain(TypedDict):
+    rest: "Chain | None"
+
+
+def test_a_plain_result_that_is_too_deep_to_check_is_learned_from_one_result():
+    result = functools.reduce(lambda rest, _: {"rest": rest}, range(400), None)
+    codec = codec_for(Chain)
+    assert read(codec, write(codec, result)) == result
+
+
 def test_the_spelling_of_an_annotation_does_not_count():
     assert read(codec_for("Optional[Price]"), write(codec_for(None | Price), TEA)) == TEA
 
