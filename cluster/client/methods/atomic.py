@@ -48,7 +48,8 @@ class AtomicCache(DataCache):
     ) -> Stamp | None:
         """Store a value if the key is absent; returns its stamp, or None if the key exists.
 
-        A value of up to 128 bytes with a `ttl` may be a lock, so a full node evicts it last.
+        A value of up to 128 bytes with a `ttl` may be a lock, so a full node spares it, unless
+        such values take more than a tenth of its memory.
 
         Args:
             key: `str` or `bytes`.

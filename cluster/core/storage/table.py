@@ -38,6 +38,7 @@ import attrs
 from cluster.core.reserved_keys import PREFIX, any_reserved
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
+from cluster.core.storage.locks.held import HeldLocks
 from cluster.core.storage.merkle import Digests, digest_of
 from cluster.core.storage.overwritten import LAST_BYTE, Overwritten
 from cluster.core.storage.purge_cutoffs import PurgeCutoffs
@@ -181,6 +182,7 @@ class RecordTable:
         "expiring",
         "gone",
         "gone_registers",
+        "locks",
         "overwritten",
         "purge_cutoffs",
         "removals",
@@ -218,6 +220,8 @@ class RecordTable:
         self._marker_bytes = 0
         self._spared = [0] * (partitions + 1)
         """Number of markers and locks, by partition; the last one is for dropped records."""
+        self.locks: Final = HeldLocks(partitions, RECORD_OVERHEAD_BYTES)
+        """The memory of the locks, by kind."""
         self.uncounted_bytes_max = 0
         """Most memory of markers that is left out of `held_bytes`."""
         self.tombstones = 0
@@ -493,6 +497,7 @@ class RecordTable:
         self.dropped.add(records)
         self._spared[_DROPPED] += self._spared[partition]
         self._spared[partition] = 0
+        self.locks.drop(partition)
         self.reserved -= _reserved_values(records) if self.reserved else 0
         self.removals[partition] += len(records) + 1
         self._bookmarks.clear()
@@ -645,8 +650,9 @@ class RecordTable:
             self.digests.note_marker(partition, record)
         if flags & _LIVE_EXPIRING > EXPIRES:
             self.expiring += 1
-            if record >= LOWEST_BALLOT:
-                self._spared[partition] += is_held_lock(key, record)
+            if record >= LOWEST_BALLOT and is_held_lock(key, record):
+                self._spared[partition] += 1
+                self.locks.count(partition, key, record, 1)
             expiry = record[HEADER_BYTES:_EXPIRY_END]
             if expiry < self._sweep_at[partition]:  # noqa: PLR1730 - min() costs three times this
                 self._sweep_at[partition] = expiry
@@ -665,8 +671,9 @@ class RecordTable:
         flags = record[FLAGS_AT]
         if flags & _LIVE_EXPIRING > EXPIRES:
             self.expiring -= 1
-            if record >= LOWEST_BALLOT:
-                self._spared[partition] -= is_held_lock(key, record)
+            if record >= LOWEST_BALLOT and is_held_lock(key, record):
+                self._spared[partition] -= 1
+                self.locks.count(partition, key, record, -1)
         elif flags & TOMBSTONE:
             self.tombstones -= 1
             self.deleted_registers -= is_ballot(record)
@@ -704,7 +711,10 @@ class RecordTable:
             self._bytes += len(rest) - len(record)
             self._marker_bytes += _size_of(key, rest)
             self.gone_registers += is_ballot(record)
-            self._spared[partition] += record < LOWEST_BALLOT or not is_held_lock(key, record)
+            if record >= LOWEST_BALLOT and is_held_lock(key, record):
+                self.locks.count(partition, key, record, -1)
+            else:
+                self._spared[partition] += 1
         self.reserved -= _reserved_values(dict(over)) if self.reserved else 0
         self.expiring -= len(over)
         self.gone += len(over)

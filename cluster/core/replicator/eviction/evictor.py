@@ -151,7 +151,7 @@ class Evictor:
         )
         self._registers: Final = registers
         self._draw: Final = VictimSampler(
-            table, popularity, rng, registers.may_evict, registers.under_way
+            table, popularity, rng, registers.may_evict, registers.under_way, memory_limit.bytes_max
         )
         self._follow_limit()
         self.forgotten = 0
@@ -172,7 +172,8 @@ class Evictor:
 
     def _follow_limit(self) -> None:
         """Derive the levels of eviction from the limit, which follows a resized container."""
-        bytes_max = self._registers.bytes_max = self._memory_limit.bytes_max
+        bytes_max = self._memory_limit.bytes_max
+        self._registers.bytes_max = self._draw.bytes_max = bytes_max
         self._look_from = bytes_max * LOOK_FORTIETHS // 40
         self._low = bytes_max * LOW_FORTIETHS // 40
         self._start_at = bytes_max * START_FORTIETHS // 40

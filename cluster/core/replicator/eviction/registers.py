@@ -131,9 +131,7 @@ class RegisterEvictions:
         self._share = sum(live) / max(len(live), 1)
 
     def may_evict(self, partition: int, record: bytes) -> bool:
-        """Whether a register of a partition may be evicted now."""
-        if len(self.under_way) >= UNDER_WAY_MAX:
-            return False
+        """Whether a register of a partition may be evicted, once fewer evictions are under way."""
         has_room = self._uncounted_room_bytes or self._marker_bytes < self._reserve_bytes
         if len(record) < 2 * MARKER_BYTES and not has_room:
             return False

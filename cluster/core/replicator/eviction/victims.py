@@ -4,9 +4,12 @@ Records are drawn at random, and the least popular of them are evicted; among eq
 the oldest. A record written within the last second counts as used some times more, since clients
 had no time to use it yet. Deleted and expired records are left alone.
 
-So are reserved keys (`reserved_keys`). **Locks** (`paxos.locks`) are drawn only if the whole table
-has no other value to evict, since an evicted lock gets a second holder. The leases of our own
-client are never drawn.
+So are reserved keys (`reserved_keys`). **Locks** (`paxos.locks`) are spared, since an evicted lock
+gets a second holder, but only in a share of the memory (`locks.held`). The leases of our own client
+are never drawn.
+
+Only so many registers are evicted at a time. Meanwhile they are still drawn and compared, so that
+the popular values of a table that is full of unread registers do not go in their place.
 
 **An eviction marker** is a record without a value that expires now. For an ordinary record, the
 marker's stamp has the same clock reading, and a boot id that is `EVICTED_ABOVE` higher. So a write
@@ -18,10 +21,12 @@ is evicted by a step of its own (`eviction.registers`).
 """
 
 import random
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Collection, Container, Sequence
+from functools import partial
 from itertools import chain, islice
 from typing import Final
 
+from cluster.core.replicator.eviction.registers import UNDER_WAY_MAX
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import (
@@ -31,6 +36,7 @@ from cluster.core.storage.clock import (
     above,
     reading_of,
 )
+from cluster.core.storage.locks.kinds import LockKind, kind_of
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable, is_held_lock
 from cluster.core.values import COUNTER_BITS
@@ -58,21 +64,21 @@ def eviction_marker(record: bytes, wall_ms: int) -> bytes:
     return rec.absent(above(record, EVICTED_ABOVE), wall_ms)
 
 
-def _is_value(key: bytes, record: bytes) -> bool:
-    """Whether a record has a value that may be evicted at any time."""
+def _may_go(unspared: Container[LockKind], key: bytes, record: bytes) -> bool:
+    """Whether a record has a value that may be evicted: no lock, or one of these kinds."""
     if not record[rec.FLAGS_AT] & rec.ENCODING_MASK or key.startswith(PREFIX):
         return False
-    return record < LOWEST_BALLOT or not is_held_lock(key, record)
-
-
-def _is_last_resort(key: bytes, record: bytes) -> bool:
-    """Whether a record is a lock, but none of our own client."""
-    is_leased = key.endswith(rec.LEASE_SUFFIXES) and rec.is_lease(record)
-    return is_held_lock(key, record) and not is_leased
+    if record < LOWEST_BALLOT or not is_held_lock(key, record):
+        return True
+    return kind_of(key, record) in unspared
 
 
 class VictimSampler:
-    """Draws the records to evict from one table."""
+    """Draws the records to evict from one table.
+
+    Attributes:
+        bytes_max: limit of the memory for records, in a share of which locks are spared.
+    """
 
     def __init__(
         self,
@@ -80,7 +86,8 @@ class VictimSampler:
         popularity: Popularity,
         rng: random.Random,
         may_evict: Callable[[int, bytes], bool],
-        under_way: Container[bytes],
+        under_way: Collection[bytes],
+        bytes_max: int,
     ) -> None:
         """Draw from this table.
 
@@ -90,12 +97,14 @@ class VictimSampler:
             rng: draws partitions and keys.
             may_evict: whether a register of a partition may be evicted now.
             under_way: keys of registers whose eviction is under way.
+            bytes_max: limit of the memory for records.
         """
         self._table: Final = table
         self._popularity: Final = popularity
         self._rng: Final = rng
         self._may_evict: Final = may_evict
         self._under_way: Final = under_way
+        self.bytes_max = bytes_max
         self._choices = 0
 
     def victims(
@@ -125,6 +134,13 @@ class VictimSampler:
         worst = sorted(
             found.items(), key=lambda each: (rank[each[0]], reading_of(each[1]), each[1])
         )
+        if worst and len(self._under_way) >= UNDER_WAY_MAX:
+            median = rank[worst[len(worst) // 2][0]]
+            worst = [
+                (key, record)
+                for key, record in worst
+                if record < LOWEST_BALLOT and rank[key] <= median
+            ]
         return worst[: min(most, -(-len(found) // DRAWN_PER_VICTIM))]
 
     def value_bytes(self, partitions: Sequence[int]) -> float:
@@ -134,7 +150,7 @@ class VictimSampler:
             return 0.0
         size = sum(map(len, drawn)) + sum(map(len, drawn.values()))
         mean_bytes = RECORD_OVERHEAD_BYTES + size / len(drawn)
-        return mean_bytes * sum(map(self._table.values_in, partitions))
+        return mean_bytes * sum(map(self._counter(self._unspared()), partitions))
 
     def some(self, partitions: Sequence[int], wanted: int) -> dict[bytes, bytes]:
         """Draw records that may be evicted now, from the partitions that follow a random one.
@@ -143,15 +159,12 @@ class VictimSampler:
             partitions: to draw from, each once at most.
             wanted: about how many; there are fewer if most of the drawn partitions hold few.
         """
-        table = self._table
         first = self._rng.randrange(len(partitions) or 1)
         rotated = chain(partitions[first:], partitions[:first])
-        if table.evictable_values:
-            may_go, has_any = _is_value, table.values_in
-        else:
-            may_go, has_any = _is_last_resort, table.size_of
+        unspared = self._unspared()
+        may_go = partial(_may_go, unspared)
         found: dict[bytes, bytes] = {}
-        for partition in islice(filter(has_any, rotated), PARTITIONS_MAX):
+        for partition in islice(filter(self._counter(unspared), rotated), PARTITIONS_MAX):
             found.update(
                 (key, record)
                 for key, record in self._some_of(partition, may_go)
@@ -161,6 +174,18 @@ class VictimSampler:
             if len(found) >= wanted:
                 break
         return found
+
+    def _unspared(self) -> set[LockKind]:
+        """The kinds of locks that compete like other values now."""
+        table = self._table
+        return table.locks.unspared(self.bytes_max, has_other_values=table.evictable_values > 0)
+
+    def _counter(self, unspared: Collection[LockKind]) -> Callable[[int], int]:
+        """A function that counts the values of a partition, with its locks if some may go."""
+        table = self._table
+        if not unspared:
+            return table.values_in
+        return lambda partition: table.values_in(partition) + table.locks.counts[partition]
 
     def _some_of(
         self, partition: int, may_go: Callable[[bytes, bytes], bool]

@@ -3,7 +3,8 @@
 A writer says so by its operation. It *takes* a lock by storing a token only if the key is absent:
 by `add`, `SET NX`, `SETNX`, or by a script that has found the key absent. The value stays a lock
 while it is renewed, or replaced on a condition. All other writes store no lock: sets, counters, the
-results of loads, and values that are too long for a token.
+results of loads, and values that are too long for a token. Sessions and keys of deduplication are
+stored by `add`, too, so the privilege of locks is bounded (`storage.locks.held`).
 
 The note is a part of the value's own stamp (`clock.lock_stamp`), which the record carries beside
 its ballot (`record.KEPT`). So nodes of every release store it, pass it on, and keep it when they

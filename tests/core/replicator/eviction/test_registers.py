@@ -178,33 +178,33 @@ def add(cluster, keys, body, ttl_ms):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("token", [b"\x02mine", b"\x01mine", rec.lease_body(7)])
-def test_leases_never_end_and_other_locks_only_if_there_is_nothing_else(token):
+def test_leases_never_end_and_other_locks_only_beyond_their_share(token):
     cluster = FullCluster()
     leases = [b"%d:lock" % number for number in range(50)]
     locks = [b"job %d" % number for number in range(130)]
     add(cluster, leases, rec.lease_body(7), 10_000)
-    add(cluster, locks[:30], token, 600_000)
-    cluster.count(range(FITS - 100), ttl_ms=30_000)
+    add(cluster, locks[:20], token, 600_000)
+    cluster.count(range(FITS - 90), ttl_ms=30_000)
     cluster.make_room()
     assert cluster.evicted > 0
-    assert {*leases, *locks[:30]} <= cluster.live().keys()
+    assert {*leases, *locks[:20]} <= cluster.live().keys()
     for node in cluster.nodes.values():
-        for number in range(FITS - 100):
+        for number in range(FITS - 90):
             node.table.remove(b"counter %d" % number)
-    add(cluster, locks[30:], token, 600_000)
+    add(cluster, locks[20:], token, 600_000)
     cluster.make_room(3.0)
     assert {*leases} < cluster.live().keys() < {*leases, *locks}
 
 
 @pytest.mark.slow
-def test_no_lock_goes_while_a_value_is_left_for_which_another_node_decides():
+def test_no_spared_lock_goes_while_a_value_is_left_for_which_another_node_decides():
     cluster = FullCluster()
     view = cluster.view
-    locks = [b"job %d" % number for number in range(120)]
+    locks = [b"job %d" % number for number in range(20)]
     add(cluster, locks, b"\x01mine", 600_000)
     del cluster.evictors["n2"], cluster.evictors["n3"]
-    pages = (b"page %d" % number for number in range(300))
-    for key in [key for key in pages if view.rows[view.partition_of(key)][0] != "n1"][:40]:
+    pages = (b"page %d" % number for number in range(500))
+    for key in [key for key in pages if view.rows[view.partition_of(key)][0] != "n1"][:60]:
         cluster.write("n1", {key: bytes(900)})
         cluster.make_room(0.1)
     assert cluster.evicted > 20

@@ -1,0 +1,31 @@
+"""Sorts what passes for a lock into kinds.
+
+Much passes for a lock (`replicator.paxos.locks`): also the sessions that Django stores by `add`,
+and keys of deduplication. Nothing in one record tells them from a lock, but they come in masses,
+and those of one mass are alike. Locks are of one **kind** if they were written with about the same
+ttl, and have values of about the same length. "About" is from one power of two to the next.
+
+The leases of our own client have no kind: they are never evicted.
+"""
+
+from typing import TypeAlias
+
+from cluster.core.storage import record as rec
+from cluster.core.storage.clock import hlc_of
+from cluster.core.values import COUNTER_BITS
+
+LockKind: TypeAlias = tuple[int, int]
+"""The number of bits in a lock's ttl, in milliseconds, and in the length of its value."""
+
+
+def kind_of(key: bytes, lock: bytes) -> LockKind | None:
+    """The kind of a held lock, by its last write or renewal; None for a lease of our own client."""
+    if key.endswith(rec.LEASE_SUFFIXES) and rec.is_lease(lock):
+        return None
+    return _ttl_and_length(lock)
+
+
+def _ttl_and_length(lock: bytes) -> LockKind:
+    ttl_ms = rec.expiry_of(lock) - (hlc_of(lock) >> COUNTER_BITS)
+    value_bytes = len(lock) - rec.VALUE_AT[lock[rec.FLAGS_AT]]
+    return ttl_ms.bit_length(), value_bytes.bit_length()
