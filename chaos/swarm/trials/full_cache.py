@@ -1,12 +1,14 @@
 """Plans in which pages that no client reads fill nodes that evict.
 
 Pages are written under all faults. In the trial, more of them come beside sessions that are read
-all the time, and beside held locks. Then a node goes away, and a client reads evicted pages.
+all the time, and beside held locks. A flood of values that pass for locks follows. Then a node goes
+away, and a client reads evicted pages.
 """
 
 import itertools
 import math
 import random
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -43,7 +45,8 @@ SESSION: Final = "s" * 200
 LEVELS: Final = (Consistency.ONE, Consistency.QUORUM, Consistency.ALL)
 """Sessions are read at one of these."""
 LOCKS: Final = [f"held:{number}" for number in range(4)]
-REDIS_LOCKS: Final = [f"job:{number}" for number in range(8)]
+REDIS_LOCKS: Final = 8
+ADDED_LOCKS: Final = 8
 LOCK_TTL_S: Final = 600
 """It outlasts the trial, which can take a minute on nodes with disks."""
 FIRST_READS: Final = 30
@@ -53,6 +56,22 @@ TURNOVER: Final = 1.5
 PAGE_PAUSE_S: Final = 0.02
 OLD_PAGES: Final = [f"old-page:{number}" for number in range(10)]
 """Pages that the reader at `ONE` writes first, so that they are evicted."""
+
+FLOOD: Final = "flood:"
+FLOOD_VALUES: Final = (
+    ("v" * 128, 14 * 24 * 3600),
+    ("v" * 128, 14 * 24 * 3600),
+    ("v" * 128, LOCK_TTL_S // 4),
+    ("1", LOCK_TTL_S),
+)
+"""What the flood stores by `add`, in turn, with its ttl: sessions of anonymous visitors, and keys
+of deduplication that end before the held locks, or with them."""
+FLOOD_KEY_DIGITS: Final = 1_000
+"""Its keys are long, so that few calls fill the memory."""
+FLOOD_OF_A_NODE: Final = LIMIT_BYTES // FLOOD_KEY_DIGITS
+"""So many of its values take more than the memory of a node."""
+FLOOD_BATCH: Final = 10
+"""Values that are stored at a time."""
 
 
 def full_options(rng: random.Random) -> dict[str, Any]:
@@ -72,6 +91,7 @@ class FullCache:
         self._world: Final = world
         self._rng: Final = rng
         self._pages: Final = (f"page:{number}" for number in itertools.count())
+        self._jobs: Final = (f"job:{number}" for number in itertools.count())
 
     async def run(self) -> None:
         """Write pages until cancelled."""
@@ -84,32 +104,44 @@ class FullCache:
                     await client.cache.set_many(pages, PAGE_TTL_S)
                 await trio.sleep(BATCH_PAUSE_S)
 
-    async def judge(self) -> None:
-        """Play the trial on a healthy cluster."""
+    async def judge(self, *, has_marker_memory: bool) -> None:
+        """Play the trial on a healthy cluster.
+
+        Args:
+            has_marker_memory: whether markers have memory beside the limit. Only then is there a
+                flood: evicting its short values leaves markers that take nearly as much as they.
+        """
         world, rng = self._world, self._rng
         async with world.cache(timeout=TIMEOUT_S) as reader:
             await reader.set_many(dict.fromkeys(OLD_PAGES, PAGE))
-            await self.demand_popular_keys(rng.choice(LEVELS))
+            await self.demand_popular_keys(rng.choice(LEVELS), self.push_out_pages)
+            if has_marker_memory:
+                await self.demand_popular_keys(rng.choice(LEVELS), self.flood)
             if node := await spare_node(world, rng):
                 async with absent(world, node, rng.choice(WAYS)):
                     await compare_levels(world, reader, OLD_PAGES)
 
-    async def demand_popular_keys(self, level: Consistency) -> None:
-        """Let pages push each other out, and report sessions and locks that go with them."""
+    async def demand_popular_keys(
+        self, level: Consistency, load: Callable[[Cache, Consistency], Awaitable[None]]
+    ) -> None:
+        """Let a load fill the memory, and report the sessions and locks that it pushes out."""
         world = self._world
         if level is Consistency.ALL and world.up() != list(world.nodes):
             level = Consistency.QUORUM
-        redis_locks = REDIS_LOCKS if world.has_redis else []
+        redis_locks = self._names(REDIS_LOCKS if world.has_redis else 0)
         released, lost_locks = trio.Event(), set[str]()
         async with world.cache(timeout=TIMEOUT_S) as cache, trio.open_nursery() as nursery:
             for name in LOCKS:
                 await nursery.start(_hold, cache, name, released, lost_locks)
             taken = await self._take_by_redis(redis_locks)
-            await self._push_out_pages(cache, level)
+            added = await self._take_by_add(cache, self._names(ADDED_LOCKS))
+            await _make_sessions_popular(cache, level)
+            await load(cache, level)
             sessions = await cache.get_many(SESSIONS)
             lost_locks.update([name for name in LOCKS if await _is_free(cache, name)])
             taken_again = await self._take_by_redis(taken)
-            unread = len([key async for key in cache.keys("page:")])
+            added_again = await self._take_by_add(cache, added)
+            unread = len([key for start in ("page:", FLOOD) async for key in cache.keys(start)])
             released.set()
         lost_sessions = tuple(key for key in SESSIONS if key not in sessions)
         wanted = [
@@ -122,26 +154,49 @@ class FullCache:
             WantedKeys(
                 kind="held locks of Redis clients", count=len(taken), lost=tuple(taken_again)
             ),
+            WantedKeys(kind="held locks of `add`", count=len(added), lost=tuple(added_again)),
         ]
         world.found(popular_keys.check(wanted, unread, world.now_s()))
 
-    async def _push_out_pages(self, cache: Cache, level: Consistency) -> None:
-        """Write sessions, and read them while a cached function replaces all pages."""
+    async def push_out_pages(self, cache: Cache, level: Consistency) -> None:
+        """Read the sessions while a cached function replaces all pages."""
         world = self._world
 
         @cached(cache, ttl=PAGE_TTL_S, key=str)
         async def render(_key: str) -> str:
             return PAGE
 
-        for _ in range(FIRST_READS):  # a key that is not popular yet may be evicted
-            found = await cache.get_many(SESSIONS, consistency=level)
-            await cache.set_many({key: SESSION for key in SESSIONS if key not in found})
-        copies = len((await world.ask(world.someone(), "ring", key="any"))["owners"])
-        capacity = PAGES_OF_A_NODE * len(world.up()) / copies
+        capacity = PAGES_OF_A_NODE * await self._nodes_for_each_copy()
         for key in itertools.islice(self._pages, round(TURNOVER * capacity)):
             await render(key)
             await cache.get_many(SESSIONS, consistency=level)
             await world.sleep(PAGE_PAUSE_S)
+
+    async def flood(self, cache: Cache, level: Consistency) -> None:
+        """Read the sessions while values that pass for locks fill the whole memory."""
+        count = round(FLOOD_OF_A_NODE * await self._nodes_for_each_copy())
+        keys = (f"{FLOOD}{number:0{FLOOD_KEY_DIGITS}}" for number in itertools.count())
+        for value, ttl_s in itertools.islice(itertools.cycle(FLOOD_VALUES), count // FLOOD_BATCH):
+            async with trio.open_nursery() as nursery:
+                for key in itertools.islice(keys, FLOOD_BATCH):
+                    nursery.start_soon(cache.add, key, value, ttl_s)
+            await cache.get_many(SESSIONS, consistency=level)
+            await self._world.sleep(PAGE_PAUSE_S)
+
+    async def _nodes_for_each_copy(self) -> float:
+        """How many times as much as one node the cluster holds."""
+        world = self._world
+        copies = len((await world.ask(world.someone(), "ring", key="any"))["owners"])
+        return len(world.up()) / copies
+
+    def _names(self, count: int) -> list[str]:
+        """Return names of locks that no client has taken yet."""
+        return list(itertools.islice(self._jobs, count))
+
+    async def _take_by_add(self, cache: Cache, names: list[str]) -> list[str]:
+        """Try to take locks as users of Django do, and return those that were free."""
+        token = self._rng.randbytes(16).hex()
+        return [name for name in names if await cache.add(name, token, LOCK_TTL_S)]
 
     async def _take_by_redis(self, names: list[str]) -> list[str]:
         """Try to take locks as redis-py does, and return those that were free."""
@@ -159,6 +214,12 @@ class FullCache:
         if isinstance(answer, ErrorReply):
             raise Unavailable(answer.text)
         return answer is not None
+
+
+async def _make_sessions_popular(cache: Cache, level: Consistency) -> None:
+    for _ in range(FIRST_READS):  # a key that is not popular yet may be evicted
+        found = await cache.get_many(SESSIONS, consistency=level)
+        await cache.set_many({key: SESSION for key in SESSIONS if key not in found})
 
 
 async def _hold(

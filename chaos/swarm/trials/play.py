@@ -49,7 +49,7 @@ class Trials:
         if SPARE in plan.kinds and suits_trial(plan.options):
             await miss_sessions_and_pages(world, rng)
         if FULL_CACHE in plan.kinds:
-            await self._full_cache.judge()
+            await self._full_cache.judge(has_marker_memory=plan.options["tombstone_max_bytes"] > 0)
         if ABSENCE in plan.kinds:
             await LongAbsence(world, rng).judge(has_limit="memory_max_bytes" in plan.options)
 

@@ -44,7 +44,22 @@ async def test_a_node_misses_sessions_between_pages_that_expire(world):
 )
 async def test_cached_pages_fill_the_memory_beside_sessions_and_locks(world):
     trial = full_cache.FullCache(world, random.Random(world.seed))
-    await trial.demand_popular_keys(Consistency.QUORUM)
+    await trial.demand_popular_keys(Consistency.QUORUM, trial.push_out_pages)
+
+
+@pytest.mark.nightly
+@shows(
+    {
+        bugs.locks_are_spared_in_the_whole_memory: violation.POPULAR_KEYS,
+        bugs.all_locks_are_of_one_kind: violation.POPULAR_KEYS,
+    },
+    memory_max_bytes=full_cache.LIMIT_BYTES,
+    value_max_bytes=full_cache.VALUE_MAX_BYTES,
+    **REDIS,
+)
+async def test_values_that_pass_for_locks_flood_the_memory_beside_sessions_and_locks(world):
+    trial = full_cache.FullCache(world, random.Random(world.seed))
+    await trial.demand_popular_keys(Consistency.QUORUM, trial.flood)
 
 
 @shows(

@@ -7,6 +7,8 @@ from cluster.client.methods import lock_line
 from cluster.core.ring_tenders.absence import AbsenceWatch
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import is_ballot
+from cluster.core.storage.locks import held as held_locks
+from cluster.core.storage.locks import kinds
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
@@ -44,6 +46,16 @@ def reads_make_no_key_popular():
 def locks_of_redis_clients_are_values():
     """`SET NX` does not note that it takes a lock."""
     return patch.object(register_steps, "takes_lock", lambda *_: False)
+
+
+def locks_are_spared_in_the_whole_memory():
+    """Whatever passes for a lock goes only after all other values, as in 0.5.0."""
+    return patch.object(held_locks, "SPARED_SHARE", 1)
+
+
+def all_locks_are_of_one_kind():
+    """Held locks lose their privilege together with a flood."""
+    return patch.object(kinds, "_ttl_and_length", lambda *_: (0, 0))
 
 
 def stale_reads_ask_all_owners():
