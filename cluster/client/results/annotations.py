@@ -49,6 +49,8 @@ class Expected:
         """
         if self.kind is object or not values:
             return True
+        if not self.arguments and set(map(type, values)) == {self.kind}:  # the usual case
+            return True
         if self.kind is UnionType:
             return self._fit_alternatives(values)
         if not all(_is_instance(value, self.kind) for value in _one_of_each_type(values)):
