@@ -24,6 +24,10 @@ _CHECKS: Final = {
     ),
     RefusalReason.TOO_LARGE: ("Redis commands fit the limits", "Redis commands were too large"),
     RefusalReason.UNKNOWN: ("Redis commands are known", "Programs send unknown Redis commands"),
+    RefusalReason.CLIENT_LEFT: (
+        "Redis clients wait for their writes",
+        "Writes of Redis clients that had left were dropped",
+    ),
     RefusalReason.UNSUPPORTED: (
         "Redis commands are supported",
         "Programs ask for what only Redis does",

@@ -4,10 +4,13 @@ A **refusal** is an error for something that Redis would have done. Every error 
 unless Redis has it too (`redis_errors`), a script has raised it, or it reports an outage. So a new
 refusal needs no mark. Its words only choose the advice, for example by naming the option of a
 limit. They also arrive from leaders of other releases, whose answers are written already.
+
+A write that is dropped because its client has left is a refusal, too, although no client sees an
+error for it.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import StrEnum
 from typing import Final
 
@@ -17,17 +20,19 @@ from cluster.core.messages.operations import Effect
 from cluster.core.telemetry.metrics import OTHER
 from cluster.redis.core.commands.answers import ErrorSource, Problem
 from cluster.redis.core.commands.calls import DISCARDED
-from cluster.redis.core.commands.table import Trait, words_with
+from cluster.redis.core.commands.table import COMMANDS, Trait, words_with
 from cluster.redis.core.redis_errors import is_error_of_redis
 
 
 class RefusalReason(StrEnum):
-    """Why a command is refused until the program or the nodes are set up differently."""
+    """Why a command is refused; each reason has its own advice."""
 
     WRONG_DATABASE = "wrong_database"
     NO_SUCH_DATABASE = "no_such_database"
     TOO_LARGE = "too_large"
     UNKNOWN = "unknown"
+    CLIENT_LEFT = "client_left"
+    """It was delayed, and its client had closed the connection meanwhile."""
     UNSUPPORTED = "unsupported"
     """Any other refusal, such as that of an option or for a fixed limit."""
 
@@ -42,6 +47,9 @@ ADVICE: Final = {
     "values, --value-max 16MiB is enough by itself",
     RefusalReason.UNKNOWN: "turn off the feature of the program that needs the command, or keep a "
     "Redis for it (docs/reference/redis.md#all-commands)",
+    RefusalReason.CLIENT_LEFT: "writes that wait are dropped once their client has left: let the "
+    "program read its answers before it closes the connection, and give it a longer timeout; "
+    "`hypercache slow-requests` shows the commands that have made others wait",
     RefusalReason.UNSUPPORTED: "the log says what is missing: if it names a node of an earlier "
     "release, upgrade that; otherwise turn off the feature of the program that needs it, or keep a "
     "Redis for it (docs/reference/redis.md#refused-commands)",
@@ -102,6 +110,33 @@ def refusal_of(words: Sequence[bytes], error: Problem) -> RefusedCommand | None:
     if name in _PROBES:
         return None
     return RefusedCommand(reason, name if _NAME.fullmatch(name) else OTHER, option)
+
+
+def lost_writes(commands: Iterable[Sequence[bytes]]) -> Iterator[str]:
+    """Yield the names of those dropped commands that would have had an effect in Redis.
+
+    A read has none without its client, nor has a pop that blocks, or a transaction without EXEC.
+    """
+    queued: list[str] | None = None
+    for words in commands:
+        command = COMMANDS.get(words[0].lower().decode("latin-1"))
+        if command is None:
+            continue
+        if command.name == "multi":
+            queued = queued or []
+        elif command.name == "exec":
+            yield from queued or ()
+            queued = None
+        elif command.name in ("discard", "reset"):
+            queued = None
+        elif command.name == "quit":
+            return
+        elif not (command.is_write or Trait.PUBLISHES in command.traits):
+            continue
+        elif queued is not None:
+            queued.append(command.name)
+        elif "blocking" not in command.flags:
+            yield command.name
 
 
 def _is_outage(text: str, effect: Effect) -> bool:

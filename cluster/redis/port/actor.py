@@ -10,7 +10,7 @@ At a stop, the port accepts and reads nothing more. Each connection executes and
 read, and is closed. So its client may send all unanswered commands again, at another node.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final, assert_never
@@ -77,6 +77,8 @@ GRACE_S: Final = 4.0
 """How long after a stop commands may take to finish."""
 LINGER_S: Final = 1.0
 """How long data is discarded after the last answer, so that the client can read it."""
+DROPPED_BYTES_MAX: Final = 64 * 1024
+"""How much of the further bytes of a client that has left is searched for dropped writes."""
 OVERRUN_S: Final = 3.0
 """How long a client whose pipeline has no room may take to send the rest, and to read why."""
 ENDED_TOTAL: Final = "hypercache_dist_resp_connections_total"
@@ -415,6 +417,8 @@ class RedisActor(Behaviour[ToRedisPort]):
                 _drop_tracebacks(overrun)
             except (trio.BrokenResourceError, trio.ClosedResourceError) as lost:
                 _drop_tracebacks(lost)
+                if not pipeline.is_open() and number not in self._outcomes:  # else the node ends it
+                    await self._note_dropped(connection, pipeline, [*connection.unexecuted()])
                 raise
             finally:
                 self._lone.forget(stream)
@@ -429,6 +433,21 @@ class RedisActor(Behaviour[ToRedisPort]):
             await pipeline.stop()
             await _end(stream, encoded(Problem(problem)) if problem else b"")
             nursery.cancel_scope.cancel("the connection ends")
+
+    async def _note_dropped(
+        self, connection: RespConnection, pipeline: PipelineStream, parsed: list[Sequence[bytes]]
+    ) -> None:
+        """Count the commands that a client has left behind: these, and those not parsed yet."""
+        data, read_bytes = b"", 0
+        while read_bytes <= DROPPED_BYTES_MAX:
+            more = connection.parser.feed(data)
+            parsed += more.commands
+            data = b"" if more.has_more else pipeline.receive_now()
+            if more.problem or not (more.has_more or data):
+                break
+            read_bytes += len(data)
+            await trio.lowlevel.checkpoint()
+        self._services.reports.refusals.note_dropped(connection.call.client, parsed)
 
     def _why_overrun(self) -> str:
         return (
@@ -488,6 +507,9 @@ class RedisActor(Behaviour[ToRedisPort]):
             is_late = self._lone.has_stood_still(self._services.reports.log.now())
             if is_late and parsed.commands and not pipeline.is_open():
                 self._note_end(client, "given_up", "it has left while this node stood still")
+                await self._note_dropped(
+                    connection, pipeline, [*connection.unexecuted(), *parsed.commands]
+                )
                 break
             if parsed.commands:
                 await self._begin(client, turns, len(parsed.commands))

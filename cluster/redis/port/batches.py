@@ -291,6 +291,11 @@ class CommandBatch:
             job[0].answers[job[1]] if type(job) is tuple else answer_of(job) for job in self._jobs
         ]
 
+    def calls(self) -> Iterator[Call]:
+        """The calls that were added."""
+        for step in self._steps.values():
+            yield from step.calls
+
     def problems(self) -> Iterator[tuple[Call, Problem]]:
         """The executed calls that have failed, each with its answer."""
         for step in self._steps.values():

@@ -131,6 +131,8 @@ class OrderedCall:
         outcome: without an answer if a shared command has to be sent again.
         steps: see `Call`.
         blocked_s: at its end, how long a pop has waited for an element.
+        is_left_out: whether its client has left while it shared a transaction with others. Further
+            copies of that transaction have a command in its place that gets an error.
     """
 
     request: RunTransaction
@@ -140,6 +142,7 @@ class OrderedCall:
     outcome: TransactionOutcome | ClusterError | None = None
     steps: list[Step] = attrs.Factory(list)
     blocked_s: float = 0.0
+    is_left_out: bool = False
 
 
 @attrs.frozen
@@ -224,6 +227,8 @@ class OrderedAccess:
             are_allowed = all(call.is_allowed() for call in calls)
             if not calls or len(connected) < len(calls) or not are_allowed:
                 absent.append((chain, connected))
+                for at, call in enumerate(calls):
+                    call.is_left_out = len(calls) > 1 and at not in connected
         absentees = Absentees(check.roll_call.request_id, tuple(absent))
         ordered_ref(self.node).tell_control(ClientsLeft(check.session_id, absentees))
 
@@ -431,6 +436,8 @@ class OrderedCommands:
             return outcome
         assert outcome is not None, "the call is done"
         self.note_failed_record(recorded_by(transaction))  # it may not have reached the database
+        if not self._is_connected():  # no client may ever see the error
+            self._refusals.note_dropped(self._client, transaction.commands)
         problem = self._failure_of(call.request, outcome)
         self._refusals.note(self._client, (transaction.commands or [[b"exec"]])[0], problem)
         raise CommandError(problem)
@@ -456,12 +463,16 @@ class OrderedCommands:
             self._may_record_here = pop.kind is TransactionKind.PIPELINE
             self._takes_tasks |= pop.kind is TransactionKind.POP
         if isinstance(call.outcome, TransactionOutcome):
-            self._note_refusals(request.transaction, call.outcome)
+            self._note_refusals(call, call.outcome)
         self._running.blocked_s += call.blocked_s
         waited = call.steps[0][0], "wait", "blocked", "", 0, call.blocked_s
         return [[waited], call.steps] if call.blocked_s else [call.steps]
 
-    def _note_refusals(self, transaction: Transaction, outcome: TransactionOutcome) -> None:
+    def _note_refusals(self, call: OrderedCall, outcome: TransactionOutcome) -> None:
+        transaction = call.request.transaction
+        if call.is_left_out and any(answer.startswith(b"-") for answer in outcome.answers):
+            self._refusals.note_dropped(self._client, transaction.commands)
+            return
         is_discarded = (
             outcome.ending not in _SUCCEEDED and transaction.kind is TransactionKind.WHOLE
         )
@@ -582,6 +593,9 @@ class OrderedCommands:
                 answers *= len(commands)
         except CommandError as error:
             answers = [encoded(error.problem)] * len(commands)
+        except trio.ClosedResourceError:
+            self.waiting, self._waiting_bytes = [], 0  # they were sent, and have their outcome
+            raise
         self.waiting, self._waiting_bytes = commands[len(answers) :], 0
         return answers
 

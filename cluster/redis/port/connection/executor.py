@@ -8,7 +8,7 @@ command is executed alone, after all that wait. Between MULTI and EXEC, commands
 """
 
 import enum
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -136,6 +136,10 @@ class RespConnection:
         self._to_publish: list[Sequence[bytes]] = []
         """The channel and the message of each PUBLISH that waits."""
         self._batch = self._new_batch()
+        self._held_back: Sequence[Sequence[bytes]] = ()
+        """The command that begins once those that wait are executed, if there is one."""
+        self._untaken: Iterator[Sequence[bytes]] = iter(())
+        """The commands behind it that were given to `take`."""
         self._is_behind_ended_pop = False
         """Whether a stop has failed a pop. Later commands were meant to wait for its element."""
 
@@ -258,12 +262,25 @@ class RespConnection:
         if transaction.may_write:
             self._repeats.note_write(answer)
 
+    def unexecuted(self) -> Iterator[Sequence[bytes]]:
+        """Yield the commands that were given to `take`, and that an error has kept from running."""
+        for message in self._to_publish:
+            yield b"publish", *message
+        yield from self.ordered.waiting
+        yield from self._batch.calls()
+        if self._transaction.is_open:
+            yield (b"multi",)
+            yield from self._transaction.queued
+        yield from self._held_back
+        yield from self._untaken
+
     def close(self) -> None:
         """Free all that is held for a client that has left; cycles keep this object for a while."""
         self._reset()
         self.subscriptions.close()
         self.parser.close()
         self.writer.clear()
+        self._held_back, self._untaken = (), iter(())
         self._batch = self._new_batch()
 
     def _reset(self) -> None:
@@ -278,7 +295,8 @@ class RespConnection:
         """Put commands on keys straight into the batch where that is safe, and check all others."""
         skips_checks = False
         prefix = b""
-        for words in requests:
+        self._untaken = iter(requests)
+        for words in self._untaken:
             command = SPELLED.get(words[0])  # has only commands on keys
             if not skips_checks and command is not None:
                 skips_checks = self._may_skip_checks()
@@ -318,7 +336,7 @@ class RespConnection:
             self._refuse(name, words, problem)
         elif self._transaction.is_open and Trait.UNQUEUED not in command.traits:
             if len(self._batch):  # the errors of refused commands come first
-                await self._execute_waiting()
+                await self._execute_before(words)
             self._reply(words, self._transaction.add(command, words))
         else:
             await self._begin(command, words)
@@ -385,13 +403,13 @@ class RespConnection:
         elif is_large(command, words):
             await self._execute_large(command, words, prefix)
         elif not self._batch.add(command, words, prefix):
-            await self._execute_waiting()
+            await self._execute_before(words)
             self._batch.add(command, words, prefix)
 
     async def _add_to_ordered(self, command: RedisCommand, words: Sequence[bytes]) -> None:
         """Add a command to those that go to the leader of an ordered database together."""
         if len(self._batch):  # the errors of refused commands come first
-            await self._execute_waiting()
+            await self._execute_before(words)
         try:
             is_full = self.ordered.add(await self.ordered.prepared(command, words))
             if is_full:
@@ -402,7 +420,7 @@ class RespConnection:
     async def _add_to_publish(self, command: RedisCommand, words: Sequence[bytes]) -> None:
         """Add a message to those that are published together."""
         if len(self._batch) or self.ordered.waiting:  # the message would overtake them
-            await self._execute_waiting()
+            await self._execute_before(words)
         is_sharded = Trait.SHARDED in command.traits
         try:
             channel = self._services.publisher.name_of(words[1], is_sharded=is_sharded)
@@ -410,6 +428,12 @@ class RespConnection:
             self._refuse(command.name, words, error.problem)
         else:
             self._to_publish.append((channel, words[2]))
+
+    async def _execute_before(self, words: Sequence[bytes]) -> None:
+        """Execute all commands that wait, so that this one can begin."""
+        self._held_back = (words,)
+        await self._execute_waiting()
+        self._held_back = ()
 
     async def _execute_waiting(self, *, answer_follows: bool = True) -> None:
         """Execute all commands that wait, and write their answers.
@@ -481,7 +505,7 @@ class RespConnection:
         self, command: RedisCommand, words: Sequence[bytes], prefix: bytes
     ) -> None:
         """Execute a command that has too many keys for one batch."""
-        await self._execute_waiting()
+        await self._execute_before(words)
         with self.writer.holding() as holding:  # the answers of writes do not count: `run_large`
             room = AnswerRoom(self.writer.answer_bytes_max, holding.grow)
             answer = await run_large(partial(self._new_batch, room=room), command, words, prefix)
@@ -511,7 +535,7 @@ class RespConnection:
 
     async def _execute_alone(self, command: RedisCommand, words: Sequence[bytes]) -> None:
         """Execute a command about the transaction, a script, or a command without a key."""
-        await self._execute_waiting()
+        await self._execute_before(words)
         match command.name:
             case "multi":
                 self._reply(words, await self._transaction.multi(words))

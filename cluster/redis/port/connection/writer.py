@@ -302,6 +302,6 @@ class AnswerWriter:
         except UntakenError:
             raise
         except trio.BrokenResourceError:
+            stream.is_reset = True
             if self._now() >= late_at:
                 raise
-            stream.is_reset = True

@@ -3,6 +3,7 @@
 Many programs hide such errors, and go on without their queue or rate limit.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Final
 
@@ -15,6 +16,7 @@ from cluster.redis.core.refused_commands import (
     ERROR_CHARS_MAX,
     RefusalReason,
     RefusedCommand,
+    lost_writes,
     refusal_of,
 )
 from cluster.redis.port.client import RespClient
@@ -52,8 +54,15 @@ class RefusalLog:
         if not isinstance(answer, Problem) or client.principal is None:
             return
         if refusal := refusal_of(words, answer):
-            sender = f"{client.remote} in database {client.selected} of {client.port.flag}"
-            self._record(refusal, answer, sender, client.remote)
+            self._record(refusal, answer, _sender_of(client), client.remote)
+
+    def note_dropped(self, client: RespClient, commands: Iterable[Sequence[bytes]]) -> None:
+        """Count the writes among commands that are not executed, since their client has left."""
+        if client.principal is None:
+            return
+        for name, count in Counter(lost_writes(commands)).items():
+            refusal = RefusedCommand(RefusalReason.CLIENT_LEFT, name)
+            self._record(refusal, "", _sender_of(client), client.remote, count)
 
     def note_written(
         self, client: RespClient, commands: Iterable[Sequence[bytes]], answers: Iterable[bytes]
@@ -70,10 +79,12 @@ class RefusalLog:
         """Count a refusal that a script has met at this node, whether or not it has caught it."""
         self._record(refusal, error, f"the script {script_name}", "")
 
-    def _record(self, refusal: RefusedCommand, error: str, sender: str, peer: str) -> None:
+    def _record(
+        self, refusal: RefusedCommand, error: str, sender: str, peer: str, count: int = 1
+    ) -> None:
         name, reason = self._label_of(refusal.name), refusal.reason
         environment = self._node.environment
-        self._counts.labels(name, reason).add()
+        self._counts.labels(name, reason).add(count)
         self._times.labels(name, reason).set(environment.machine_ms() / 1000)
         repeats = self._lines.suffix(f"{name} {reason}", environment.now())
         if repeats is None:
@@ -91,3 +102,7 @@ class RefusalLog:
         if len(self._unknown_names) < UNKNOWN_NAMES_MAX:
             self._unknown_names.add(name)
         return name if name in self._unknown_names else OTHER
+
+
+def _sender_of(client: RespClient) -> str:
+    return f"{client.remote} in database {client.selected} of {client.port.flag}"

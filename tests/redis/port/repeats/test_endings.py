@@ -11,6 +11,7 @@ from cluster.errors import Unavailable
 from cluster.redis.core.commands.answers import encoded
 from cluster.redis.ordered.actor import OrderedActor
 from cluster.redis.port import actor, ordered
+from tests.redis.port.reports.test_refusals import taken_counts
 from tests.redis.port.talk import redis_cluster, talker
 
 INCR = encoded([b"INCR", b"n"])
@@ -132,6 +133,7 @@ async def test_all_that_a_client_has_sent_before_it_closed_is_executed(database,
         await trio.sleep(1)
         assert await other("LLEN q") == sum(writes)
         assert b"connected_clients:1\r" in await other("INFO clients")
+        assert not taken_counts(cluster)
 
 
 @virtual()
@@ -144,6 +146,7 @@ async def test_a_pop_that_blocks_behind_the_commands_of_a_closed_client_takes_no
         await other("RPUSH q a")
         await trio.sleep(1)
         assert [await other("GET n"), await other("LLEN q")] == [b"1500", 1]
+        assert not taken_counts(cluster)
 
 
 @virtual()
@@ -159,6 +162,7 @@ async def test_the_commands_of_a_closed_client_end_at_an_outage(monkeypatch):
             client.stream.close()
             await trio.sleep(1)
         assert await other("GET n") == b"2"
+        assert taken_counts(cluster) == {("incr", "client_left"): 3}
 
 
 @pytest.mark.parametrize(
@@ -190,6 +194,10 @@ async def test_a_write_behind_a_slow_one_does_not_overtake_what_its_client_write
         await again("SET k new")
         await trio.sleep(2)
         assert await again("MGET a k") == [b"1", b"new"]
+        dropped = b"eval" if b"EVAL" in writes[-1] else b"set"
+        assert taken_counts(cluster) == {
+            (dropped.decode(), "client_left"): writes[-1].count(b"old")
+        }
 
 
 @virtual()
@@ -203,3 +211,4 @@ async def test_a_write_behind_answers_that_a_client_has_given_up_is_dropped():
         client.stream.close()
         await trio.sleep(1)
         assert await again("GET k") == b"new"
+        assert taken_counts(cluster) == {("set", "client_left"): 1}

@@ -13,6 +13,7 @@ from tests.redis.port.ordered.kit import counted, ordered
 from tests.redis.port.ordered.test_pops import delay_commands
 from tests.redis.port.ordered.test_tasks import TASK, returned, taken
 from tests.redis.port.ports import say
+from tests.redis.port.reports.test_refusals import taken_counts
 from tests.redis.port.talk import redis_cluster, services_of, talker
 
 pytestmark = pytest.mark.slow
@@ -144,6 +145,7 @@ async def test_a_write_that_was_given_up_leaves_the_transaction_that_it_shares(i
             assert await waiter.receive() == 2
         assert counted(cluster, "overdue_total") == 1
         assert await own("GET k") == b"new"
+        assert taken_counts(cluster, "n2") == ({} if is_executed else {("set", "client_left"): 1})
 
 
 @pytest.mark.parametrize("command", ["SET k old", "BLPOP jobs 0"])

@@ -69,8 +69,8 @@ BY_DATABASE = {
 }
 
 
-def taken_counts(cluster):
-    series = cluster["n1"].node.registry.find("hypercache_dist_resp_refused_total").series
+def taken_counts(cluster, node="n1"):
+    series = cluster[node].node.registry.find("hypercache_dist_resp_refused_total").series
     counts = {labels: each.value for labels, each in series.items()}
     series.clear()
     return counts

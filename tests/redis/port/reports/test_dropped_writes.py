@@ -1,0 +1,66 @@
+"""Writes that are dropped because their client has left count as refusals."""
+
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.redis.core.refused_commands import lost_writes
+from cluster.redis.port.lone_commands import LoneCommands
+from cluster.redis.port.pipelines import PipelineStream
+from tests.cli.kit.simulated_shell import SimulatedShell
+from tests.redis.port.reports.test_refusals import taken_counts
+from tests.redis.port.talk import redis_cluster, talker
+
+
+@pytest.mark.parametrize(
+    ("lines", "names"),
+    [
+        ("GET k; PING; NOPE; BLPOP q 0; SUBSCRIBE news", ""),
+        ("SET k v; PUBLISH news a; EVAL x 0", "set publish eval"),
+        ("MULTI; INCR n; BLPOP q 0; EXEC; DEL k", "incr blpop del"),
+        ("MULTI; INCR n; DISCARD; DEL k; MULTI; INCR n", "del"),
+        ("DEL k; QUIT; INCR n", "del"),
+    ],
+)
+def test_only_commands_that_would_have_had_an_effect_are_lost(lines, names):
+    commands = [line.encode().split() for line in lines.split(";")]
+    assert [*lost_writes(commands)] == names.split()
+
+
+@pytest.mark.slow
+@virtual()
+async def test_log_and_doctor_name_a_push_that_has_waited_for_the_leader():
+    async with redis_cluster() as cluster:
+        slow, leaver = await talker(cluster), await talker(cluster)
+        for client in slow, leaver:
+            await client("SELECT 16")
+            await client("INCR n")
+        delay = cluster.network.faults.delay("n1", ["n2", "n3"], 0.8, 0.8)
+        await slow.stream.send_all(b"INCR n\r\n")
+        await trio.sleep(0.1)
+        await leaver.stream.send_all(b"LPUSH events a\r\n")
+        leaver.stream.close()
+        delay.stop()
+        assert await slow.receive() == 3
+        await trio.sleep(1)
+        assert await slow("LLEN events") == 0
+        assert cluster.logged("(client_left): LPUSH of talker2")
+        ran = await SimulatedShell(cluster).run("doctor")
+        assert "refused: 1 LPUSH" in ran.out.decode()
+        assert taken_counts(cluster) == {("lpush", "client_left"): 1}
+
+
+@virtual()
+async def test_writes_count_whose_client_has_left_while_the_node_stood_still():
+    async with redis_cluster(1) as cluster:
+        client = await talker(cluster)
+        await client("PING")
+        with (
+            patch.object(LoneCommands, "has_stood_still", return_value=True),
+            patch.object(PipelineStream, "is_open", return_value=False),
+        ):
+            await client.stream.send_all(b"GET k\r\nSET k v\r\nSET k w\r\n")
+            await trio.sleep(1)
+        assert taken_counts(cluster) == {("set", "client_left"): 2}
