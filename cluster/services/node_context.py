@@ -1,13 +1,15 @@
 """What every actor of a node is given: ids, environment, metrics, log, and refs to other actors."""
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
 import attrs
 
+from actors import Context
 from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import BootId, NodeId
+from cluster.services.decisions import record_decision
 from cluster.services.inboxes import NodeRefs
 from cluster.services.node_clock import NodeClock
 from cluster.services.spans import Spans
@@ -50,3 +52,20 @@ class NodeContext:
     happened: Callable[[str, str, str], None]
     spans: Spans | None = None
     token: Callable[[], str | None] = lambda: None
+
+    def announce(
+        self, ctx: Context[Any], level: str, text: str, *, kind: str, decision: str, peer: str = ""
+    ) -> None:
+        """Tell of a rare change of this node's state in the log, the events and the story.
+
+        Args:
+            ctx: of the actor that has noticed it.
+            level: of the log line.
+            text: of the log line and of the event.
+            kind: of the event.
+            decision: the phrase for the story; see `decisions`.
+            peer: id or address of the other node, which completes the phrase; empty: none.
+        """
+        self.log(level, text, peer=peer)
+        self.happened(kind, self.node_id, text)
+        record_decision(self.trace, ctx, decision, [peer])

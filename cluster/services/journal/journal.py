@@ -39,6 +39,7 @@ from cluster.core.journal.turns import (
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import COUNTER_BITS
+from cluster.services.decisions import record_decision
 from cluster.services.inboxes import ToJournal
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import JournalFiles, old_ending
@@ -177,7 +178,7 @@ class Journal(Behaviour[ToJournal]):
             await self._begin_segment()
             await self._files.sync(self._number)
         except OSError as error:
-            self._on_failure(error)
+            self._on_failure(ctx, error)
         if ctx.incarnation == 1:  # after a crash, replies may wait for a turn that was lost
             self._plan_turn(ctx)
         ctx.start_task(self._take_turns, ctx)
@@ -268,11 +269,11 @@ class Journal(Behaviour[ToJournal]):
         try:
             is_saved = await self._write(ctx, is_last=is_last)
         except OSError as error:
-            await self._give_up(error)
+            await self._give_up(ctx, error)
             return
         if is_saved:
-            self._on_success()
-            await self._delete()
+            self._on_success(ctx)
+            await self._delete(ctx)
             self._plan_turn(ctx)
 
     async def _first_question(self, ctx: _Context) -> BeginTurn:
@@ -417,7 +418,7 @@ class Journal(Behaviour[ToJournal]):
         upkeep.last_bytes, self._before_bytes = 0, head.before_bytes
         upkeep.sizes[head.number] = self._head_bytes = len(content)
 
-    async def _delete(self) -> None:
+    async def _delete(self, ctx: _Context) -> None:
         """Delete the segments whose states have all been saved again, the oldest first."""
         upkeep = self._upkeep
         has_old = bool(upkeep.set_aside_bytes or upkeep.aside)
@@ -434,12 +435,12 @@ class Journal(Behaviour[ToJournal]):
                 self._listed_at = self._node.environment.now()
                 upkeep.set_aside_bytes = await self._files.set_aside_bytes()
         except OSError as error:
-            self._on_failure(error)
+            self._on_failure(ctx, error)
 
-    async def _give_up(self, error: OSError) -> None:
+    async def _give_up(self, ctx: _Context, error: OSError) -> None:
         """End the segment after a failure, and give back the room of all that does not count."""
         upkeep, number = self._upkeep, self._number
-        self._on_failure(error)
+        self._on_failure(ctx, error)
         if number:
             size = upkeep.last_bytes or self._head_bytes
             try:
@@ -448,7 +449,7 @@ class Journal(Behaviour[ToJournal]):
                 return  # it fails as before; the next segment says how much of this one counts
             upkeep.sizes[number] = size
 
-    def _on_failure(self, error: OSError) -> None:
+    def _on_failure(self, ctx: _Context, error: OSError) -> None:
         self._number = 0  # how much of the last segment is on the disk is unknown
         self._failures += 1
         self._is_full = error.errno in {errno.ENOSPC, errno.EDQUOT}
@@ -459,18 +460,20 @@ class Journal(Behaviour[ToJournal]):
             f"--data-dir: {reason}: the node continues, and saves all changes once the disk "
             "works again"
         )
+        decision = "finds its disk full" if self._is_full else "finds its disk failing"
         if self._is_strict:
+            record_decision(self._node.trace, ctx, f"{decision}, and stops")
             self._options.on_failure(
                 f"--data-dir: {reason}: with --fsync-interval 0 a node stops when its disk fails"
             )
-            return
-        self._node.log("error", text)
-        if self._failures == 1:
-            self._node.happened("journal", self._node.node_id, text)
+        elif self._failures == 1:
+            self._node.announce(ctx, "error", text, kind="journal", decision=decision)
+        else:
+            self._node.log("error", text)
 
-    def _on_success(self) -> None:
+    def _on_success(self, ctx: _Context) -> None:
         if self._failures:
             self._failures, self._is_full = 0, False
             text = "--data-dir: the disk works again, and everything is saved"
-            self._node.log("info", text)
-            self._node.happened("journal", self._node.node_id, text)
+            decision = "saves to its disk again"
+            self._node.announce(ctx, "info", text, kind="journal", decision=decision)

@@ -170,6 +170,8 @@ class Link(Behaviour[LinkMessage]):
         self._failing_since = 0.0
         self._is_told = False
         """Whether it is logged that the link fails."""
+        self._is_refusal_told = False
+        """Whether a refusal was announced since the link was last up."""
         self._dials = False
         self._outbox = Outbox(options.codec, options.traffic, self._tell_dropped)
 
@@ -312,11 +314,13 @@ class Link(Behaviour[LinkMessage]):
         for backoff in (self._backoff, self._backoff_refused):
             assert backoff is not None, "set when the actor started"
             backoff.reset()
-        if self._is_told:
-            self._options.node.log(
-                "info", f"{self._address} answers, and accepts this node", peer=self._address
-            )
-        self._reason, self._is_told = "", False
+        text = f"{self._address} answers, and accepts this node"
+        if self._is_refusal_told:
+            self._announce(ctx, "info", text, "completes the handshake with")
+        elif self._is_told:
+            self._options.node.log("info", text, peer=self._address)
+        self._reason = ""
+        self._is_told = self._is_refusal_told = False
         self._connection = message.connection
         welcome = message.welcome
         self._outbox = Outbox(self._codec_for(welcome), self._options.traffic, self._tell_dropped)
@@ -341,6 +345,10 @@ class Link(Behaviour[LinkMessage]):
         """Send a notice on the control lane: there are few, and none may be lost."""
         self._peers.tell_control(message, cause=ctx.message_id)
 
+    def _announce(self, ctx: _Context, level: str, text: str, decision: str) -> None:
+        node = self._options.node
+        node.announce(ctx, level, text, kind="link", decision=decision, peer=self._address)
+
     def _on_ended(self, ctx: _Context, message: _Ended) -> None:
         error = message.outcome.error
         was_up, self._connection = self._connection is not None, None
@@ -351,7 +359,7 @@ class Link(Behaviour[LinkMessage]):
             return
         reason = str(error)
         if error is not None and not isinstance(error, ClusterError):
-            reason = self._on_mistake(error)
+            reason = self._on_mistake(ctx, error)
         if was_up:
             self._tell_peers(ctx, LinkDown(self._address, reason))
         is_refused = isinstance(error, HandshakeRefused)
@@ -360,7 +368,7 @@ class Link(Behaviour[LinkMessage]):
         self._note(ctx, reason, is_refused=is_refused)
         self._dial_later(ctx, self._backoff_refused if is_refused else self._backoff)
 
-    def _on_mistake(self, error: Exception) -> str:
+    def _on_mistake(self, ctx: _Context, error: Exception) -> str:
         """Log an unforeseen error once, and return its text.
 
         An error of the resolver or a lack of threads must not end the node.
@@ -368,9 +376,7 @@ class Link(Behaviour[LinkMessage]):
         reason = f"cannot connect to {self._address}: {type(error).__name__}: {error}"
         if not self._is_told:
             self._is_told = True
-            node = self._options.node
-            node.log("error", reason, peer=self._address)
-            node.happened("link", node.node_id, reason)
+            self._announce(ctx, "error", reason, "meets an unforeseen error in dialling")
         return reason
 
     def _on_duplicate_id(self, ctx: _Context, error: DuplicateNodeIdError) -> None:
@@ -390,19 +396,17 @@ class Link(Behaviour[LinkMessage]):
     def _note(self, ctx: _Context, reason: str, *, is_refused: bool) -> None:
         """Send `peers` the reason of a failure, and log it once.
 
-        A refusal is logged immediately, since it will not end by itself.
+        A refusal is announced immediately, also after a silence, since it will not end by itself.
         """
         if not self._reason:
             self._failing_since = ctx.now()
         if reason != self._reason:
             self._reason = reason
             self._tell_peers(ctx, LinkFails(self._address, reason))
-        if self._is_told:
-            return
-        if is_refused:
-            self._is_told = True
-            self._options.node.log("warning", reason, peer=self._address)
-        elif ctx.now() - self._failing_since >= TELL_AFTER_S:
+        if is_refused and not self._is_refusal_told:
+            self._is_told = self._is_refusal_told = True
+            self._announce(ctx, "warning", reason, "fails the handshake with")
+        elif not self._is_told and ctx.now() - self._failing_since >= TELL_AFTER_S:
             self._is_told = True
             text = f"no node answers at {self._address}: {reason}; this node keeps trying"
             self._options.node.log("warning", text, peer=self._address)

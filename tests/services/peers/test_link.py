@@ -72,6 +72,7 @@ class World:
         self.there = self.network.transport("n2")
         environment = SimulatedEnvironment(1, self.network.transport("n1"), clock, 0)
         context = context_of(self.ref, environment, log=self.log, events=self.events)
+        self.trace = context.trace
         self.traffic = Traffic(context.registry, "peer")
         options = LinkOptions(
             context,
@@ -283,6 +284,24 @@ async def test_a_peer_that_knows_a_later_boot_of_this_node_is_told_of():
         assert boot == 6
         assert "knows node n1 in boot 0000000000000006, later than its 0000000000000005" in reason
         assert world.told(LinkUp) == []
+
+
+@virtual()
+async def test_a_refusal_after_a_silence_and_its_end_are_in_log_events_and_story():
+    async with linked(listening=False) as (world, nursery):
+        await trio.sleep(10)
+        world.answer = lambda *_: Reject("not today")
+        await nursery.start(world.there.serve, PEER, world.serve)
+        await trio.sleep(10)
+        world.answer = judge
+        await trio.sleep(REDIAL_REFUSED_MAX_S + 1)
+        _, refused, accepted = (text for _, text in world.log)
+        assert "not today" in refused
+        assert world.events == [("link", "n1", refused), ("link", "n1", accepted)]
+        assert [(each.type, each.outcome) for each in world.trace.where(kind="decision")] == [
+            ("fails the handshake with", PEER),
+            ("completes the handshake with", PEER),
+        ]
 
 
 @virtual()
