@@ -62,7 +62,13 @@ def members_body(members: Members) -> dict[str, Any]:
 def silent_rows(silent: tuple[UnreachableAddress, ...]) -> list[dict[str, Any]]:
     """The addresses that a node dials without success, for the body of `status`."""
     return [
-        {"address": each.address, "reason": each.reason, "seed": each.is_seed} for each in silent
+        {
+            "address": each.address,
+            "reason": each.reason,
+            "seed": each.is_seed,
+            "refusal": each.refusal.value if each.refusal else "",
+        }
+        for each in silent
     ]
 
 

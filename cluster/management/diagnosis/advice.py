@@ -10,12 +10,16 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
+from cluster.core.membership.refusal import RefusalCause
 from cluster.management.diagnosis.findings import named
 from cluster.management.diagnosis.situation import Cut, Presence, Situation, presence_by
 
 CORRECTING_OPTIONS: Final = (
-    "nodes refuse each other: correct the option or certificate that the refusal names, and "
-    "restart only the node that has it wrong"
+    "nodes refuse each other: correct the option, certificate or secret that the refusal names"
+)
+RESTARTING_FOR_OPTIONS: Final = (
+    "restart only the node that has it wrong, and only for an option, since nodes reload "
+    "certificates and secrets"
 )
 
 
@@ -29,8 +33,9 @@ def as_consequence(situation: Situation) -> str:
     assert situation.is_broken, "there is a cause"
     if situation.strays:
         first = f"give up the cluster of {named((each.id for each in situation.strays), ', ')}"
-    elif any(each.is_refusal for each in situation.cuts):
-        first = "correct the options of the nodes"
+    elif situation.refusals:
+        what = "secret" if _differ_in_secrets(situation.refusals) else "options"
+        first = f"correct the {what} of {named(odd_nodes(situation), ', ') or 'the nodes'}"
     elif situation.cuts:
         first = _mending(situation.cuts)
     elif silent := situation.that_are(Presence.SILENT):
@@ -95,11 +100,43 @@ def for_load(situation: Situation, busy: Iterable[str]) -> str:
 
 def for_cuts(situation: Situation) -> str:
     """Return the advice about nodes that cannot reach each other."""
-    if any(each.is_refusal for each in situation.cuts):
-        return joined(CORRECTING_OPTIONS, keep_running(situation))
+    if situation.refusals:
+        return joined(_for_refusals(situation), keep_running(situation))
     return joined(
         f"{_mending(situation.cuts)}: check firewalls, --advertise, and the logs of both sides",
         keep_running(situation),
+    )
+
+
+def odd_nodes(situation: Situation) -> list[str]:
+    """Return the nodes that are at odds with one larger group; empty if there is no such split."""
+    sides = sides_of(situation.refusals)
+    groups = {tuple(others) for others in sides.values()}
+    if len(groups) != 1:
+        return []
+    [group] = groups
+    return sorted(sides) if len(sides) < len(group) else []
+
+
+def _differ_in_secrets(refusals: Sequence[Cut]) -> bool:
+    return all(each.refusal is RefusalCause.SECRET for each in refusals)
+
+
+def _for_refusals(situation: Situation) -> str:
+    """Return the advice about members that refuse each other; it names the odd ones, if any."""
+    refusals, odd = situation.refusals, odd_nodes(situation)
+    involved = {node_id for each in refusals for node_id in (each.source, each.target)}
+    few, others = named(odd, ", "), named(sorted(involved.difference(odd)), ", ")
+    if _differ_in_secrets(refusals):
+        giving = f"give {few} the secret of {others}" if odd else f"give {others} the same secret"
+        return (
+            f"nodes refuse each other: {giving}, in the secret_file that --auth-file names; "
+            "restart no node: they reload that file, and connect again within a minute"
+        )
+    if not odd:
+        return joined(CORRECTING_OPTIONS, RESTARTING_FOR_OPTIONS)
+    return joined(
+        f"{CORRECTING_OPTIONS}, on {few}", RESTARTING_FOR_OPTIONS, f"leave {others} running"
     )
 
 
@@ -163,7 +200,7 @@ def for_addresses(situation: Situation, reasons: Mapping[str, str]) -> str:
     for address, reason in reasons.items():
         names[presence_by([reason])].append(f"the node at {address}")
     if names[Presence.REFUSING]:
-        return CORRECTING_OPTIONS
+        return joined(CORRECTING_OPTIONS, RESTARTING_FOR_OPTIONS)
     return for_absent(situation, names[Presence.SILENT], names[Presence.DOWN])
 
 

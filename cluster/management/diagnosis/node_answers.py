@@ -5,12 +5,15 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.core.membership.refusal import RefusalCause
 from cluster.core.telemetry.history import Sample
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
 
 HOUR_S: Final = 3600.0
 DAY_S: Final = 24 * HOUR_S
+HANDSHAKE_REFUSED: Final = "refused the connection"
+"""Words in the reason of a refused dial, in every release."""
 METRICS: Final = (
     "possible_data_loss_total",
     "evicted_total",
@@ -124,6 +127,18 @@ class NodeAnswers:
         rows = self.status.get("silent", ())
         reason = next((each["reason"] for each in rows if each["address"] == address), "")
         return str(reason).removeprefix(f"cannot connect to {address}: ")
+
+    def refusal(self, address: str) -> RefusalCause | None:
+        """Return why its handshake with an address is refused; None if it is not.
+
+        Releases up to 0.5.0 report only a text, and later ones may know further causes.
+        """
+        rows = self.status.get("silent", ())
+        row = next((each for each in rows if each["address"] == address), {"refusal": ""})
+        if row.get("refusal") == RefusalCause.SECRET:
+            return RefusalCause.SECRET
+        is_refused = row["refusal"] if "refusal" in row else HANDSHAKE_REFUSED in row["reason"]
+        return RefusalCause.OTHER if is_refused else None
 
     def metric(self, name: str, **labels: str) -> float:
         """Return the sum of the series with these labels; 0 if the node has no such metric."""

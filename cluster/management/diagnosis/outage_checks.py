@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.client.control.answers import copies_per_key
+from cluster.core.membership.refusal import RefusalCause
 from cluster.core.ring.waiting import waiting_advice, waiting_text
 from cluster.core.values import quorum
 from cluster.management.diagnosis import advice
@@ -21,7 +22,7 @@ from cluster.management.diagnosis.findings import (
     share_text,
 )
 from cluster.management.diagnosis.node_answers import NodeAnswers
-from cluster.management.diagnosis.situation import Presence, Situation, presence_by
+from cluster.management.diagnosis.situation import Cut, Presence, Situation, presence_by
 
 UNKNOWN_PART: Final = 1e-6
 """Stands for an unknown share of the keys that the node does not report."""
@@ -84,16 +85,24 @@ def _links(situation: Situation) -> Finding:
     if len(sides) == 1:
         [(one, others)] = sides.items()
         headline = f"Node {one} is cut off from {named(others, ', ')}"
-    if any(each.is_refusal for each in situation.cuts):
+    if odd := advice.odd_nodes(situation):
+        headline = nodes_that(odd, "is shut out by the others", "are shut out by the others")
+    elif situation.refusals:
         headline = "Nodes refuse each other"
     return judged(
         "every member reaches every other",
-        named(f"{x.source} cannot reach {x.target} ({x.reason})" for x in situation.cuts),
+        named(map(_cut_text, situation.cuts)),
         advice.for_cuts(situation),
         "all that answer",
         headline=headline,
         passed="Nodes reach each other",
     )
+
+
+def _cut_text(cut: Cut) -> str:
+    """Describe a cut. The text of a refused secret blames the dialler, which may well be right."""
+    reason = "their secrets differ" if cut.refusal is RefusalCause.SECRET else cut.reason
+    return f"{cut.source} cannot reach {cut.target} ({reason})"
 
 
 def _members(situation: Situation) -> Finding:

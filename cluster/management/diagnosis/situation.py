@@ -13,15 +13,15 @@ from typing import Any, Final
 import attrs
 
 from cluster.client.control.answers import copies_per_key
+from cluster.core.membership.refusal import RefusalCause
 from cluster.core.values import quorum
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
-from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.management.diagnosis.node_answers import HANDSHAKE_REFUSED, NodeAnswers
 
 DEAD: Final = "dead"
 NOTHING_LISTENS: Final = "connection refused"
 NO_ANSWER: Final = "no answer within"
-HANDSHAKE_REFUSED: Final = "refused the connection"
 """Words in the reason of a failed dial, in every release."""
 
 
@@ -50,11 +50,8 @@ class Cut:
     source: str
     target: str
     reason: str
-
-    @property
-    def is_refusal(self) -> bool:
-        """Whether the network is well, and the options of the nodes do not fit together."""
-        return HANDSHAKE_REFUSED in self.reason
+    refusal: RefusalCause | None = None
+    """Why the nodes refuse each other although the network is well; None if they do not."""
 
 
 @attrs.frozen
@@ -149,14 +146,19 @@ class Situation:
         return by_metric | {each["leader"] for each in rows if each.get("leader")}
 
     @property
+    def refusals(self) -> list[Cut]:
+        """The cuts at which the network is well, and the handshake is refused."""
+        return [each for each in self.cuts if each.refusal]
+
+    @property
     def failed_seeds(self) -> list[Cut]:
         """The seeds that nodes cannot connect to, without the addresses of known members."""
         members = {each.member.address for each in self.survey.statuses}
         return [
-            Cut(node.id, row["address"], node.dial_failure(row["address"]))
+            Cut(node.id, address, node.dial_failure(address), node.refusal(address))
             for node in self.nodes
             for row in node.status.get("silent", ())
-            if row["seed"] and row["address"] not in members
+            if row["seed"] and (address := row["address"]) not in members
         ]
 
     @property
@@ -256,6 +258,8 @@ def _presence(silent: Answer, nodes: Sequence[NodeAnswers], ring: Mapping[str, A
         return Presence.DISMISSED
     if any(each.address == member.address for each in nodes):
         return Presence.DOWN
+    if any(each.refusal(member.address) for each in nodes):
+        return Presence.REFUSING
     reasons = [each.dial_failure(member.address) for each in nodes]
     if HANDSHAKE_REFUSED not in silent.error:  # that would be about the asker's own options
         reasons.append(silent.error)
@@ -277,9 +281,10 @@ def _cuts(nodes: Sequence[NodeAnswers], absent: Mapping[str, Presence]) -> Itera
     running.update(node_id for node_id, each in absent.items() if each in _RUNNING)
     for node in nodes:
         for row in node.members.get("members", ()):
-            failure = node.dial_failure(row.get("address", ""))
+            address = row.get("address", "")
+            failure = node.dial_failure(address)
             if row["id"] in running and row["state"] != ALIVE:
-                yield Cut(node.id, row["id"], failure or "no answer")
+                yield Cut(node.id, row["id"], failure or "no answer", node.refusal(address))
             elif absent.get(row["id"]) is Presence.DOWN and _gets_no_refusal(node, row, nodes):
                 yield Cut(node.id, row["id"], failure or "no answer from its machine")
 

@@ -5,6 +5,7 @@ from typing import Any, TypeAlias
 import attrs
 
 from actors import Ref, Request
+from cluster.core.membership.refusal import RefusalCause
 from cluster.core.ring.roots import Introduction, Roots
 from cluster.wire.client_messages import FrameHeader
 
@@ -63,6 +64,8 @@ class LinkFails:
 
     address: str
     reason: str
+    refusal: RefusalCause | None = None
+    """Why the handshake was refused; None if the failure is no refusal."""
 
 
 @attrs.frozen

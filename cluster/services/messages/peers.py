@@ -6,6 +6,7 @@ import attrs
 
 from actors import Ref, Request
 from cluster.core.membership.peer_directory import MemberEntry
+from cluster.core.membership.refusal import RefusalCause
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.ordered import OrderedPart
 from cluster.services.messages.link import Outgoing
@@ -119,6 +120,8 @@ class UnreachableAddress:
     address: str
     reason: str
     is_seed: bool
+    refusal: RefusalCause | None = None
+    """Why the handshake was refused; None if the failure is no refusal."""
 
 
 @attrs.frozen

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from cluster.core.membership.peer_directory import PeerDirectory
+from cluster.core.membership.refusal import RefusalCause
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
 from cluster.services.messages.peers import UnreachableAddress
 
@@ -22,6 +23,7 @@ class DialFailures:
         """Start without troubles; `log` takes the level and text of a log line."""
         self._log: Final = log
         self._silent: Final[dict[str, str]] = {}
+        self._refusals: Final[dict[str, RefusalCause | None]] = {}
         self._one_way_since = math.inf
         self._unheard: dict[str, str] = {}
         """This node's own address with the reason, if other nodes cannot dial it."""
@@ -30,13 +32,15 @@ class DialFailures:
         """Whether an address is dialled without success."""
         return address in self._silent
 
-    def fails(self, address: str, reason: str) -> None:
+    def fails(self, address: str, reason: str, refusal: RefusalCause | None) -> None:
         """Note that an address does not answer, or refuses this node."""
         self._silent[address] = reason
+        self._refusals[address] = refusal
 
     def succeeded(self, address: str) -> None:
         """Forget an address that answers, or is no longer dialled."""
         self._silent.pop(address, None)
+        self._refusals.pop(address, None)
 
     def leads_to_self(self, address: str, claimed_by: Sequence[str]) -> None:
         """Warn if other members advertise an address that leads to this node, mostly localhost."""
@@ -83,6 +87,6 @@ class DialFailures:
                 f"no --seed has led to {', '.join(unknown)} since the address of this node changed"
             )
         return tuple(
-            UnreachableAddress(address, reason, address in seeds)
+            UnreachableAddress(address, reason, address in seeds, self._refusals.get(address))
             for address, reason in silent.items()
         )

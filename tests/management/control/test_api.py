@@ -150,7 +150,12 @@ async def test_no_ring():
             "which may have one"
         )
         [silent] = (await node.control.answer("status", {}, 1))["silent"]
-        assert silent == {"address": "typo.example:7946", "reason": "no such host", "seed": True}
+        assert silent == {
+            "address": "typo.example:7946",
+            "reason": "no such host",
+            "seed": True,
+            "refusal": "",
+        }
 
 
 @virtual()

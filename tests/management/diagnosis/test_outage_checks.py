@@ -132,9 +132,41 @@ def test_a_node_with_another_cluster_name_is_no_fault_of_the_network():
     refusal = "n3:1 refused the connection: this is the cluster other"
     dials = [{"address": "n3:1", "reason": refusal, "seed": False}]
     link, node = troubles(with_fields_of_all(outage(silent=["n3"]), silent=dials))
-    assert link.headline == "Nodes refuse each other"
+    assert link.headline == "Node n3 is shut out by the others"
+    assert "that the refusal names, on n3; " in link.advice
+    assert "leave n1, n2 running" in link.advice
     assert "restart only the node that has it wrong" in link.advice
-    assert node.advice == "this follows from the above: first correct the options of the nodes"
+    assert node.advice == "this follows from the above: first correct the options of n3"
+
+
+def refused_between(size, pairs, refusal="secret"):
+    """Return a survey in which these pairs of nodes refuse each other, with a text of no help."""
+    asked = outage(size, cuts=pairs)
+    for answer in asked.statuses:
+        for row in answer.body["silent"]:
+            row.update(reason="too many attempts from your address", refusal=refusal)
+    return asked
+
+
+@pytest.mark.parametrize(
+    ("size", "odd", "others", "step"),
+    [
+        (3, ["n1"], ["n2", "n3"], "give n1 the secret of n2, n3,"),
+        (5, ["n2", "n4"], ["n1", "n3", "n5"], "give n2, n4 the secret of n1, n3, n5,"),
+        (4, ["n1", "n2"], ["n3", "n4"], "give n1, n2, n3, n4 the same secret,"),
+        (3, ["n1"], ["n2"], "give n1, n2 the same secret,"),
+    ],
+)
+def test_only_a_minority_is_blamed_for_its_secret_and_no_node_restarts(size, odd, others, step):
+    link, *_ = troubles(refused_between(size, list(itertools.product(odd, others))))
+    assert step in link.advice
+    assert "restart no node" in link.advice
+    assert "(their secrets differ)" in link.seen
+
+
+def test_a_cause_that_only_a_later_release_knows_is_a_refusal():
+    link, *_ = troubles(refused_between(3, [("n1", "n2")], refusal="something new"))
+    assert link.headline == "Nodes refuse each other"
 
 
 def test_a_node_that_its_seeds_refuse_is_not_told_to_found_a_cluster():
