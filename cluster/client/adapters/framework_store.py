@@ -22,6 +22,8 @@ from cluster.client.blocking import Cache, Consistency, Entry
 from cluster.client.drivers import host
 from cluster.client.drivers.background import result_of
 from cluster.client.drivers.on_threads import ThreadsDriver
+from cluster.client.drivers.time_check import check_time
+from cluster.client.machine.node_time import AGREE_MS
 from cluster.client.methods.calls import Calls, cluster_time_s
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.loading.misses import Miss, begin_miss
@@ -319,7 +321,11 @@ class FrameworkStore:
         return True
 
     def _remove_old(self, key: str) -> None:
-        """Delete the value that a key had when a write or delete failed, but no newer one."""
+        """Delete the value that a key had when a write or delete failed, but no newer one.
+
+        A stamp that is ahead of the time, as after clocks were set back, does not show when its
+        value was written. That value goes, too: a miss is better than an outdated hit.
+        """
         at = self._old.get(key)
         if at is None:
             return
@@ -329,9 +335,11 @@ class FrameworkStore:
         except InvalidValue:
             client.delete(key, timeout=self.left_s)
         else:
-            # The answer has just brought the current time of the nodes.
-            past_s = driver.now() - at
-            if entry and entry.stamp.wall_ms / 1000 < cluster_time_s(driver) - past_s:
+            result_of(check_time(driver))
+            now_s = cluster_time_s(driver)
+            failed_s = now_s - (driver.now() - at)
+            latest_s = now_s + AGREE_MS / 1000
+            if entry and not failed_s <= entry.stamp.wall_ms / 1000 <= latest_s:
                 client.delete(key, expected=entry.stamp, timeout=self.left_s)
         self._old.pop(key, None)
 

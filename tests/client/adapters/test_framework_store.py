@@ -21,7 +21,7 @@ from cluster.client.methods import error_log
 from cluster.core.messages.operations import FailureCode, Read, Refused
 from cluster.core.storage import record as rec
 from cluster.core.telemetry.log_throttle import LogThrottle
-from cluster.core.values import Level
+from cluster.core.values import COUNTER_BITS, Level
 from cluster.errors import BatchError, Effect, Unavailable, ValueTooLarge
 from tests.client.kit.fake_cluster import PATIENCE_S
 from tests.client.kit.threaded_nodes import nodes_beside, wait_for
@@ -134,6 +134,18 @@ def test_after_a_change_that_failed_the_old_value_goes_as_soon_as_nodes_answer(
     serve(town)
     wait_for(lambda: town.nodes[0].table[KEY.encode()][rec.FLAGS_AT] & rec.ENCODING_MASK == 0)
     assert store.get(KEY, None) is None
+
+
+def test_an_old_value_goes_although_its_stamp_is_ahead_of_the_time(town, store):
+    node = town.nodes[0]
+    in_an_hour_ms = time.time_ns() // 1_000_000 + 3_600_000
+    stamp = (in_an_hour_ms << COUNTER_BITS).to_bytes(8, "big") + node._stamp()[8:]
+    node.table[KEY.encode()] = rec.make(stamp, b"\x02ada", 0)
+    refuse(town)
+    with pytest.raises(Unavailable):
+        store.delete(KEY)
+    serve(town)
+    wait_for(lambda: node.table[KEY.encode()][rec.FLAGS_AT] & rec.ENCODING_MASK == 0)
 
 
 def test_a_retried_delete_keeps_a_value_written_since(town, store):
