@@ -111,7 +111,7 @@ def is_identified_by_name(function: Any) -> bool:
         return found is function or found is not layers[-1]
     if any(layer is function for layer in named):
         return True
-    return getattr(named[-1], "__qualname__", None) != function.__qualname__
+    return bool(getattr(named[-1], "__qualname__", None) != function.__qualname__)
 
 
 def layers_under_name(function: Any) -> list[Any]:

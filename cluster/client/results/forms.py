@@ -180,7 +180,8 @@ def _model_form(kind: type) -> Form:
 
     def parts_of(model: Any) -> list[Any]:
         parts = _parts_of_model(slots, model)
-        if kind.__hash__ not in (None, object.__hash__):
+        hash_method: object = kind.__hash__
+        if hash_method not in (None, object.__hash__):
             numbers = _derived_numbers(slots, given, parts)
             if numbers and _has_hash_among(build(parts), numbers):
                 raise InvalidValue(

@@ -13,7 +13,7 @@ from tests.process.kit.raw import PATIENT
 
 pytestmark = [pytest.mark.process, pytest.mark.nightly]
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[2]
 OPTIONS = ("--resp", "127.0.0.1:0", "--memory-max", "256KiB", "--value-max", "16KiB")
 PATIENCE_S = 600
 
