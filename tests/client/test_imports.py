@@ -17,8 +17,8 @@ CLIENT = {
         "lock_line", "retry_pauses",
     ],
     "cluster.client.methods.loading": ["load_request"],
-    "cluster.client.machine": ["call_log", "operation", "statistics", "trace_context"],
-    "cluster.client.drivers": ["host", "loops"],
+    "cluster.client.machine": ["call_log", "node_time", "operation", "statistics", "trace_context"],
+    "cluster.client.drivers": ["host", "loops", "time_check"],
     "cluster.client.near": ["options", "outcomes"],
     "cluster.core": ["backoff", "values"],
     "cluster.core.messages": ["operations"],
@@ -45,7 +45,7 @@ OTHERS = [
 ]  # fmt: skip
 """Modules that a program without trio does not need."""
 
-MODULES_MAX = 106
+MODULES_MAX = 108
 """The most modules of this project in a client without trio. Each delays the start of every
 program.
 """

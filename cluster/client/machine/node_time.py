@@ -14,11 +14,13 @@ The wall clock of the client's machine is never used.
 
 from collections.abc import Sequence
 from math import inf
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from cluster.client.machine.links import ClientLink, Links
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT
 from cluster.core.values import COUNTER_BITS, NodeId
+
+if TYPE_CHECKING:  # links are loaded only when a client connects
+    from cluster.client.machine.links import ClientLink, Links
 
 AGREE_MS: Final = OFFSET_MAX_MS_DEFAULT
 """Clocks that differ by no more than this agree."""
@@ -44,7 +46,7 @@ class NodeTime:
         answered: the event that is set when that caller has finished; None: nobody has asked.
     """
 
-    def __init__(self, links: Links) -> None:
+    def __init__(self, links: "Links") -> None:
         self.last_heard: ClientLink | None = None
         self.asked_at = -inf
         self.answered: Any = None
@@ -104,7 +106,7 @@ class NodeTime:
         """Return the highest of the nodes' last readings, without its counter."""
         return max((link.reading for link in self._heard()), default=0) >> COUNTER_BITS
 
-    def _heard(self) -> list[ClientLink]:
+    def _heard(self) -> list["ClientLink"]:
         """Return the links whose readings count."""
         links = list(self._links.up.values())
         return links if self.last_heard is None else [*links, self.last_heard]
