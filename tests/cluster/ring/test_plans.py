@@ -74,7 +74,7 @@ async def test_the_dead_are_given_up_if_a_majority_agrees_and_nothing_is_lost():
         cluster.kill("n4")
         cluster.kill("n5")
         await cluster.wait_reachable("n1", "n2", "n3")
-        assert "or remove it in the same" in await refusal(cluster, Unavailable, remove="n5")
+        assert "plan remove n4 n5 --commit" in await refusal(cluster, Unavailable, remove="n5")
         assert "--accept-data-loss" in await refusal(cluster, InvalidValue, remove="n4,n5")
         accepted = {"remove": ["n4", "n5"], "accept_data_loss": True}
         assert (await cluster.ask("n1", "plan", **accepted))["lost_partitions"] > 0
