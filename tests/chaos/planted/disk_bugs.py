@@ -104,8 +104,8 @@ def every_boot_has_to_be_saved() -> Iterator[None]:
 def failed_writes_keep_their_room() -> Iterator[None]:
     """What a full disk has taken of a write stays there, so the disk stays full."""
 
-    async def give_up(journal, error):
-        journal._on_failure(error)
+    async def give_up(journal, ctx, error):
+        journal._on_failure(ctx, error)
 
     with patch.object(Journal, "_give_up", give_up):
         yield
