@@ -6,23 +6,36 @@ A decision is a phrase whose subject is the node, and which the names of peers c
 "keeps hints for" n3. Its amount counts what the phrase names.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
 import attrs
 
-from actors import Context
+from actors import Context, Ref
 from actors.tracing import Kind, TraceLog
 
 SUM_S: Final = 1.0
 """How long a frequent decision is summed up for one record."""
 
 
+@attrs.frozen
+class Decision:
+    """A phrase, the peers that complete it, and its amount; see the module."""
+
+    what: str
+    peers: Sequence[str] = ()
+    amount: int = 0
+
+
 def record_decision(
-    trace: TraceLog, ctx: Context[Any], what: str, peers: Iterable[str] = (), amount: int = 0
+    trace: TraceLog,
+    actor: Context[Any] | Ref[Any],
+    what: str,
+    peers: Iterable[str] = (),
+    amount: int = 0,
 ) -> None:
     """Record a rare decision of an actor."""
-    trace.add(Kind.DECISION.value, ctx.path, what, outcome=",".join(peers), bytes=amount)
+    trace.add(Kind.DECISION.value, actor.path, what, outcome=",".join(peers), bytes=amount)
 
 
 @attrs.frozen

@@ -5,11 +5,11 @@ from typing import Any, Protocol
 
 import attrs
 
-from actors import Context
+from actors import Context, Ref
 from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import BootId, NodeId
-from cluster.services.decisions import record_decision
+from cluster.services.decisions import Decision, record_decision
 from cluster.services.inboxes import NodeRefs
 from cluster.services.node_clock import NodeClock
 from cluster.services.spans import Spans
@@ -35,7 +35,8 @@ class NodeContext:
         trace: the node's trace.
         log: writes a log line; takes its level (`info`, `warning`, `error`) and text, and as `peer`
             the id or address of the other node that it is about.
-        happened: records an event of the cluster; takes its kind, subject and text.
+        happened: records an event of the cluster; takes its kind, subject and text. Actors call
+            `announce` instead.
         spans: makes and emits spans of traced requests; None: tracing is off.
         token: returns the token with which this node sends requests to other nodes as a client;
             None: the cluster has no identities.
@@ -54,18 +55,27 @@ class NodeContext:
     token: Callable[[], str | None] = lambda: None
 
     def announce(
-        self, ctx: Context[Any], level: str, text: str, *, kind: str, decision: str, peer: str = ""
+        self,
+        actor: Context[Any] | Ref[Any],
+        level: str,
+        text: str,
+        *decisions: Decision,
+        kind: str,
+        peer: str = "",
+        subject: str | None = None,
     ) -> None:
-        """Tell of a rare change of this node's state in the log, the events and the story.
+        """Tell of a rare change in the log, the events of the console, and the story.
 
         Args:
-            ctx: of the actor that has noticed it.
+            actor: the actor that has noticed it.
             level: of the log line.
             text: of the log line and of the event.
+            decisions: its lines in the story.
             kind: of the event.
-            decision: the phrase for the story; see `decisions`.
-            peer: id or address of the other node, which completes the phrase; empty: none.
+            peer: id or address of the other node that it is about; empty: none.
+            subject: of the event; None: the peer, or this node if there is no peer.
         """
         self.log(level, text, peer=peer)
-        self.happened(kind, self.node_id, text)
-        record_decision(self.trace, ctx, decision, [peer])
+        self.happened(kind, (peer or self.node_id) if subject is None else subject, text)
+        for each in decisions:
+            record_decision(self.trace, actor, each.what, each.peers, each.amount)

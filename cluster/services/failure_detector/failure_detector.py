@@ -16,7 +16,7 @@ from cluster.core.failure_detector.detector import Swim, SwimOutput
 from cluster.core.failure_detector.members import MemberChange, ObservedState, SwimSettings
 from cluster.core.messages.swim import Ack, Ping, SwimMessage
 from cluster.core.values import NodeId
-from cluster.services.decisions import record_decision
+from cluster.services.decisions import Decision
 from cluster.services.failure_detector.metrics import DetectorMetrics
 from cluster.services.following import FollowedRing
 from cluster.services.inboxes import ToFailureDetector
@@ -210,9 +210,9 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         if before is None and state is ObservedState.ALIVE:
             return  # the member is seen for the first time, which `peers` logs
         text = f"{node} {_TEXTS[state]}"
-        self._node.log(_LEVELS.get(state, "warning"), text, peer=node)
-        self._node.happened("member", node, text)
-        record_decision(self._node.trace, ctx, _DECISIONS[state], [node])
+        level = _LEVELS.get(state, "warning")
+        decision = Decision(_DECISIONS[state], [node])
+        self._node.announce(ctx, level, text, decision, kind="member", peer=node)
 
 
 def _as_message(verdict: MemberChange) -> MemberVerdict:

@@ -39,7 +39,7 @@ from cluster.core.journal.turns import (
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import COUNTER_BITS
-from cluster.services.decisions import record_decision
+from cluster.services.decisions import Decision, record_decision
 from cluster.services.inboxes import ToJournal
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import JournalFiles, old_ending
@@ -467,7 +467,7 @@ class Journal(Behaviour[ToJournal]):
                 f"--data-dir: {reason}: with --fsync-interval 0 a node stops when its disk fails"
             )
         elif self._failures == 1:
-            self._node.announce(ctx, "error", text, kind="journal", decision=decision)
+            self._node.announce(ctx, "error", text, Decision(decision), kind="journal")
         else:
             self._node.log("error", text)
 
@@ -475,5 +475,5 @@ class Journal(Behaviour[ToJournal]):
         if self._failures:
             self._failures, self._is_full = 0, False
             text = "--data-dir: the disk works again, and everything is saved"
-            decision = "saves to its disk again"
-            self._node.announce(ctx, "info", text, kind="journal", decision=decision)
+            decision = Decision("saves to its disk again")
+            self._node.announce(ctx, "info", text, decision, kind="journal")

@@ -44,6 +44,7 @@ from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError
 from cluster.net.handshake import dial_handshake
 from cluster.net.interface import Connection
 from cluster.services.asking import ask
+from cluster.services.decisions import Decision
 from cluster.services.inboxes import ToPeers
 from cluster.services.messages.link import (
     DialNow,
@@ -346,9 +347,10 @@ class Link(Behaviour[LinkMessage]):
         """Send a notice on the control lane: there are few, and none may be lost."""
         self._peers.tell_control(message, cause=ctx.message_id)
 
-    def _announce(self, ctx: _Context, level: str, text: str, decision: str) -> None:
-        node = self._options.node
-        node.announce(ctx, level, text, kind="link", decision=decision, peer=self._address)
+    def _announce(self, ctx: _Context, level: str, text: str, what: str) -> None:
+        node, peer = self._options.node, self._address
+        decision = Decision(what, [peer])
+        node.announce(ctx, level, text, decision, kind="link", peer=peer, subject=node.node_id)
 
     def _on_ended(self, ctx: _Context, message: _Ended) -> None:
         error = message.outcome.error

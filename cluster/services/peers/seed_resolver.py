@@ -14,6 +14,7 @@ import attrs
 
 from actors import Behaviour, Context, Outcome
 from cluster.core.backoff import ExponentialBackoff
+from cluster.services.decisions import Decision
 from cluster.services.messages.seed_names import SeedStandsFor
 from cluster.services.node_context import NodeContext
 
@@ -53,6 +54,8 @@ class SeedResolver(Behaviour[SeedResolverMessage]):
         self._names: Final = names
         self._look_up: Final = look_up
         self._node: Final = node
+        self._failing: Final = set[str]()
+        """The names whose last lookup has failed."""
 
     async def started(self, ctx: _Context) -> None:
         """Look up the names at once."""
@@ -62,7 +65,7 @@ class SeedResolver(Behaviour[SeedResolverMessage]):
         """Look up the names again and again, and send the addresses to `peers`."""
         match message:
             case _LookUpNow():
-                ctx.start_task(self._look_up_all, then=_FoundSeeds, name="look up")
+                ctx.start_task(self._look_up_all, ctx, then=_FoundSeeds, name="look up")
                 pause_s = LOOK_UP.pause_s(message.before)
                 ctx.set_timer("look up", pause_s, _LookUpNow(message.before + 1))
             case _FoundSeeds():
@@ -71,16 +74,24 @@ class SeedResolver(Behaviour[SeedResolverMessage]):
             case _:
                 assert_never(message)
 
-    async def _look_up_all(self) -> list[SeedStandsFor]:
+    async def _look_up_all(self, ctx: _Context) -> list[SeedStandsFor]:
         found = []
         for name in self._names:
             try:
                 addresses = await self._look_up(name)
             except Exception as error:  # noqa: BLE001 - the system's resolver, and threads
-                text = f"--seed {name} cannot be looked up: {type(error).__name__}: {error}"
-                if self._node.log("warning", text):
-                    self._node.happened("seed", self._node.node_id, text)
+                self._on_failure(ctx, name, error)
             else:
+                self._failing.discard(name)
                 if addresses:
                     found.append(SeedStandsFor(name, addresses))
         return found
+
+    def _on_failure(self, ctx: _Context, name: str, error: Exception) -> None:
+        """Announce the first failure of a series, and only log the others."""
+        text = f"--seed {name} cannot be looked up: {type(error).__name__}: {error}"
+        if name in self._failing:
+            self._node.log("warning", text)
+            return
+        self._failing.add(name)
+        self._node.announce(ctx, "warning", text, Decision("cannot look up", [name]), kind="seed")

@@ -20,7 +20,7 @@ from cluster.core.backoff import ExponentialBackoff
 from cluster.core.rebalancer.pace import MovePace
 from cluster.core.rebalancer.pulls import SOURCES_MAX, Pulls
 from cluster.core.rebalancer.wanted import Pulled
-from cluster.services.decisions import DecisionSums, SumsDue, record_decision
+from cluster.services.decisions import Decision, DecisionSums, SumsDue, record_decision
 from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.inboxes import ToRebalancer
 from cluster.services.messages.link import Outgoing
@@ -146,7 +146,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             case _Wake():
                 self._timer.fired()
             case _TellLoss():
-                self._log_losses()
+                self._log_losses(ctx)
             case SumsDue():
                 self._decisions.on_due(ctx)
             case _:
@@ -192,13 +192,12 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._submit_for_verdict(ctx, without_sources)  # no other owner has anything to pull
 
     def _warn_of_refused_moves(self, ctx: _Context, count: int) -> None:
-        self._node.log(
-            "warning",
+        text = (
             f"{count} partitions should move here, but --no-rebalance is "
-            "set: the ring change waits until this node is restarted without it",
+            "set: the ring change waits until this node is restarted without it"
         )
-        what = "refuses to pull partitions (--no-rebalance)"
-        record_decision(self._node.trace, ctx, what, amount=count)
+        decision = Decision("refuses to pull partitions (--no-rebalance)", amount=count)
+        self._node.announce(ctx, "warning", text, decision, kind="ring")
 
     def _submit_for_verdict(self, ctx: _Context, pulled: Sequence[Pulled]) -> None:
         """Report pulled partitions to the replicator, which answers with `PartitionsJudged`."""
@@ -223,7 +222,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._lost += message.lost
         if self._pulls.unpulled_count:
             return
-        self._log_losses()
+        self._log_losses(ctx)
         self._losses_told = 0
         if message.whole:  # this verdict has completed the last ones
             self._report_complete(ctx)
@@ -234,15 +233,13 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._metrics.seconds.observe(took_s)
         keys = self._pulls.counters.keys
         text = f"{self._total} partitions are complete after {took_s:.3f} s; {keys} records pulled"
-        self._node.log("info", text)
-        self._node.happened("warm", self._node.node_id, text)
         self._decisions.flush(ctx)
-        record_decision(self._node.trace, ctx, "has all its partitions")
+        self._node.announce(ctx, "info", text, Decision("has all its partitions"), kind="warm")
         if self._node.spans is not None:
             attributes = {"hypercache.partitions": self._total, "hypercache.records": keys}
             self._node.spans.work("Rebalance", self._began_at, ctx.now(), attributes)
 
-    def _log_losses(self) -> None:
+    def _log_losses(self, ctx: _Context) -> None:
         """Log possible losses together: more than a thousand partitions may follow one another."""
         lost = self._lost
         self._lost = []
@@ -256,8 +253,8 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             f"possible loss of data in {len(lost)} partitions ({some}): too many of their "
             "owners restarted at the same time; this node has merged what the others had left"
         )
-        self._node.log("error", text)
-        self._node.happened("loss", self._node.node_id, text)
+        # The story has these partitions from the replicator, at the time of its verdict.
+        self._node.announce(ctx, "error", text, kind="loss")
 
     def _left_s(self) -> float:
         """Estimate the seconds left, at each reading: they grow while no page arrives."""

@@ -26,7 +26,7 @@ from cluster.core.replicator.recovery.loaded_copies import MAJORITY_WAIT_S
 from cluster.core.replicator.recovery.recovery import PullVerdict
 from cluster.core.ring.ring import RingView
 from cluster.core.values import COUNTER_BITS
-from cluster.services.decisions import DecisionSums, SumsDue, record_decision
+from cluster.services.decisions import Decision, DecisionSums, SumsDue, record_decision
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
@@ -265,9 +265,8 @@ class CopyRecovery:
                 f"{node} has not started again with the others: a majority of the owners goes on "
                 "without it, and it pulls its copies from them when it returns"
             )
-            self._node.log("warning", text, peer=node)
-            self._node.happened("loss", node, text)
-            record_decision(self._node.trace, ctx, "goes on without the disk of", [node])
+            decision = Decision("goes on without the disk of", [node])
+            self._node.announce(ctx, "warning", text, decision, kind="loss", peer=node)
 
     # ------------------------------------------------------------------ the ring
 
@@ -309,19 +308,19 @@ class CopyRecovery:
         self._plan_stray_writes(ctx)
 
     def _report_set_aside(self, ctx: Context[RecoveryTimer], count: int) -> None:
-        self._node.log(
-            "warning",
+        text = (
             f"{count} records are set aside: this node may have taken them while it ran as a "
-            "separate cluster, and passes them on only if that is proven",
+            "separate cluster, and passes them on only if that is proven"
         )
-        record_decision(self._node.trace, ctx, "sets aside possible stray writes", amount=count)
+        decision = Decision("sets aside possible stray writes", amount=count)
+        self._node.announce(ctx, "warning", text, decision, kind="recovery")
 
     def release_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
         """Pass on the records that are set aside: the cluster is older than this boot."""
         if count := len(self.recovery.stray_writes.aside):
             text = f"this node has run as a separate cluster, and passes on {count} records"
-            self._node.log("info", text)
-            record_decision(self._node.trace, ctx, "passes on stray writes", amount=count)
+            decision = Decision("passes on stray writes", amount=count)
+            self._node.announce(ctx, "info", text, decision, kind="recovery")
             self.recovery.stray_writes.release()
             self._plan_stray_writes(ctx)
 
@@ -550,8 +549,8 @@ class CopyRecovery:
             f"{peer} has gone on without the last writes of this node: its copies of these "
             "partitions are pulled again, so that those writes do not come back"
         )
-        self._node.log("warning", text, peer=peer)
-        record_decision(self._node.trace, ctx, "discards copies in favour of those of", [peer])
+        decision = Decision("discards copies in favour of those of", [peer])
+        self._node.announce(ctx, "warning", text, decision, kind="recovery", peer=peer)
         self._tell_rebalancer(ctx)
         self._tell_progress()
         self._plan_freeing(ctx)

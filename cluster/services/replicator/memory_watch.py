@@ -16,6 +16,7 @@ from cluster.core.storage.memory.container import ContainerLimit, is_filling_up,
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare, wasted_bytes
 from cluster.core.telemetry.metrics import Counter
+from cluster.services.decisions import Decision
 from cluster.services.node_context import NodeContext
 
 LOOK_S: Final = 0.1
@@ -122,8 +123,7 @@ class MemoryWatch:
                 f"{spare.limit_bytes // MIB} MiB. At {spare.reserve_bytes // MIB} MiB this node "
                 "refuses writes: delete something, give it more memory, or allow --eviction lfu"
             )
-            self._node.log("warning", text)
-            self._node.happened("memory", self._node.node_id, text)
+            self._warn(text, "finds its memory running out")
 
     def _count_waste(self, limit: MemoryLimit, resident_bytes: int) -> None:
         """Count against the limit what the process takes beyond its plan, and warn once."""
@@ -131,9 +131,13 @@ class MemoryWatch:
         limit.wasted = wasted_bytes(limit.bytes_max, resident_bytes, self._most_records)
         if limit.wasted and not self._has_warned:
             self._has_warned = True
-            self._node.log(
-                "warning",
+            text = (
                 f"the process takes {resident_bytes // MIB} MiB, nearly all that is planned for "
                 "--memory-max: it holds fewer records while that lasts. If values have become "
-                "larger, a restart frees the memory of the small ones; this line is logged once",
+                "larger, a restart frees the memory of the small ones; this line is logged once"
             )
+            self._warn(text, "holds fewer records, as its process is too large")
+
+    def _warn(self, text: str, what: str) -> None:
+        node = self._node
+        node.announce(node.refs.replicator, "warning", text, Decision(what), kind="memory")

@@ -26,7 +26,7 @@ from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
 from cluster.core.values import CoreError
 from cluster.services.background_work import run_in_slices
-from cluster.services.decisions import record_decision
+from cluster.services.decisions import Decision
 from cluster.services.following import FollowedPeers
 from cluster.services.inboxes import ToRingKeeper
 from cluster.services.messages.front_door import Bound
@@ -509,9 +509,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._metrics.conflicts.value += 1
         if conflict != self._conflicts.get(peer):
             self._conflicts[peer] = conflict
-            self._node.log("error", conflict)
-            self._node.happened("ring", peer, conflict)
-            record_decision(self._node.trace, ctx, "refuses the conflicting ring of", [peer])
+            decision = Decision("refuses the conflicting ring of", [peer])
+            self._node.announce(ctx, "error", conflict, decision, kind="ring", peer=peer)
 
     def _exchange_rings(self, ctx: _Context, output: RingOutput, other: str) -> None:
         """Ask a peer for its ring, or send it that of this node, as the output says."""
@@ -542,9 +541,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         state = self._state
         assert state is not None, "the new ring comes from the core"
         text = self._describe(state, view)
-        self._node.log("info", text)
-        self._node.happened("ring", "", text)
-        self._record(ctx, view)
+        self._node.announce(ctx, "info", text, *_decisions_of(view), kind="ring", subject="")
         self._report_void(ctx, view)
         if state.is_founder:  # a node that comes later may expect the size that it grows to
             self._warn_of_other_size(view)
@@ -577,36 +574,13 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 f"{len(view.members)} members: start all founders with the same number",
             )
 
-    def _record(self, ctx: _Context, view: RingView) -> None:
-        """Record a new ring in the trace; of a change, only the members that differ."""
-        trace = self._node.trace
-        adopts = f"adopts ring {view.epoch}"
-        members = [each.id for each in view.members]
-        if not view.is_changing:
-            record_decision(trace, ctx, f"{adopts} of", members)
-            return
-        target = [each.id for each in view.target]
-        if added := [each for each in target if each not in members]:
-            record_decision(trace, ctx, f"{adopts}, a change that adds", added)
-        if removed := [each for each in members if each not in target]:
-            record_decision(trace, ctx, f"{adopts}, a change that removes", removed)
-        void_after = {each.id for each in view.target if each.is_void}
-        if voided := sorted(void_after - view.void):
-            record_decision(trace, ctx, f"{adopts}, a change that voids the copies of", voided)
-        if returned := sorted(view.void.intersection(target) - void_after):
-            record_decision(trace, ctx, f"{adopts}, a change that gives copies back to", returned)
-        if not (added or removed or voided or returned):
-            record_decision(trace, ctx, f"{adopts}, a change that moves copies among", members)
-
     def _report_void(self, ctx: _Context, view: RingView) -> None:
         """Count, log and trace each member that has become void since the last ring."""
         for member in sorted(view.void - self._void):
             self._metrics.voided.value += 1
             text = void_text(member)
-            self._node.log("warning", text, peer=member)
-            self._node.happened("ring", member, text)
-            what = "no longer counts on the memory or disk of"
-            record_decision(self._node.trace, ctx, what, [member])
+            decision = Decision("no longer counts on the memory or disk of", [member])
+            self._node.announce(ctx, "warning", text, decision, kind="ring", peer=member)
         self._void = view.void
 
     def _tell_ring(self, ctx: _Context, state: RingTracker) -> None:
@@ -634,3 +608,25 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         founding = tuple(state.founding.items())
         confirmed = self._agreement.register.confirmed
         return RingChanged(view, founding, confirmed, state.has_bootstrapped_again)
+
+
+def _decisions_of(view: RingView) -> list[Decision]:
+    """Return the story's lines for a new ring; of a change, they name the members that differ."""
+    adopts = f"adopts ring {view.epoch}"
+    members = [each.id for each in view.members]
+    if not view.is_changing:
+        return [Decision(f"{adopts} of", members)]
+    target = [each.id for each in view.target]
+    void_after = {each.id for each in view.target if each.is_void}
+    differences = {
+        "adds": [each for each in target if each not in members],
+        "removes": [each for each in members if each not in target],
+        "voids the copies of": sorted(void_after - view.void),
+        "gives copies back to": sorted(view.void.intersection(target) - void_after),
+    }
+    found = [
+        Decision(f"{adopts}, a change that {verb}", nodes)
+        for verb, nodes in differences.items()
+        if nodes
+    ]
+    return found or [Decision(f"{adopts}, a change that moves copies among", members)]

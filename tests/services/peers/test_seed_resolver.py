@@ -73,7 +73,9 @@ async def test_a_lookup_that_fails_in_any_way_leaves_the_other_names():
         assert {each.seed for each in peers.messages} == {"two:1"}
         text = "--seed one:1 cannot be looked up: RuntimeError: can't start new thread"
         assert log[0] == ("warning", text)
-        assert events[0] == ("seed", "n1", text)
+        assert events == [("seed", "n1", text)]
+        [decision] = context.trace.where(kind="decision")
+        assert (decision.type, decision.outcome) == ("cannot look up", "one:1")
         await trio.sleep(30)
         assert SeedStandsFor("one:1", ["one:1"]) in peers.messages
 
