@@ -181,7 +181,7 @@ class Question:
         try:
             body = await ask_member(self._shell, member, self._topic, **self._arguments)
         except ClusterError as error:
-            answer = Answer(member, None, str(error) or type(error).__name__, detail=error.detail)
+            answer = Answer.failed(member, error)
             if isinstance(error, Unauthorized | Forbidden):
                 self._refusals.append(error)
         else:

@@ -66,7 +66,7 @@ def silent_rows(silent: tuple[UnreachableAddress, ...]) -> list[dict[str, Any]]:
             "address": each.address,
             "reason": each.reason,
             "seed": each.is_seed,
-            "refusal": each.refusal.value if each.refusal else "",
+            "cause": each.cause.value,
         }
         for each in silent
     ]

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from cluster.errors import ConnectionLost, HandshakeRefused, ProtocolError
+from cluster.net.dial_causes import DialCause, cause_of
 from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError
 from cluster.net.handshake import HELLO_BYTES_MAX, accept_handshake, dial_handshake
 from cluster.net.interface import CLOSE_TIMEOUT_S
@@ -155,15 +156,16 @@ async def test_a_failing_handler_ends_only_its_connection(world: World):
 
 @contract
 async def test_a_dial_that_fails_says_why(world: World):
-    for address, reason in (
-        (world.nowhere, "refused"),
-        (world.unresolvable, "name"),
-        ("nonsense", "host:port"),
+    for address, reason, cause in (
+        (world.nowhere, "refused", DialCause.NOT_LISTENING),
+        (world.unresolvable, "name", DialCause.OTHER),
+        ("nonsense", "host:port", DialCause.OTHER),
     ):
         with pytest.raises(ConnectionLost, match=reason) as caught:
             async with world.client.dial(address, timeout_s=DIAL_S):
                 raise AssertionError("connected")
         assert address in str(caught.value)
+        assert cause_of(caught.value) is cause
 
 
 @contract

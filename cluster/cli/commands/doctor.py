@@ -150,7 +150,7 @@ async def take_survey(shell: Shell) -> Survey:
     members, rings, stats = [await ask_all(shell, there, x) for x in ("members", "ring", "stats")]
     holder = holder_of_ordered(statuses)
     databases = (await ask_all(shell, [holder], "databases", check=True))[0] if holder else None
-    unreachable = {each.member.address: each.error for each in answers if each.body is None}
+    unreachable = [each for each in answers if each.body is None]
     samples = {
         each.member.id: [sample_of(row) for row in each.body["history"]["samples"]]
         for each in await ask_all(shell, there, "report")

@@ -181,7 +181,7 @@ class Overview:
                 holder, await self._answer("databases", {"check": True}, ANSWER_TIMEOUT_S)
             )
         except ClusterError as error:
-            return Answer(holder, None, str(error))
+            return Answer.failed(holder, error)
 
     async def _ask(
         self, row: Mapping[str, Any], answers: dict[str, Answer], timeout_s: float
@@ -203,7 +203,7 @@ class Overview:
             else:
                 body = await self._ask_other(row["address"], node_id, arguments)
         except ClusterError as error:
-            answers[node_id] = Answer(member, None, str(error) or type(error).__name__)
+            answers[node_id] = Answer.failed(member, error)
             return
         watched.took_s = [*watched.took_s, environment.now() - began][-TIMES_KEPT:]
         answers[node_id] = Answer(member, body, sent_s=sent_s, took_s=min(watched.took_s))
@@ -288,7 +288,7 @@ def findings_of(
         for each in reports
     ]
     members, rings, stats = (_part(reports, topic) for topic in ("members", "ring", "stats"))
-    found = diagnose(Survey({}, statuses, members, rings, stats, ordered, samples, partitions))
+    found = diagnose(Survey((), statuses, members, rings, stats, ordered, samples, partitions))
     return [
         {name: getattr(each, name) for name in ("word", "headline", "check", "seen", "advice")}
         for each in found
@@ -355,6 +355,7 @@ def row_of(
     metrics = NodeAnswers(row["id"], status, {}, {}, answer.body["stats"])
     return body | {
         **{name: status.get(name) for name in STATUS_FIELDS},
+        "has_ring": metrics.has_ring,
         "memory_bytes": memory_of(status),
         "hints": answer.body["hints"]["total"],
         "requests_per_s": round(requests / seconds, 1) if seconds else None,

@@ -10,9 +10,9 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from cluster.core.membership.refusal import RefusalCause
 from cluster.management.diagnosis.findings import named
 from cluster.management.diagnosis.situation import Cut, Presence, Situation, presence_by
+from cluster.net.dial_causes import DialCause
 
 CORRECTING_OPTIONS: Final = (
     "nodes refuse each other: correct the option, certificate or secret that the refusal names"
@@ -119,7 +119,7 @@ def odd_nodes(situation: Situation) -> list[str]:
 
 
 def _differ_in_secrets(refusals: Sequence[Cut]) -> bool:
-    return all(each.refusal is RefusalCause.SECRET for each in refusals)
+    return all(each.cause is DialCause.SECRET for each in refusals)
 
 
 def _for_refusals(situation: Situation) -> str:
@@ -194,11 +194,11 @@ def for_replacing(situation: Situation) -> str:
     return f"if {lost} is lost for good, run this instead: {command}"
 
 
-def for_addresses(situation: Situation, reasons: Mapping[str, str]) -> str:
+def for_addresses(situation: Situation, causes: Mapping[str, DialCause]) -> str:
     """Return the advice about nodes that are known only by their addresses and failed dials."""
     names = {each: list[str]() for each in Presence}
-    for address, reason in reasons.items():
-        names[presence_by([reason])].append(f"the node at {address}")
+    for address, cause in causes.items():
+        names[presence_by([cause])].append(f"the node at {address}")
     if names[Presence.REFUSING]:
         return joined(CORRECTING_OPTIONS, RESTARTING_FOR_OPTIONS)
     return for_absent(situation, names[Presence.SILENT], names[Presence.DOWN])
@@ -249,8 +249,8 @@ def for_seeds(situation: Situation) -> str:
         return as_consequence(situation)
     if situation.with_ring:
         return with_restarts(situation, f"start the node that is meant, or {correcting}")
-    reasons = {each.target: each.reason for each in failures}
-    return f"{for_addresses(situation, reasons)}; if there is no such node, {correcting}"
+    causes = {each.target: each.cause for each in failures}
+    return f"{for_addresses(situation, causes)}; if there is no such node, {correcting}"
 
 
 def for_founding(situation: Situation) -> str:

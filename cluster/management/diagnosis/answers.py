@@ -6,6 +6,9 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.errors import ClusterError
+from cluster.net.dial_causes import DialCause, cause_of
+
 ALIVE: Final = "alive"
 """The state of a reachable member, in the answers to `members`."""
 
@@ -45,6 +48,14 @@ class Answer:
     took_s: float = 0.0
     detail: int = 0
     """That of the error."""
+    cause: DialCause = DialCause.OTHER
+    """Why the asker could not connect to the member."""
+
+    @classmethod
+    def failed(cls, member: SurveyedMember, error: ClusterError) -> "Answer":
+        """Return the answer for a question that has ended with an error."""
+        text = str(error) or type(error).__name__
+        return cls(member, None, text, detail=error.detail, cause=cause_of(error))
 
 
 def memory_of(status: Mapping[str, Any]) -> int:

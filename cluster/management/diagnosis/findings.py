@@ -44,8 +44,8 @@ WORDS: Final = ("WRONG", "LOOK", "ok")
 class Survey:
     """The answers of all nodes."""
 
-    unreachable: Mapping[str, str]
-    """Targets that did not answer, with the reason."""
+    unreachable: Sequence[Answer]
+    """The failed questions to targets."""
     statuses: Sequence[Answer]
     """Answers to `status` from every member that any target knows."""
     members: Sequence[Answer]

@@ -5,15 +5,19 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.core.membership.refusal import RefusalCause
 from cluster.core.telemetry.history import Sample
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
+from cluster.net.dial_causes import DialCause
 
 HOUR_S: Final = 3600.0
 DAY_S: Final = 24 * HOUR_S
-HANDSHAKE_REFUSED: Final = "refused the connection"
-"""Words in the reason of a refused dial, in every release."""
+EARLIER_TEXTS: Final = {
+    "refused the connection": DialCause.HANDSHAKE,
+    "connection refused": DialCause.NOT_LISTENING,
+    "no answer within": DialCause.NO_ANSWER,
+}
+"""Releases up to 0.5.0 report no cause of a failed dial. These are the words in their reasons."""
 METRICS: Final = (
     "possible_data_loss_total",
     "evicted_total",
@@ -41,6 +45,14 @@ METRICS: Final = (
     "container_memory_bytes",
 )
 """The metrics that the checks need, without `hypercache_dist_`."""
+
+
+def _cause_in(row: Mapping[str, Any]) -> DialCause:
+    """Return the cause in a row of `silent`; one that only a later release knows is `OTHER`."""
+    if "cause" in row:
+        return next((each for each in DialCause if each == row["cause"]), DialCause.OTHER)
+    found = (cause for words, cause in EARLIER_TEXTS.items() if words in row["reason"])
+    return next(found, DialCause.OTHER)
 
 
 def age_text(seconds: float) -> str:
@@ -128,17 +140,10 @@ class NodeAnswers:
         reason = next((each["reason"] for each in rows if each["address"] == address), "")
         return str(reason).removeprefix(f"cannot connect to {address}: ")
 
-    def refusal(self, address: str) -> RefusalCause | None:
-        """Return why its handshake with an address is refused; None if it is not.
-
-        Releases up to 0.5.0 report only a text, and later ones may know further causes.
-        """
+    def dial_cause(self, address: str) -> DialCause | None:
+        """Return the cause of its `dial_failure`; None if it has no such trouble."""
         rows = self.status.get("silent", ())
-        row = next((each for each in rows if each["address"] == address), {"refusal": ""})
-        if row.get("refusal") == RefusalCause.SECRET:
-            return RefusalCause.SECRET
-        is_refused = row["refusal"] if "refusal" in row else HANDSHAKE_REFUSED in row["reason"]
-        return RefusalCause.OTHER if is_refused else None
+        return next((_cause_in(each) for each in rows if each["address"] == address), None)
 
     def metric(self, name: str, **labels: str) -> float:
         """Return the sum of the series with these labels; 0 if the node has no such metric."""

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from typing import Final
 
 from cluster.client.control.answers import copies_per_key
-from cluster.core.membership.refusal import RefusalCause
 from cluster.core.ring.waiting import waiting_advice, waiting_text
 from cluster.core.values import quorum
 from cluster.management.diagnosis import advice
@@ -22,7 +21,8 @@ from cluster.management.diagnosis.findings import (
     share_text,
 )
 from cluster.management.diagnosis.node_answers import NodeAnswers
-from cluster.management.diagnosis.situation import Cut, Presence, Situation, presence_by
+from cluster.management.diagnosis.situation import Cut, Presence, Situation
+from cluster.net.dial_causes import DialCause
 
 UNKNOWN_PART: Final = 1e-6
 """Stands for an unknown share of the keys that the node does not report."""
@@ -101,7 +101,7 @@ def _links(situation: Situation) -> Finding:
 
 def _cut_text(cut: Cut) -> str:
     """Describe a cut. The text of a refused secret blames the dialler, which may well be right."""
-    reason = "their secrets differ" if cut.refusal is RefusalCause.SECRET else cut.reason
+    reason = "their secrets differ" if cut.cause is DialCause.SECRET else cut.reason
     return f"{cut.source} cannot reach {cut.target} ({reason})"
 
 
@@ -143,10 +143,11 @@ def _absence(situation: Situation, silent: Answer) -> str:
     text = f"{member.id} at {member.address}: {_after(member.address, silent.error)}"
     if situation.absent[member.id] is Presence.HIDDEN:
         return f"{text}, but other nodes reach it"
+    if silent.cause is DialCause.NOT_LISTENING:
+        return text
     for node in situation.nodes:
-        failure = node.dial_failure(member.address)
-        if presence_by([failure]) is Presence.DOWN and failure not in text:
-            return f"{text} ({node.id}: {failure})"
+        if node.dial_cause(member.address) is DialCause.NOT_LISTENING:
+            return f"{text} ({node.id}: {node.dial_failure(member.address)})"
     return text
 
 
@@ -179,14 +180,14 @@ def _after(address: str, reason: str) -> str:
 
 
 def _targets(situation: Situation) -> Finding:
-    unreachable = situation.survey.unreachable
-    starting = advice.for_addresses(situation, unreachable)
+    unreachable = {each.member.address: each for each in situation.survey.unreachable}
+    starting = advice.for_addresses(situation, {at: each.cause for at, each in unreachable.items()})
     told = _unless_caused(situation, f"{starting}; if there is no such node, correct --target")
     if not situation.survey.statuses:
         told = f"check --target, and name all nodes with it; if none answers, {starting}"
     return judged(
         "targets answer",
-        named(f"{target}: {_after(target, reason)}" for target, reason in unreachable.items()),
+        named(f"{target}: {_after(target, each.error)}" for target, each in unreachable.items()),
         told,
         headline="A target does not answer" if len(unreachable) == 1 else "Targets do not answer",
     )

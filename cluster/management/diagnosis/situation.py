@@ -13,16 +13,13 @@ from typing import Any, Final
 import attrs
 
 from cluster.client.control.answers import copies_per_key
-from cluster.core.membership.refusal import RefusalCause
 from cluster.core.values import quorum
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
-from cluster.management.diagnosis.node_answers import HANDSHAKE_REFUSED, NodeAnswers
+from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.net.dial_causes import DialCause
 
 DEAD: Final = "dead"
-NOTHING_LISTENS: Final = "connection refused"
-NO_ANSWER: Final = "no answer within"
-"""Words in the reason of a failed dial, in every release."""
 
 
 class Presence(enum.Enum):
@@ -50,8 +47,13 @@ class Cut:
     source: str
     target: str
     reason: str
-    refusal: RefusalCause | None = None
-    """Why the nodes refuse each other although the network is well; None if they do not."""
+    cause: DialCause
+
+    @classmethod
+    def of(cls, source: NodeAnswers, target: str, address: str, silence: str = "") -> "Cut":
+        """Describe a cut by the failed dial of its source; without one, by the text `silence`."""
+        cause = source.dial_cause(address) or DialCause.NO_ANSWER
+        return cls(source.id, target, source.dial_failure(address) or silence, cause)
 
 
 @attrs.frozen
@@ -148,14 +150,14 @@ class Situation:
     @property
     def refusals(self) -> list[Cut]:
         """The cuts at which the network is well, and the handshake is refused."""
-        return [each for each in self.cuts if each.refusal]
+        return [each for each in self.cuts if each.cause.is_refusal]
 
     @property
     def failed_seeds(self) -> list[Cut]:
         """The seeds that nodes cannot connect to, without the addresses of known members."""
         members = {each.member.address for each in self.survey.statuses}
         return [
-            Cut(node.id, address, node.dial_failure(address), node.refusal(address))
+            Cut.of(node, address, address)
             for node in self.nodes
             for row in node.status.get("silent", ())
             if row["seed"] and (address := row["address"]) not in members
@@ -258,21 +260,17 @@ def _presence(silent: Answer, nodes: Sequence[NodeAnswers], ring: Mapping[str, A
         return Presence.DISMISSED
     if any(each.address == member.address for each in nodes):
         return Presence.DOWN
-    if any(each.refusal(member.address) for each in nodes):
-        return Presence.REFUSING
-    reasons = [each.dial_failure(member.address) for each in nodes]
-    if HANDSHAKE_REFUSED not in silent.error:  # that would be about the asker's own options
-        reasons.append(silent.error)
-    return presence_by(reasons)
+    causes = [cause for each in nodes if (cause := each.dial_cause(member.address))]
+    if not silent.cause.is_refusal:  # that would be about the asker's own options
+        causes.append(silent.cause)
+    return presence_by(causes)
 
 
-def presence_by(reasons: Sequence[str]) -> Presence:
-    """Tell by the reasons of failed dials what has become of the node at an address."""
-    if any(HANDSHAKE_REFUSED in each for each in reasons):
+def presence_by(causes: Sequence[DialCause]) -> Presence:
+    """Tell by the causes of failed dials what has become of the node at an address."""
+    if any(each.is_refusal for each in causes):
         return Presence.REFUSING
-    if any(NOTHING_LISTENS in each.lower() for each in reasons):
-        return Presence.DOWN
-    return Presence.SILENT
+    return Presence.DOWN if DialCause.NOT_LISTENING in causes else Presence.SILENT
 
 
 def _cuts(nodes: Sequence[NodeAnswers], absent: Mapping[str, Presence]) -> Iterator[Cut]:
@@ -282,11 +280,10 @@ def _cuts(nodes: Sequence[NodeAnswers], absent: Mapping[str, Presence]) -> Itera
     for node in nodes:
         for row in node.members.get("members", ()):
             address = row.get("address", "")
-            failure = node.dial_failure(address)
             if row["id"] in running and row["state"] != ALIVE:
-                yield Cut(node.id, row["id"], failure or "no answer", node.refusal(address))
+                yield Cut.of(node, row["id"], address, "no answer")
             elif absent.get(row["id"]) is Presence.DOWN and _gets_no_refusal(node, row, nodes):
-                yield Cut(node.id, row["id"], failure or "no answer from its machine")
+                yield Cut.of(node, row["id"], address, "no answer from its machine")
 
 
 def _gets_no_refusal(
@@ -298,5 +295,5 @@ def _gets_no_refusal(
     """
     if any(each.address == row.get("address") for each in nodes):
         return False  # another node answers there
-    failure = node.dial_failure(row.get("address", ""))
-    return NO_ANSWER in failure or (row["state"] == DEAD and not failure)
+    cause = node.dial_cause(row.get("address", ""))
+    return cause is DialCause.NO_ANSWER or (row["state"] == DEAD and cause is None)

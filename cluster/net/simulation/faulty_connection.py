@@ -17,6 +17,7 @@ import trio
 
 from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL
+from cluster.net.dial_causes import NoAnswer
 from cluster.net.interface import CLOSE_TIMEOUT_S, Connection
 from cluster.net.simulation.connection import WINDOW_BYTES, MemoryConnection
 from cluster.net.simulation.fault_rules import FaultTable, Host
@@ -133,7 +134,7 @@ class FaultyLines:
         with trio.move_on_after(left_s):
             await arrived.wait()
             return
-        raise ConnectionLost(f"cannot connect to {address}: no answer within {timeout_s:g} s")
+        raise NoAnswer.of(address, timeout_s)
 
     def _way(self, end: MemoryConnection) -> tuple[Host, Host]:
         """Where a frame that is sent at this end comes from, and where it goes."""

@@ -23,6 +23,7 @@ import trio
 from cluster.errors import ConnectionLost
 from cluster.net.addresses import format_address, parse_address
 from cluster.net.close_codes import CLOSE_GOING_AWAY
+from cluster.net.dial_causes import NoAnswer, NotListening
 from cluster.net.handlers import ErrorLog, run_handler
 from cluster.net.interface import DEFAULT_LIMITS, Connection, ConnectionLimits, Handler, OnError
 from cluster.net.simulation.connection import MemoryConnection
@@ -147,9 +148,9 @@ class MemoryNetwork:
     def _arrive(self, dialler: "MemoryTransport", host: str, port: int, dial: "_Dial") -> None:
         source = dialler.host
         target = self._hosts[host]
-        reason = target.refusal(port)
-        if reason is not None:
-            self.delivery.run_after_latency(host, source, partial(dial.fail, reason))
+        refusal = target.refusal(port)
+        if refusal is not None:
+            self.delivery.run_after_latency(host, source, partial(dial.fail, *refusal))
             return
         if dial.decided.is_set() or not dialler.alive:
             return
@@ -180,11 +181,12 @@ class _Dial:
         self._dialler = dialler
         self.decided: Final = trio.Event()
         self.reason: str | None = None
+        self.error = ConnectionLost
         self.end: MemoryConnection | None = None
 
-    def fail(self, reason: str) -> None:
+    def fail(self, reason: str, error: type[ConnectionLost] = ConnectionLost) -> None:
         if not self.decided.is_set() and self._dialler.alive:
-            self.reason = reason
+            self.reason, self.error = reason, error
             self.decided.set()
 
     def succeed(self) -> None:
@@ -288,7 +290,7 @@ class MemoryTransport:
             self._network.open(self, address, dial)
         except ValueError as error:
             raise ConnectionLost(f"cannot connect: {error}") from None
-        late = partial(dial.fail, f"no answer within {timeout_s:g} s")
+        late = partial(dial.fail, f"no answer within {timeout_s:g} s", NoAnswer)
         self._network.call_later(timeout_s, late)
         try:
             await dial.decided.wait()
@@ -297,7 +299,7 @@ class MemoryTransport:
             raise
         if dial.reason is not None:
             self._abandon(dial)
-            raise ConnectionLost(f"cannot connect to {address}: {dial.reason}")
+            raise dial.error(f"cannot connect to {address}: {dial.reason}")
         assert dial.end is not None, "a dial succeeds with an end"
         return dial.end
 
@@ -314,13 +316,13 @@ class MemoryTransport:
 
     # ----------------------------------------------------------------------- for the network
 
-    def refusal(self, port: int) -> str | None:
-        """Why a connection to `port` is refused; None if it is accepted."""
+    def refusal(self, port: int) -> tuple[str, type[ConnectionLost]] | None:
+        """Why a connection to `port` is refused, and its error; None if it is accepted."""
         if not self.alive or port not in self._listeners:
-            return "connection refused"
+            return "connection refused", NotListening
         if self._open >= self.limits.connections_max:
             self.turned_away["full"].value += 1
-            return "closed by the other side: too many connections"
+            return "closed by the other side: too many connections", ConnectionLost
         return None
 
     def accept(self, port: int, end: MemoryConnection) -> None:

@@ -10,7 +10,7 @@ This module is the dialling side. The accepting side, which clients never load, 
 """
 
 import random
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import cached_property
 from typing import TYPE_CHECKING, Final
@@ -19,6 +19,7 @@ import trio
 
 from cluster.errors import ConnectionLost
 from cluster.net.addresses import parse_address
+from cluster.net.dial_causes import NoAnswer, NotListening
 from cluster.net.interface import (
     DEFAULT_LIMITS,
     Connection,
@@ -115,7 +116,7 @@ class WebSocketTransport:
                 if plain is None:
                     raise
                 return await self._open_plainly(nursery, address, plain, str(lost))
-        raise ConnectionLost(f"cannot connect to {address}: no answer within {timeout_s:g} s")
+        raise NoAnswer.of(address, timeout_s)
 
     async def _open(
         self, nursery: trio.Nursery, tcp: TcpStream, address: str, trust: "Trust | None"
@@ -185,7 +186,11 @@ async def _open_stream(address: str) -> TcpStream:
     except trio.ClosedResourceError as error:
         raise ConnectionLost(f"cannot connect to {address}: {error}") from None
     except OSError as error:
-        raise ConnectionLost(f"cannot connect to {address}: {_why(error)}") from error
+        attempts = _attempts(error)
+        why = "; ".join(dict.fromkeys(map(_reason, attempts))).lower()
+        is_refused = any(isinstance(each, ConnectionRefusedError) for each in attempts)
+        kind = NotListening if is_refused else ConnectionLost
+        raise kind(f"cannot connect to {address}: {why}") from error
 
 
 async def _encrypted(tcp: TcpStream, trust: "Trust", address: str) -> "ByteStream":
@@ -199,15 +204,12 @@ async def _encrypted(tcp: TcpStream, trust: "Trust", address: str) -> "ByteStrea
         raise ConnectionLost(f"cannot connect to {address}: {error}") from None
 
 
-def _why(error: OSError) -> str:
-    """The reasons of a failed dial: one for each address that was tried, without repeats."""
+def _attempts(error: OSError) -> Sequence[BaseException]:
+    """The errors of a failed dial: one for each address that was tried."""
     cause = error.__cause__
-    causes: tuple[BaseException, ...] = (error,)
     if isinstance(cause, BaseExceptionGroup):
-        causes = cause.exceptions
-    elif isinstance(cause, OSError):
-        causes = (cause,)
-    return "; ".join(dict.fromkeys(map(_reason, causes))).lower()
+        return cause.exceptions
+    return (cause if isinstance(cause, OSError) else error,)
 
 
 def _reason(error: BaseException) -> str:

@@ -5,8 +5,8 @@ from typing import Any, TypeAlias
 import attrs
 
 from actors import Ref, Request
-from cluster.core.membership.refusal import RefusalCause
 from cluster.core.ring.roots import Introduction, Roots
+from cluster.net.dial_causes import DialCause
 from cluster.wire.client_messages import FrameHeader
 
 
@@ -64,8 +64,7 @@ class LinkFails:
 
     address: str
     reason: str
-    refusal: RefusalCause | None = None
-    """Why the handshake was refused; None if the failure is no refusal."""
+    cause: DialCause = DialCause.OTHER
 
 
 @attrs.frozen

@@ -6,9 +6,9 @@ import attrs
 
 from actors import Ref, Request
 from cluster.core.membership.peer_directory import MemberEntry
-from cluster.core.membership.refusal import RefusalCause
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.ordered import OrderedPart
+from cluster.net.dial_causes import DialCause
 from cluster.services.messages.link import Outgoing
 from cluster.wire.client_messages import FrameHeader
 
@@ -120,8 +120,7 @@ class UnreachableAddress:
     address: str
     reason: str
     is_seed: bool
-    refusal: RefusalCause | None = None
-    """Why the handshake was refused; None if the failure is no refusal."""
+    cause: DialCause = DialCause.OTHER
 
 
 @attrs.frozen

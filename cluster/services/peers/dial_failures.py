@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from cluster.core.membership.peer_directory import PeerDirectory
-from cluster.core.membership.refusal import RefusalCause
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
+from cluster.net.dial_causes import DialCause
 from cluster.services.messages.peers import UnreachableAddress
 
 ONE_WAY_MAX_S: Final = 5.0
@@ -23,7 +23,7 @@ class DialFailures:
         """Start without troubles; `log` takes the level and text of a log line."""
         self._log: Final = log
         self._silent: Final[dict[str, str]] = {}
-        self._refusals: Final[dict[str, RefusalCause | None]] = {}
+        self._causes: Final[dict[str, DialCause]] = {}
         self._one_way_since = math.inf
         self._unheard: dict[str, str] = {}
         """This node's own address with the reason, if other nodes cannot dial it."""
@@ -32,15 +32,15 @@ class DialFailures:
         """Whether an address is dialled without success."""
         return address in self._silent
 
-    def fails(self, address: str, reason: str, refusal: RefusalCause | None) -> None:
+    def fails(self, address: str, reason: str, cause: DialCause) -> None:
         """Note that an address does not answer, or refuses this node."""
         self._silent[address] = reason
-        self._refusals[address] = refusal
+        self._causes[address] = cause
 
     def succeeded(self, address: str) -> None:
         """Forget an address that answers, or is no longer dialled."""
         self._silent.pop(address, None)
-        self._refusals.pop(address, None)
+        self._causes.pop(address, None)
 
     def leads_to_self(self, address: str, claimed_by: Sequence[str]) -> None:
         """Warn if other members advertise an address that leads to this node, mostly localhost."""
@@ -87,6 +87,8 @@ class DialFailures:
                 f"no --seed has led to {', '.join(unknown)} since the address of this node changed"
             )
         return tuple(
-            UnreachableAddress(address, reason, address in seeds, self._refusals.get(address))
+            UnreachableAddress(
+                address, reason, address in seeds, self._causes.get(address, DialCause.OTHER)
+            )
             for address, reason in silent.items()
         )

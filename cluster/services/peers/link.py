@@ -21,7 +21,6 @@ import attrs
 
 from actors import Behaviour, Context, Outcome, Ref
 from cluster.core.backoff import RetryDelays
-from cluster.core.membership.refusal import RefusalCause
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.operations import (
     ReplicaRead,
@@ -40,6 +39,7 @@ from cluster.core.ring.roots import Introduction
 from cluster.core.storage.promises import AWAITED
 from cluster.errors import ClusterError, HandshakeRefused, Unauthorized
 from cluster.net.compressed_connection import compressed
+from cluster.net.dial_causes import DialCause, cause_of
 from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError, OutdatedBootError
 from cluster.net.handshake import dial_handshake
 from cluster.net.interface import Connection
@@ -365,17 +365,16 @@ class Link(Behaviour[LinkMessage]):
             reason = self._on_mistake(ctx, error)
         if was_up:
             self._tell_peers(ctx, LinkDown(self._address, reason))
-        refusal = self._cause_of(error)
+        cause = self._cause_of(error)
         if isinstance(error, DuplicateNodeIdError):
             self._on_duplicate_id(ctx, error)
-        self._note(ctx, reason, refusal)
-        self._dial_later(ctx, self._backoff_refused if refusal else self._backoff)
+        self._note(ctx, reason, cause)
+        self._dial_later(ctx, self._backoff_refused if cause.is_refusal else self._backoff)
 
-    def _cause_of(self, error: BaseException | None) -> RefusalCause | None:
-        """Return why the handshake was refused; None if the error is no refusal."""
+    def _cause_of(self, error: BaseException | None) -> DialCause:
         if isinstance(error, Unauthorized) and self._options.credential is not None:
-            return RefusalCause.SECRET
-        return RefusalCause.OTHER if isinstance(error, HandshakeRefused) else None
+            return DialCause.SECRET
+        return cause_of(error)
 
     def _on_mistake(self, ctx: _Context, error: Exception) -> str:
         """Log an unforeseen error once, and return its text.
@@ -402,7 +401,7 @@ class Link(Behaviour[LinkMessage]):
             delay_s += BUGGIFIED_REDIAL_S
         ctx.set_timer("dial", delay_s, _Dial())
 
-    def _note(self, ctx: _Context, reason: str, refusal: RefusalCause | None) -> None:
+    def _note(self, ctx: _Context, reason: str, cause: DialCause) -> None:
         """Send `peers` the reason of a failure, and log it once.
 
         A refusal is announced immediately, also after a silence, since it will not end by itself.
@@ -411,8 +410,8 @@ class Link(Behaviour[LinkMessage]):
             self._failing_since = ctx.now()
         if reason != self._reason:
             self._reason = reason
-            self._tell_peers(ctx, LinkFails(self._address, reason, refusal))
-        if refusal and not self._is_refusal_told:
+            self._tell_peers(ctx, LinkFails(self._address, reason, cause))
+        if cause.is_refusal and not self._is_refusal_told:
             self._is_told = self._is_refusal_told = True
             self._announce(ctx, "warning", reason, "fails the handshake with")
         elif not self._is_told and ctx.now() - self._failing_since >= TELL_AFTER_S:

@@ -283,7 +283,7 @@ class Peers(Behaviour[PeersMessage]):
             self._dial_failures.leads_to_self(address, members.members_at(address))
             await self._do(ctx, members.note_own_address(address))
         elif address in self._links:
-            self._dial_failures.fails(address, message.reason, message.refusal)
+            self._dial_failures.fails(address, message.reason, message.cause)
 
     async def _on_link_up(self, ctx: _Context, members: PeerDirectory, message: LinkUp) -> None:
         if self._links.get(message.address) != message.link:

@@ -8,6 +8,7 @@ import pytest
 from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
+from cluster.net.dial_causes import NotListening
 from tests.cli.commands.test_survey import RING, status, three_nodes
 
 NO_RING = {"epoch": 0, "digest": "", "phase": "none"}
@@ -17,7 +18,7 @@ NODES = [SurveyedMember(f"n{n}", f"n{n}:1") for n in (1, 2, 3)]
 def survey(**changes):
     alive = {"members": [{"id": each.id, "state": "alive"} for each in NODES]}
     healthy = Survey(
-        unreachable={},
+        unreachable=(),
         statuses=[Answer(each, status(each.id), sent_s=1000.0, took_s=0.002) for each in NODES],
         members=[Answer(each, alive) for each in NODES],
     )
@@ -30,7 +31,7 @@ def without_third(role="owner"):
     rows.append({"id": "n3", "state": "unreachable"})
     third = attrs.evolve(NODES[2], is_owner=role == "owner")
     return survey(
-        statuses=[*survey().statuses[:2], Answer(third, None, "connection refused")],
+        statuses=[*survey().statuses[:2], Answer.failed(third, NotListening("connection refused"))],
         members=[Answer(each, {"members": rows}) for each in NODES[:2]],
     )
 
@@ -64,7 +65,11 @@ def test_a_slow_node_is_named_unless_one_answer_alone_was_late():
 
 
 ILL = {
-    "targets answer": (survey(unreachable={"x:1": "refused"}), "x:1: refused", "--target"),
+    "targets answer": (
+        survey(unreachable=[Answer(SurveyedMember("x:1", "x:1"), None, "refused")]),
+        "x:1: refused",
+        "--target",
+    ),
     "members answer": (without_third(), "n3 at n3:1: connection refused", "start n3 again"),
     "nodes are ready": (
         survey(statuses=with_second(status("n2", ready=False, reason="no ring yet", ring=NO_RING))),
@@ -163,7 +168,7 @@ def test_of_many_nodes_only_a_few_are_described():
     many = [SurveyedMember(f"n{n}", f"n{n}:1") for n in range(1, 51)]
     well = Answer(many[0], status("n1"), sent_s=1000.0, took_s=0.002)
     silent = [Answer(each, None, "refused") for each in many[1:]]
-    found = {each.check: each for each in diagnose(Survey({}, [well, *silent], []))}
+    found = {each.check: each for each in diagnose(Survey((), [well, *silent], []))}
     seen = found["members answer"].seen
     assert found["members answer"].headline == "49 nodes do not answer"
     assert seen.startswith("n2 at n2:1: refused; n3 at n3:1: refused; ")

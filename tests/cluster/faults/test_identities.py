@@ -127,9 +127,9 @@ async def test_a_node_without_the_secret_joins_nothing(identities):
         assert {each["id"] for each in members["members"]} == {"n1", "n2", "n3"}
         assert cluster.logged("n4 warning", "--auth-file")
         assert cluster.logged("n5 warning", "secret_file must hold one that the others have")
-        for name, cause in (("n4", "other"), ("n5", "secret")):
+        for name, cause in (("n4", "handshake"), ("n5", "secret")):
             [silent] = (await cluster.ask(name, "status"))["silent"]
-            assert silent["refusal"] == cause
+            assert silent["cause"] == cause
 
 
 @virtual()

@@ -154,7 +154,7 @@ async def test_no_ring():
             "address": "typo.example:7946",
             "reason": "no such host",
             "seed": True,
-            "refusal": "",
+            "cause": "other",
         }
 
 

@@ -23,7 +23,7 @@ def with_samples(*samples):
     """Return a survey of as many nodes as there are lists of samples."""
     by_id = {f"n{number}": each for number, each in enumerate(samples, 1)}
     statuses = [Answer(SurveyedMember(each, f"{each}:1"), status(each)) for each in by_id]
-    return Survey({}, statuses, [], samples=by_id)
+    return Survey((), statuses, [], samples=by_id)
 
 
 def loaded(*busy):

@@ -13,6 +13,7 @@ from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.situation import Cut, Presence, Situation
+from cluster.net.dial_causes import DialCause, NoAnswer, NotListening
 from tests.cli.commands.test_doctor import NO_RING
 from tests.cli.commands.test_survey import status
 from tests.management.diagnosis.test_data_checks import DISK, with_fields
@@ -23,7 +24,10 @@ RECOVERING = {"ready": False, "reason": "recovering", "warming": 512}
 
 
 def outage(size=3, copies=3, *, down=(), silent=(), hidden=(), cuts=()):
-    """Return the survey of a cluster with these faults; a cut is a pair of ids."""
+    """Return the survey of a cluster with these faults; a cut is a pair of ids.
+
+    Its nodes report failed dials by texts alone, as those of release 0.5.0 do.
+    """
     members = [SurveyedMember(f"n{at}", f"n{at}:1") for at in range(1, size + 1)]
     shares = [{"id": x.id, "copies": 60 * copies, "primaries": 60} for x in members]
     ring = status("n1")["ring"] | {"nodes": shares, "change": None, "lineage": "aa"}
@@ -36,7 +40,8 @@ def outage(size=3, copies=3, *, down=(), silent=(), hidden=(), cuts=()):
     statuses, lists = [], []
     for member in members:
         if member.id in (*down, *silent, *hidden):
-            statuses.append(Answer(member, None, REFUSED if member.id in down else TIMED_OUT))
+            error = NotListening(REFUSED) if member.id in down else NoAnswer(TIMED_OUT)
+            statuses.append(Answer.failed(member, error))
             continue
         failures = {each: failure(member.id, each.id) for each in members}
         dials = [{"address": x.address, "reason": y, "seed": False} for x, y in failures.items()]
@@ -49,7 +54,7 @@ def outage(size=3, copies=3, *, down=(), silent=(), hidden=(), cuts=()):
             for each, reason in failures.items()
         ]
         lists.append(Answer(member, {"members": rows}))
-    return Survey({}, statuses, lists, [Answer(each.member, ring) for each in lists])
+    return Survey((), statuses, lists, [Answer(each.member, ring) for each in lists])
 
 
 def with_ring_of(asked, node_id, **ring):
@@ -139,12 +144,12 @@ def test_a_node_with_another_cluster_name_is_no_fault_of_the_network():
     assert node.advice == "this follows from the above: first correct the options of n3"
 
 
-def refused_between(size, pairs, refusal="secret"):
+def refused_between(size, pairs, cause="secret"):
     """Return a survey in which these pairs of nodes refuse each other, with a text of no help."""
     asked = outage(size, cuts=pairs)
     for answer in asked.statuses:
         for row in answer.body["silent"]:
-            row.update(reason="too many attempts from your address", refusal=refusal)
+            row.update(reason="too many attempts from your address", cause=cause)
     return asked
 
 
@@ -164,9 +169,29 @@ def test_only_a_minority_is_blamed_for_its_secret_and_no_node_restarts(size, odd
     assert "(their secrets differ)" in link.seen
 
 
-def test_a_cause_that_only_a_later_release_knows_is_a_refusal():
-    link, *_ = troubles(refused_between(3, [("n1", "n2")], refusal="something new"))
-    assert link.headline == "Nodes refuse each other"
+def test_a_cause_that_only_a_later_release_knows_leads_to_no_restart():
+    link, *_ = troubles(refused_between(3, [("n1", "n2")], cause="something new"))
+    assert link.headline == "Node n1 is cut off from n2"
+
+
+@pytest.mark.parametrize(
+    "text", [REFUSED, TIMED_OUT, "n3:1 refused the connection: no", "abgelehnt"]
+)
+@pytest.mark.parametrize(
+    ("cause", "presence"),
+    [
+        ("not_listening", Presence.DOWN),
+        ("no_answer", Presence.SILENT),
+        ("other", Presence.SILENT),
+        ("handshake", Presence.REFUSING),
+        ("secret", Presence.REFUSING),
+    ],
+)
+def test_the_cause_of_a_failed_dial_decides_whatever_its_text(cause, presence, text):
+    dials = [{"address": "n3:1", "reason": text, "seed": False, "cause": cause}]
+    asked = with_fields_of_all(outage(silent=["n3"]), silent=dials)
+    statuses = [*asked.statuses[:2], attrs.evolve(asked.statuses[2], error=text)]
+    assert Situation.of(attrs.evolve(asked, statuses=statuses)).absent == {"n3": presence}
 
 
 def test_a_node_that_its_seeds_refuse_is_not_told_to_found_a_cluster():
@@ -345,4 +370,7 @@ def test_no_node_is_the_last_one_in_a_healthy_cluster():
 
 def test_cuts_are_grouped_by_the_node_with_most_of_them():
     pairs = [("n2", "n1"), ("n1", "n2"), ("n2", "n3"), ("n4", "n5")]
-    assert sides_of([Cut(*each, "") for each in pairs]) == {"n2": ["n1", "n3"], "n4": ["n5"]}
+    assert sides_of([Cut(*each, "", DialCause.OTHER) for each in pairs]) == {
+        "n2": ["n1", "n3"],
+        "n4": ["n5"],
+    }

@@ -41,7 +41,7 @@ def test_owners_share_a_host_although_there_is_another(hosts, owners, seen):
     members = [SurveyedMember(f"n{at}", f"{host}:1{at}") for at, host in enumerate(hosts.split())]
     statuses = [Answer(each, status(each.id)) for each in members]
     partitions = {"members": [{"id": each.id} for each in members], "owners": owners}
-    (found,) = check_hosts(Situation.of(Survey({}, statuses, [], partitions=partitions)))
+    (found,) = check_hosts(Situation.of(Survey((), statuses, [], partitions=partitions)))
     assert (found.seen if found.is_warning else "") == seen
     assert may_share_hosts(statuses) == hosts.startswith("a")
 

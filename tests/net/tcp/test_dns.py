@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from cluster.errors import ConnectionLost
+from cluster.net.dial_causes import NotListening
 from cluster.net.tcp import dns_threads
 from cluster.net.tcp.dns import connect_to, look_up
 from cluster.net.websocket.transport import WebSocketTransport
@@ -100,6 +101,6 @@ async def test_a_dial_looks_up_once_and_tries_all_addresses(monkeypatch):
                 assert stream.socket.getpeername() == listening.getsockname()
         assert asked == ["node"]
         ends = [refusing, refusing]
-        with pytest.raises(ConnectionLost, match=r"to node:1: connection refused$"):
+        with pytest.raises(NotListening, match=r"to node:1: connection refused$"):
             async with WebSocketTransport().dial("node:1", timeout_s=GUARD_S):
                 pytest.fail("connected to nothing")

@@ -12,6 +12,7 @@ import pytest
 import trio
 
 from cluster.errors import ConnectionLost
+from cluster.net.dial_causes import NotListening
 from cluster.net.interface import BadFrame
 from cluster.net.websocket import pending_handshakes
 from cluster.net.websocket.accepted_opening import objection
@@ -390,7 +391,7 @@ async def test_a_name_is_resolved_anew_at_every_dial(transport):
         with socket.create_server(("127.0.0.1", 0)) as closed:
             gone = closed.getsockname()
         trio.socket.set_custom_hostname_resolver(MovingName(gone, ("127.0.0.1", int(port))))
-        with pytest.raises(ConnectionLost, match="connection refused"):
+        with pytest.raises(NotListening, match="connection refused"):
             async with transport.dial(f"moving.example:{port}", timeout_s=DIAL_S):
                 pass
         await assert_echoes(transport, f"moving.example:{port}")

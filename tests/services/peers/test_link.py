@@ -227,6 +227,7 @@ async def test_it_dials_until_somebody_is_there_at_most_so_often():
         await trio.sleep(60)
         [failing] = world.peers.messages
         assert isinstance(failing, LinkFails), "nothing was up, so nothing is down"
+        assert failing.cause == "not_listening"
         [(level, text)] = world.log
         assert level == "warning", "once"
         assert f"no node answers at {PEER}: {failing.reason}" in text

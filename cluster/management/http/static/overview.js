@@ -200,7 +200,7 @@ export function stateOf(row) {
   }
   if (row.error) return ["no answer", "bad"];
   if (row.ending) return ["stopping", "warn"];
-  if (row.reason?.startsWith("no ring")) return ["has no ring yet", "bad"];
+  if (row.has_ring === false) return ["has no ring yet", "bad"];
   if (row.warming) return [`recovering ${counted(row.warming, "partition")}`, "warn"];
   if (!row.ready) return ["not ready", "bad"];
   return [row.role === "owner" ? "ready" : "ready, owns nothing", ""];
