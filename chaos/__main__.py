@@ -1,4 +1,4 @@
-"""`python -m chaos`: list or play scenarios, play a swarm of random ones, or explore schedules.
+"""`python -m chaos`: play scenarios, illnesses or a swarm of random faults, or explore schedules.
 
 Exit codes: 0 every property held; 1 a property was violated; 2 usage, or a file could not be
 written; 3 not live; 5 the scenario failed or the product crashed; 130 interrupted; 141 the reader
@@ -55,6 +55,7 @@ def _act(arguments: Sequence[str] | None) -> int:
     from chaos.runner.command import add_run_parser  # noqa: PLC0415 - see above
     from chaos.runner.program import program  # noqa: PLC0415 - see above
     from chaos.swarm.command import add_parser  # noqa: PLC0415 - see above
+    from chaos.table.command import add_table_parser  # noqa: PLC0415 - see above
 
     parser = argparse.ArgumentParser(
         prog=program(), description="Break a cluster and look whether its promises hold."
@@ -62,6 +63,7 @@ def _act(arguments: Sequence[str] | None) -> int:
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     add_list_parser(commands)
     add_run_parser(commands)
+    add_table_parser(commands)
     add_parser(commands)
     add_explore_parser(commands)
     options = parser.parse_args(arguments)

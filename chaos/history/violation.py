@@ -74,6 +74,14 @@ LOCK_LINES: Final = "lock lines"
 """The line behind a slow holder ends, if the other holders need the lock 70 % of the time."""
 LONG_ABSENCE: Final = "long absence"
 """While an owner is away, memory levels off and calls succeed. The owner then returns by itself."""
+LEVEL_MEMORY: Final = "level memory"
+"""Beside a sick node, the healthy ones purge markers, and evict or refuse nothing that fits."""
+HEALTHY_MAJORITY: Final = "healthy majority"
+"""A call succeeds while a majority of the replicas of its key is healthy."""
+NO_WORSE_THAN_DEAD: Final = "no worse than dead"
+"""The cluster does all that it would do if the sick node were down and had lost its disk."""
+WHOLE_AGAIN: Final = "whole again"
+"""After an illness the cluster is whole by itself, or the diagnosis names the node to mend."""
 LIVENESS: Final = "liveness"
 NO_CRASH: Final = "no crash"
 
@@ -116,6 +124,10 @@ PROPERTIES: Final = (
     WEAKER_LEVELS,
     LOCK_LINES,
     LONG_ABSENCE,
+    LEVEL_MEMORY,
+    HEALTHY_MAJORITY,
+    NO_WORSE_THAN_DEAD,
+    WHOLE_AGAIN,
     LIVENESS,
     NO_CRASH,
 )

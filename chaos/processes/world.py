@@ -170,7 +170,7 @@ class ProcessWorld(World):
             LaunchError: they did not in time.
         """
         deadline_s = self.now_s() + REACHED_S
-        while missing := await self._missing():
+        while missing := await self.why_unwell():
             if self.now_s() > deadline_s:
                 raise LaunchError(f"the cluster does not come together: {'; '.join(missing)}")
             await trio.sleep(POLL_S)

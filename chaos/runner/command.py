@@ -87,7 +87,7 @@ def _option(text: str) -> tuple[str, Any]:
 
 def _run(arguments: argparse.Namespace) -> int:
     play = _play_seed if arguments.seeds is None else _search
-    run = _bad_paths(arguments) or play(arguments)
+    run = bad_paths(arguments) or play(arguments)
     if isinstance(run, str):
         sys.stderr.writelines(f"{harmless(line)}\n" for line in f"chaos: {run}".splitlines())
         return Verdict.USAGE.exit_code
@@ -149,7 +149,7 @@ def _play_apart(arguments: argparse.Namespace) -> Run | str:
     return run
 
 
-def _bad_paths(arguments: argparse.Namespace) -> str:
+def bad_paths(arguments: argparse.Namespace) -> str:
     """Return why an output path cannot be written, to say so before a long run; empty: all can."""
     if arguments.trace is not None and (why := why_no_folder(arguments.trace)):
         return f"--trace: {why}"
@@ -189,12 +189,12 @@ def _play(scenario: Scenario, arguments: argparse.Namespace, folder: Path) -> Ru
         from chaos.runner.on_processes import run_processes  # noqa: PLC0415 - needs what simulations do not
 
         return run_processes(scenario, options=options, trace_dir=folder, **how)
-    with _ending_at_once():
+    with ending_at_once():
         return run_simulated(scenario, options=options, trace_dir=folder, **how)
 
 
 @contextmanager
-def _ending_at_once() -> Iterator[None]:
+def ending_at_once() -> Iterator[None]:
     """Let SIGINT end this process immediately while the block runs.
 
     A simulated world lives in this process alone, so nothing has to be cleaned up. A

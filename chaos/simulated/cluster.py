@@ -267,10 +267,15 @@ class SimulatedCluster:
         above: BootId = 0,
         **options: Any,
     ) -> Life:
-        """Start a node, in a boot later than `above`; return once it listens."""
+        """Start a node, in a boot later than `above`; return once it listens.
+
+        In the option `auth_file`, `{node}` stands for its name.
+        """
         host = host or name
         number = 1 + sum(life.node.config.node_id == name for life in self.past)
         options.setdefault("virtual_nodes", VIRTUAL_NODES_DEFAULT)
+        if auth_file := options.get("auth_file"):
+            options["auth_file"] = auth_file.replace("{node}", name)
         config = Config(
             node_id=name,
             bind=f"{host}:{PORT}",

@@ -8,7 +8,7 @@ The nodes have timers of their own, so a scenario that waits for ever is no dead
 `Stuck` if nothing has happened for long, and none of its tasks waits for time to pass.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import combinations
 from typing import Final, TypeVar
 
@@ -143,6 +143,15 @@ def differing_leaves(cluster: SimulatedCluster, names: list[str]) -> set[Differi
                 if difference := own_leaves[leaf] ^ their_leaves[leaf]:
                     found.add(DifferingLeaf(pair, leaf, difference))
     return found
+
+
+def holds_any(life: Life, keys: Sequence[str]) -> bool:
+    """Whether a node has a record of one of these keys, or the ballot of a retired register."""
+    replicator = behaviour_of(life, "replicator", Replicator)
+    if replicator is None:
+        return False
+    table = replicator._table  # noqa: SLF001 - see the module
+    return any(table.get(key) or table.retired_registers.of(key) for key in map(str.encode, keys))
 
 
 def sample_of(cluster: SimulatedCluster, name: str, *, quiet: bool = False) -> GaugeSample:

@@ -52,11 +52,12 @@ from cluster.client import Cache
 from cluster.client.entry import Stamp
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
+from cluster.core.anti_entropy.differences import EARLY_REPAIR_MS
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.values import Level, quorum
 from cluster.environment import SimulatedEnvironment, random_stream
-from cluster.errors import InternalError, NodeFailed
+from cluster.errors import ClusterError, InternalError, NodeFailed
 from cluster.net.simulation.fault_rules import FaultRule, Host
 from cluster.parsing.option_table import Option, options_of
 from cluster.services.journal.memory_files import MemoryFiles
@@ -122,7 +123,8 @@ class SimulatedWorld(World):
 
     Attributes:
         cluster: all nodes and the network.
-        samples: gauges of all nodes, once a second.
+        samples: gauges of all nodes.
+        sample_s: seconds between two samples. A long run is cheaper with fewer.
     """
 
     simulated: ClassVar[bool] = True
@@ -140,6 +142,8 @@ class SimulatedWorld(World):
         """
         self.cluster: Final = cluster
         self._options: Final = options
+        self._own_options: Final[dict[str, dict[str, Any]]] = {}
+        self.sample_s = PERIOD_S
         self._founders: Final = len(cluster.names)
         self._grips: Final[dict[str, _NodeHolds]] = {}
         self._busy_s: Final[dict[str, list[float]]] = {}
@@ -203,7 +207,7 @@ class SimulatedWorld(World):
 
     async def _watch(self) -> None:
         while True:
-            await trio.sleep(PERIOD_S)
+            await trio.sleep(self.sample_s)
             await self.take_samples()
             await self.take_evictions()
             await self._look_at_members()
@@ -261,7 +265,7 @@ class SimulatedWorld(World):
     async def copy_of(self, node: str, key: str) -> str | None:
         """Return the version of the node's own record, tombstones included.
 
-        None stands for no record, or an expired one.
+        None stands for no record, an expired one, or a tombstone that other owners may have purged.
         """
         life = self.cluster.lives[node]
         try:
@@ -271,9 +275,13 @@ class SimulatedWorld(World):
             raise InternalError(f"{node} does not tell its record of {key}: {error}") from error
         if held is None or records.is_expired(held, life.node.wall_ms()):
             return None
+        stamp = Stamp(held[:STAMP_BYTES])
+        is_old = self.may_evict and life.node.wall_ms() - stamp.wall_ms > EARLY_REPAIR_MS
+        if is_old and records.is_tombstone(held):
+            return None
         kind = " deleted" if records.is_tombstone(held) else ""
         expiry_ms = records.expiry_of(held)
-        return f"{Stamp(held[:STAMP_BYTES])}{kind}{f' expires {expiry_ms}' if expiry_ms else ''}"
+        return f"{stamp}{kind}{f' expires {expiry_ms}' if expiry_ms else ''}"
 
     async def held_pages(self, database: int) -> HeldPages:
         """Compare the last commit of an ordered database with what the ready nodes hold."""
@@ -547,6 +555,32 @@ class SimulatedWorld(World):
 
     # ------------------------------------------------------------------ lives
 
+    def misconfigure(self, node: str, **options: Any) -> FaultHandle:
+        """Let a node start with other fields of `Config`, until the fault ends."""
+        self._own_options[self.node(node)] = checked_options(1, options)
+
+        def end() -> None:
+            self._own_options.pop(node, None)
+
+        shown = ", ".join(f"{name}={value}" for name, value in options.items())
+        return self._handle(f"{node} starts with {shown}", end, node, outlives=True)
+
+    async def drain(self, node: str) -> None:
+        """Shut a node down cleanly if it finds that the others can do without it.
+
+        Raises:
+            ClusterError: it stays.
+        """
+        life = self.cluster[self.node(node, UP)]
+        life.is_wanted = False  # it may end before its answer is seen here
+        try:
+            await self.ask(node, "drain")
+        except ClusterError as error:
+            life.is_wanted = True
+            self.event("phase", f"drain {node}: {error}", node)
+            raise
+        await self.stop_node(node)
+
     async def _crash(self, node: str) -> None:
         if self.has_disks:
             self._forgetting.ended(node, self.now_s(), self._majority, is_clean=False)
@@ -570,7 +604,7 @@ class SimulatedWorld(World):
     async def _start(self, node: str, **options: Any) -> None:
         seeds = tuple(name for name in self.nodes if name != node)
         skew_ms = self._skew_of(node)
-        options = self._options | options
+        options = self._options | self._own_options.get(node, {}) | options
         await self.cluster.start(node, seeds=seeds, skew_ms=skew_ms, **options)
 
 

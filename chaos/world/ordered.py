@@ -11,7 +11,7 @@
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from functools import partial
 from itertools import cycle, product
 from typing import Any, Final
@@ -44,6 +44,7 @@ from chaos.history.violation import (
 )
 from chaos.world.base import CRASHED
 from chaos.world.faults import Faults
+from cluster.core.reserved_keys import DATABASES
 from cluster.environment import random_stream
 from cluster.errors import ClusterError
 from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
@@ -206,6 +207,10 @@ class Transacting(Faults):
 
         self.spawn(run)
         return ended
+
+    def ordered_client(self, timeout_s: float) -> AbstractAsyncContextManager[OrderedClient]:
+        """Create a client of the first ordered database, whose transactions are recorded."""
+        return self._ordered_client(self._use(DATABASES[0]).keys, timeout_s)
 
     @asynccontextmanager
     async def _ordered_client(

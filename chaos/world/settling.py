@@ -142,10 +142,10 @@ class Settling(Transacting):
     # ------------------------------------------------------------------ coming back
 
     async def _comes_back(self, own_keys: list[str], deadline_s: float) -> bool:
-        missing = await self._missing()
+        missing = await self.why_unwell()
         while missing and self.now_s() < deadline_s:
             await trio.sleep(POLL_S)
-            missing = await self._missing()
+            missing = await self.why_unwell()
         if not missing:
             missing = await self._not_served([*self.history.keys(), *own_keys], deadline_s)
         if missing:
@@ -154,7 +154,7 @@ class Settling(Transacting):
             self._not_live(f"the cluster did not come back: {shown}{more}")
         return not missing
 
-    async def _missing(self) -> list[str]:
+    async def why_unwell(self) -> list[str]:
         """Return why the cluster is not healthy yet; empty if it is."""
         living = self.living()
         if not living:

@@ -1,0 +1,97 @@
+"""One sick node: calls succeed if the other replicas would be enough without it.
+
+A **handicap** is a time in which a node is not healthy. One handicap excuses no call, since each
+key has three replicas. Two excuse the calls that need both nodes. A node that only cannot save
+still serves ordinary keys, so these have to be served beside it and the sick node.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from chaos.checkers.phrases import counted, moment
+from chaos.history.violation import HEALTHY_MAJORITY, NO_WORSE_THAN_DEAD, Violation
+
+Span = tuple[float, float]
+
+HANDICAPS_MAX: Final = 1
+"""Most replicas of a key that the other ones can do without."""
+
+
+@attrs.define
+class Handicap:
+    """A time in which a node is not healthy. With `serves_keys`, only its disk fails."""
+
+    node: str
+    from_s: float
+    until_s: float = math.inf
+    serves_keys: bool = False
+
+
+@attrs.frozen
+class Failure:
+    """A call that has failed.
+
+    Attributes:
+        what: the kind of call, and its client.
+        key: its key; empty if it needs disks, or keys that the caller does not know.
+        span: when it began and ended.
+        error: the text of its error.
+    """
+
+    what: str
+    key: str
+    span: Span
+    error: str
+
+
+def check_calls(
+    failures: Sequence[Failure],
+    handicaps: Sequence[Handicap],
+    upsets: Sequence[Span],
+    owners: Mapping[str, Sequence[str]],
+) -> list[Violation]:
+    """Return a violation for each property that some of the failures break.
+
+    Args:
+        failures: in order of time.
+        handicaps: of all nodes.
+        upsets: the short times after a fault in which any call may fail.
+        owners: of each key that has failed.
+    """
+    broken: dict[str, list[Failure]] = {}
+    for failure in failures:
+        if any(_overlap(failure.span, upset) for upset in upsets):
+            continue
+        if name := _broken_by(failure, handicaps, owners):
+            broken.setdefault(name, []).append(failure)
+    return [_violation(name, some) for name, some in broken.items()]
+
+
+def _broken_by(
+    failure: Failure, handicaps: Sequence[Handicap], owners: Mapping[str, Sequence[str]]
+) -> str:
+    """Return the property that demands the success of a call; empty if none does."""
+    current = [each for each in handicaps if _overlap(failure.span, (each.from_s, each.until_s))]
+    if failure.key:
+        current = [each for each in current if each.node in owners[failure.key]]
+    if len({each.node for each in current}) <= HANDICAPS_MAX:
+        return HEALTHY_MAJORITY
+    absent = {each.node for each in current if not each.serves_keys}
+    return NO_WORSE_THAN_DEAD if failure.key and len(absent) <= HANDICAPS_MAX else ""
+
+
+def _overlap(one: Span, other: Span) -> bool:
+    return one[0] <= other[1] and other[0] <= one[1]
+
+
+def _violation(name: str, failures: Sequence[Failure]) -> Violation:
+    first, last = failures[0], failures[-1]
+    text = (
+        f"{counted(len(failures), 'call')} failed beside enough healthy replicas, from "
+        f"{moment(first.span[0])} to {moment(last.span[1])}. The first was {first.what}: "
+        f"{first.error}"
+    )
+    return Violation(name, text, at_s=first.span[0])

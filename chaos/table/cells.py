@@ -1,0 +1,91 @@
+"""The cells of the table: each pair of an illness and a second event, with its cluster.
+
+There are eight kinds of cluster. A cell plays one of them, which follows from its place and the
+seed: neighbours in a row or column differ, and eight consecutive seeds give a cell all kinds.
+"""
+
+from itertools import product
+from typing import Any, Final
+
+import attrs
+
+from chaos.errors import UnknownName
+from chaos.table.case import Illness
+from chaos.table.illnesses import ILLNESSES
+from chaos.table.second_events import SECOND_EVENTS, SecondEvent
+
+FEW_NODES, MANY_NODES = 3, 5
+CLUSTERS: Final = tuple(product((FEW_NODES, MANY_NODES), (False, True), ("lfu", "none")))
+"""The number of nodes, whether they have disks, and their eviction."""
+ROW_STEP: Final = 3
+"""By how many kinds of cluster a row is ahead of the one above it."""
+
+OPTIONS: Final[dict[str, Any]] = {
+    "memory_max_bytes": 768 << 10,
+    "tombstone_max_bytes": 64 << 10,
+    "value_max_bytes": 4096,
+    "resp": "0.0.0.0:6379",
+}
+"""Only sizes differ from the defaults. The markers of the load press after two minutes."""
+
+
+@attrs.frozen
+class Cell:
+    """One run of the table.
+
+    Attributes:
+        illness: its row.
+        event: its column.
+        seed: seeds everything random.
+        nodes: how many nodes the cluster has at the start.
+        has_disks: whether they have disks.
+        eviction: their option `--eviction`.
+    """
+
+    illness: Illness
+    event: SecondEvent
+    seed: int
+    nodes: int
+    has_disks: bool
+    eviction: str
+
+    @property
+    def name(self) -> str:
+        """The name for the command line."""
+        return f"{self.illness.name}:{self.event.name}"
+
+    @property
+    def cluster_text(self) -> str:
+        """The cluster, in words."""
+        disks = "disks" if self.has_disks else "no disks"
+        return f"{self.nodes} nodes, {disks}, eviction {self.eviction}"
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """The options of all nodes."""
+        disks = {"data_dir": "disk"} if self.has_disks else {}
+        return OPTIONS | disks | {"eviction": self.eviction}
+
+
+def cell_of(illness: str, event: str, seed: int) -> Cell:
+    """Return the cell with these names."""
+    row, column = ILLNESSES[illness], SECOND_EVENTS[event]
+    place = ROW_STEP * list(ILLNESSES).index(illness) + list(SECOND_EVENTS).index(event)
+    nodes, has_disks, eviction = CLUSTERS[(place + seed) % len(CLUSTERS)]
+    nodes = MANY_NODES if column.needs_spare_node else nodes
+    has_disks = has_disks or row.needs_disks or column.needs_disks
+    return Cell(row, column, seed, nodes, has_disks, eviction)
+
+
+def cells_named(name: str, seed: int) -> list[Cell]:
+    """Return the cells of `ILLNESS`, `ILLNESS:EVENT`, `:EVENT` or `all`.
+
+    Raises:
+        UnknownName: there is no such illness or event.
+    """
+    illness, _, event = ("" if name == "all" else name).partition(":")
+    for kind, given, known in (("illness", illness, ILLNESSES), ("event", event, SECOND_EVENTS)):
+        if given and given not in known:
+            raise UnknownName(f"there is no {kind} {given!r:.80}; there are {', '.join(known)}")
+    rows, columns = [illness] if illness else ILLNESSES, [event] if event else SECOND_EVENTS
+    return [cell_of(row, column, seed) for row in rows for column in columns]

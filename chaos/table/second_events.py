@@ -1,0 +1,245 @@
+"""The columns of the table: what else happens once a node has been sick for minutes.
+
+An event returns when it is over. If it leaves a fault at another node, it adds to `Case.repairs`.
+"""
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import Final
+
+import attrs
+import trio
+
+from chaos.history.violation import NO_WORSE_THAN_DEAD, Violation
+from chaos.table.case import UPSET_S, Case
+from chaos.table.load import TIMEOUT_S, Load
+from chaos.world.base import UP
+from cluster.errors import ClusterError
+
+DOWN_S: Final = 5.0
+"""How long a node is down in a restart, and the time between two starts."""
+DELETED_KEYS: Final = 500
+CHANGE_S: Final = 60.0
+"""Seconds that an operator gives a ring change to begin, and again to end."""
+WELL_S: Final = (3.0, 20.0, 70.0)
+"""How long a node is well before a relapse."""
+
+
+@attrs.frozen
+class SecondEvent:
+    """A column of the table.
+
+    Attributes:
+        name: for the command line.
+        text: what happens.
+        happen: lets it happen.
+        needs_disks: whether the nodes need disks for it, since they would lose everything.
+        needs_spare_node: whether the cluster needs more nodes than replicas for it.
+    """
+
+    name: str
+    text: str
+    happen: Callable[[Case, Load], Awaitable[None]]
+    needs_disks: bool = False
+    needs_spare_node: bool = False
+
+
+async def _nothing(_case: Case, _load: Load) -> None:
+    await trio.lowlevel.checkpoint()
+
+
+async def _delete_much(_case: Case, load: Load) -> None:
+    await load.delete_at_once(DELETED_KEYS)
+
+
+# ---------------------------------------------------------------------- another node
+
+
+async def _restart_other(case: Case, _load: Load) -> None:
+    """Without its disk, the node needs both other replicas to recover."""
+    world, handicap = case.world, case.handicap(case.other)
+    await world.stop_node(case.other)
+    await world.sleep(DOWN_S)
+    await world.restart(case.other)
+    await world.sleep(UPSET_S)
+    if not world.has_disks:
+        await case.cure()
+        case.recover(handicap)
+    else:
+        handicap.until_s = world.now_s()
+
+
+def _leave_down(case: Case) -> None:
+    """Note that the other node stays down, until an operator starts it on a new machine."""
+    world, handicap = case.world, case.handicap(case.other)
+
+    async def repair() -> None:
+        if world.has_disks:
+            world.replace_disk(case.other)
+        await world.restart(case.other)
+        case.recover(handicap)
+
+    case.repairs[case.other] = repair
+
+
+async def _kill_other(case: Case, _load: Load) -> None:
+    case.upset()
+    _leave_down(case)
+    await case.world.crash(case.other)
+
+
+async def _fill_other_disk(case: Case, _load: Load) -> None:
+    case.upset()
+    handicap = case.handicap(case.other, serves_keys=True)
+    fault = case.world.full_disk(case.other)
+
+    async def repair() -> None:
+        fault.stop()
+        case.recover(handicap)
+        await case.world.confirmed()
+
+    case.repairs[case.other] = repair
+    await case.world.confirmed()
+
+
+# ---------------------------------------------------------------------- all nodes
+
+
+async def _stop_all(case: Case) -> None:
+    """Shut all nodes down cleanly, the sick one first. If it is frozen, it is killed."""
+    await case.end_course()
+    for node in sorted(case.world.nodes, key=lambda node: node != case.sick):
+        await (case.world.stop_node if case.world.states[node] == UP else case.crash)(node)
+
+
+async def _start_all(case: Case, since_s: float, pause_s: float) -> None:
+    """Start the nodes in any order, but for one that stays down."""
+    nodes = [node for node in case.world.nodes if node not in case.repairs]
+    for node in case.rng.sample(nodes, len(nodes)):
+        await case.world.sleep(pause_s)
+        if node == case.sick:
+            case.begin_course()
+        else:
+            await case.world.restart(node)
+    case.upset(since_s)
+
+
+async def _stop_and_start(case: Case, _load: Load) -> None:
+    since_s = case.world.now_s()
+    await _stop_all(case)
+    await _start_all(case, since_s, DOWN_S)
+
+
+async def _stop_and_lose_one(case: Case, _load: Load) -> None:
+    since_s = case.world.now_s()
+    await _stop_all(case)
+    _leave_down(case)
+    await _start_all(case, since_s, DOWN_S)
+
+
+async def _cut_power(case: Case, _load: Load) -> None:
+    await case.end_course()
+    since_s = case.world.now_s()
+    await case.world.power_cut()
+    await case.world.sleep(DOWN_S)
+    await _start_all(case, since_s, 0.0)
+
+
+# ---------------------------------------------------------------------- an operator
+
+
+async def _change(case: Case, kind: str, *nodes: str) -> str:
+    """Request a ring change and wait for it. Return why it has not ended; empty if it has."""
+    world, at = case.world, case.healthy()[0]
+    try:
+        await world.change(kind, *nodes, at=at, patience_s=CHANGE_S)
+    except ClusterError as error:
+        return f"it is refused: {error}"
+    until_s = world.now_s() + CHANGE_S
+    while (apart := await world.rings_apart(at)) and world.now_s() < until_s:
+        await world.sleep(1.0)
+    return "; ".join(apart)
+
+
+async def _join(case: Case, _load: Load) -> None:
+    """Beside a dead node the change would be refused, so it may be refused or wait here, too."""
+    await _change(case, "join", await case.world.add_node())
+
+
+async def _leave(case: Case, _load: Load) -> None:
+    """See `_join`. The node goes on running."""
+    await _change(case, "leave", case.other)
+
+
+async def _replace(case: Case, _load: Load) -> None:
+    """Switch the sick node off for good, as the manual demands, and give its keys to a new one."""
+    world = case.world
+    new = await world.add_node()
+    await case.end_course()
+    await case.crash(case.sick)
+    case.retired.add(case.sick)
+    why = await _change(case, "replace", case.sick, new)
+    members = [each["id"] for each in (await world.ask(new, "ring"))["nodes"]]
+    if why or case.sick in members:
+        text = f"{case.sick} cannot be replaced: {why or 'the change was cancelled'}"
+        world.found([Violation(NO_WORSE_THAN_DEAD, text, at_s=world.now_s(), nodes=(case.sick,))])
+
+
+async def _drain_other(case: Case, load: Load) -> None:
+    """Restart another node if `drain` agrees. The remaining ones then have to serve all keys."""
+    world, since_s = case.world, case.world.now_s()
+    with suppress(ClusterError):  # beside a dead node it refuses, too
+        await world.drain(case.other)
+    if world.states[case.other] == UP:
+        return
+    handicap = case.handicap(case.other)
+    why = await load.why_unreadable(within_s=UPSET_S - TIMEOUT_S)
+    has_crashed = any(from_s >= since_s for from_s, _ in case.upsets)
+    if why and not has_crashed:
+        text = f"drain has stopped {case.other}, but the other nodes cannot do without it: {why}"
+        world.found([Violation(NO_WORSE_THAN_DEAD, text, at_s=since_s, nodes=(case.other,))])
+    await world.restart(case.other)
+    if not world.has_disks:
+        await world.sleep(UPSET_S)
+        await case.cure()
+    case.recover(handicap)
+
+
+# ---------------------------------------------------------------------- the illness itself
+
+
+async def _end(case: Case, _load: Load) -> None:
+    await case.cure()
+
+
+async def _relapse(case: Case, _load: Load) -> None:
+    await case.cure()
+    await case.world.sleep(case.rng.choice(WELL_S))
+    await case.fall_ill()
+
+
+_ALL: Final = (
+    SecondEvent("none", "nothing else happens", _nothing),
+    SecondEvent("deletion", "a client deletes many keys at once", _delete_much),
+    SecondEvent("restart", "another node restarts", _restart_other),
+    SecondEvent("death", "another node dies for good", _kill_other),
+    SecondEvent("disk_fills", "the disk of another node fills", _fill_other_disk, needs_disks=True),
+    SecondEvent(
+        "full_stop", "all nodes stop, and start one by one", _stop_and_start, needs_disks=True
+    ),
+    SecondEvent(
+        "full_stop_and_death",
+        "all nodes stop, and another one never starts again",
+        _stop_and_lose_one,
+        needs_disks=True,
+    ),
+    SecondEvent("power_cut", "all nodes lose power, and start again", _cut_power, needs_disks=True),
+    SecondEvent("join", "an operator lets a new node join", _join),
+    SecondEvent("leave", "an operator lets another node leave", _leave, needs_spare_node=True),
+    SecondEvent("replace", "an operator replaces the sick node", _replace),
+    SecondEvent("drain", "an operator drains another node, and starts it again", _drain_other),
+    SecondEvent("end", "the illness ends", _end),
+    SecondEvent("relapse", "the illness ends, and comes back", _relapse),
+)
+
+SECOND_EVENTS: Final = {each.name: each for each in _ALL}
