@@ -145,7 +145,8 @@ def test_an_old_value_goes_although_its_stamp_is_ahead_of_the_time(town, store):
     with pytest.raises(Unavailable):
         store.delete(KEY)
     serve(town)
-    wait_for(lambda: node.table[KEY.encode()][rec.FLAGS_AT] & rec.ENCODING_MASK == 0)
+    wait_for(lambda: KEY not in store._old)
+    assert store.get(KEY, None) is None
 
 
 def test_a_retried_delete_keeps_a_value_written_since(town, store):
