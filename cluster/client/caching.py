@@ -22,7 +22,7 @@ import inspect
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
-from cluster.client.adapters.cached_methods import CachedMethod, lacks_receiver, receiver_of
+from cluster.client.adapters.cached_methods import CachedMethod, is_in_class, lacks_receiver
 from cluster.client.adapters.call_keys import CallKeys
 from cluster.client.adapters.names import name_of
 from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited, run_with
@@ -148,7 +148,7 @@ def cached(
                 made.invalidate(args, kwargs)
 
         vars(call).update(key_of=made.key_of, invalidate=invalidate)
-        is_method = receiver_of(function) == "self"
+        is_method = is_in_class(function)
         return cast("CachedFunction[P, R_co]", CachedMethod(call) if is_method else call)
 
     return decorate

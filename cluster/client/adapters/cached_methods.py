@@ -6,24 +6,33 @@ objects in a class. So both stand-ins pass on everything else, also `__class__` 
 """
 
 import inspect
+import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
+from operator import attrgetter
 from types import MethodType
 from typing import Any
 
 
-def receiver_of(function: Callable[..., Any]) -> str:
+def is_in_class(function: Callable[..., Any]) -> bool:
+    """Whether a function was defined in the body of a class."""
+    is_function = inspect.isfunction(function) and inspect.isfunction(inspect.unwrap(function))
+    return is_function and bool(_owner_name(function))
+
+
+def _receiver_of(function: Callable[..., Any]) -> str:
     """Return `self` or `cls` for a function in a class that takes it first, else an empty text."""
-    inner = inspect.unwrap(function) if inspect.isfunction(function) else None
-    if not inspect.isfunction(inner) or not _owner_name(function):
+    if not is_in_class(function):
         return ""
-    first = inner.__code__.co_varnames[0] if inner.__code__.co_argcount else ""
+    code = inspect.unwrap(function).__code__
+    first = code.co_varnames[0] if code.co_argcount else ""
     return first if first in ("self", "cls") else ""
 
 
 def lacks_receiver(function: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
     """Whether a function is a method, and these arguments do not begin with its object or class."""
-    receiver = receiver_of(function)
+    receiver = _receiver_of(function)
     if not receiver or receiver in kwargs:
         return False
     if not args:
@@ -79,13 +88,26 @@ class CachedMethod(_StandIn):
     def __getattribute__(self, name: str) -> Any:
         function = _target_of(self)
         if name == "__reduce_ex__":  # `pickle` and `copy` know functions only by their real type
-            return lambda _protocol: (CachedMethod, (function,))
+            return lambda _protocol: _reduced(self)
         return getattr(function, name)
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         """Return the function itself for the class, and a bound method for an object."""
         function = _target_of(self)
-        return function if instance is None else _BoundMethod(function, instance)
+        if instance is None:
+            return function
+        if instance is owner:  # `classmethod` asks so, but only before Python 3.13
+            return MethodType(function, instance)
+        return _BoundMethod(function, instance)
+
+
+def _reduced(method: CachedMethod) -> Any:
+    """Return what `pickle` stores. The name of a static method leads to the stand-in itself."""
+    function = _target_of(method)
+    with suppress(AttributeError, KeyError):
+        if attrgetter(function.__qualname__)(sys.modules[function.__module__]) is method:
+            return function.__qualname__
+    return CachedMethod, (function,)
 
 
 class _BoundMethod(_StandIn):

@@ -10,25 +10,27 @@ their code and by the variables of the outer function that they use (`_marks`). 
 objects differ by their attributes. A bound method or a `functools.partial` has the key of its
 function, with the first arguments given.
 
-A wrapper that takes `*args` shows the signature of the function inside, but may add arguments or
-defaults of its own. So a call that does not fit that signature has a key of its arguments as they
-are given. And a call that spells out a default has a key of its own, which `invalidate` deletes
-together with the others.
+A wrapper shows the signature of the function inside, but may add, drop or change arguments. Unless
+it only passes them on (`wrappers`), each spelling of a call has a key of its own. That is the usual
+key for a call that gives its arguments by position and spells out no default. For other spellings,
+the key also says how they differ from that one, and `invalidate` deletes them all. A call that does
+not fit the signature has a key of its arguments as they are given.
 """
 
 import inspect
 import sys
-from collections.abc import Callable, Iterable, Sequence
-from inspect import BoundArguments, Parameter, Signature
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from inspect import Parameter, Signature
 from itertools import combinations
 from types import BuiltinMethodType, ModuleType
 from typing import Any, Final
 
 from cluster.client.adapters.descriptions import (
+    Doubts,
     TooEarly,
     check_state_is_visible,
     digest,
-    memos_left_out,
+    mark_of_redefinition,
     only_caches,
     text_of,
     text_of_class,
@@ -42,6 +44,7 @@ from cluster.client.adapters.names import (
     name_of,
     parts_of,
 )
+from cluster.client.adapters.wrappers import only_passes_on
 from cluster.errors import InvalidKey
 
 TEXT_CHARS_MAX: Final = 200
@@ -68,15 +71,17 @@ class CallKeys:
         self._function, self._first, self._options = parts_of(function)
         self._is_marked = False
         """Whether the part of the key that distinguishes the function from others is known."""
-        self._wrappers: list[Signature] = []
-        """The own signatures of the wrappers that may change the arguments, the outermost first."""
+        self._wrapper: Signature | None = None
+        """The own signature of the outermost wrapper that may tell spellings apart."""
+        self._rests: dict[int, tuple[Any, ...]] = {}
+        """The values of the remaining parameters, by the number of arguments given by position."""
         try:
             self._signature = _signature_of(self._function)
         except ValueError:
             self._signature = inspect.signature(_any)
             self.flaw = "it does not say which arguments it takes"
             return
-        self._wrappers = _signatures_of_wrappers(self._function, self._signature)
+        self._wrapper = _signature_of_wrapper(self._function, self._signature)
         if not _has_global_name(self._function):  # such a name gets its value only afterwards
             self._mark(may_wait=True)
 
@@ -87,69 +92,97 @@ class CallKeys:
             InvalidKey: an argument has a type that no text describes completely.
             TypeError: the function does not take these arguments.
         """
-        text, defaults = self._describe(args, kwargs)
-        spelled_out = [name for name, is_given in defaults.items() if is_given]
+        args, kwargs = self._completed(args, kwargs)
+        if self._wrapper is None:
+            return self._key(", ".join(self._texts_of(self._values_of(args, kwargs))))
+        text, defaults, given = self._describe(args, kwargs)
+        spelled_out = [name for name in defaults if name in given]
         if spelled_out and len(defaults) > DEFAULTS_MAX:
             raise InvalidKey(
                 f"{self._name}: more than {DEFAULTS_MAX} arguments have their default value below "
                 "another decorator: leave them all out, or give `key`"
             )
-        return self._key(text, spelled_out)
+        named = max(0, self._leading(given) - len(args))
+        return self._key(text + _text_of_spelling(named, spelled_out))
 
     def key_to_load(self, /, *args: Any, **kwargs: Any) -> str:
         """Return the key of a call like `key_of`, but only if its result may be read and stored."""
-        with memos_left_out() as memos:
+        with Doubts() as doubts:
             key = self.key_of(*args, **kwargs)
-        if memos:
-            raise InvalidKey(f"{self._name}: an argument {_holds_memo(memos)}")
+        if doubts:
+            raise InvalidKey(f"{self._name}: an argument {doubts[0]}")
         return key
 
     def keys_to_delete(self, /, *args: Any, **kwargs: Any) -> list[str]:
-        """Return the keys of a call, whichever of its defaults are spelled out."""
-        text, defaults = self._describe(args, kwargs)
-        most = len(defaults) if len(defaults) <= DEFAULTS_MAX else 0
-        choices = (each for count in range(most + 1) for each in combinations(defaults, count))
-        return [self._key(text, spelled_out) for spelled_out in choices]
+        """Return the keys of a call in all its spellings, the usual one first."""
+        if self._wrapper is None:
+            return [self.key_of(*args, **kwargs)]
+        text, defaults, given = self._describe(*self._completed(args, kwargs))
+        return [self._key(text + each) for each in self._spellings(defaults, given)]
 
-    def _key(self, text: str, spelled_out: Sequence[str]) -> str:
-        if spelled_out:
-            text = f"{text}; {', '.join(spelled_out)}"
+    def _key(self, text: str) -> str:
         if len(text) > TEXT_CHARS_MAX:
             text = digest(text)
         return f"{self._front}({text})"
 
-    def _describe(
+    def _completed(
         self, args: tuple[Any, ...], kwargs: dict[str, Any]
-    ) -> tuple[str, dict[str, bool]]:
-        """Return the text of a call's arguments, and the defaults that a wrapper may not share.
-
-        These are the arguments that have their default value, each with whether the call gives it.
-        """
+    ) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        """Return all arguments of a call; by position those that a wrapper takes either way."""
         if not self._is_marked:
             self._mark(may_wait=False)
-        args = (*self._first, *args)
-        kwargs = {**self._options, **kwargs}
-        call = self._bound(args, kwargs)
-        if call is None:
-            return self._text_as_given(args, kwargs), {}
+        args, kwargs = self._first + args, self._options | kwargs
+        if self._wrapper is None:
+            return args, kwargs
+        call = self._wrapper.bind(*args, **kwargs)
+        return call.args, call.kwargs
+
+    def _values_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
+        """Return the value of each parameter. Binding is slow, so its outcome is remembered."""
+        if not kwargs and len(args) in self._rests:
+            return args + self._rests[len(args)]
+        call = self._signature.bind(*args, **kwargs)
+        is_remembered = not kwargs and len(args) == self._leading(set(call.arguments))
+        call.apply_defaults()
+        values = tuple(call.arguments.values())
+        if is_remembered:
+            self._rests[len(args)] = values[len(args) :]
+        return values
+
+    def _describe(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[str, list[str], set[str]]:
+        """Describe a call of a wrapper.
+
+        Returns:
+            The text of its arguments, the parameters that have their default value, and those that
+            it gives.
+        """
+        try:
+            call = self._signature.bind(*args, **kwargs)
+        except TypeError:  # only the wrapper knows what they mean
+            return self._text_as_given(args, kwargs), [], set()
         given = set(call.arguments)
         call.apply_defaults()
         texts = dict(zip(call.arguments, self._texts_of(call.arguments.values()), strict=True))
-        parameters = self._signature.parameters.values() if self._wrappers else ()
+        parameters = self._signature.parameters.values()
         defaults = [each.name for each in parameters if _is_default(each, texts[each.name])]
-        return ", ".join(texts.values()), {name: name in given for name in defaults}
+        return ", ".join(texts.values()), defaults, given
 
-    def _bound(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> BoundArguments | None:
-        """Match arguments with parameters; None if only a wrapper knows how they match."""
-        if not self._wrappers:
-            return self._signature.bind(*args, **kwargs)
-        self._wrappers[0].bind(*args, **kwargs)
-        if kwargs and not all(_begins_like(each, self._signature) for each in self._wrappers):
-            return None
-        try:
-            return self._signature.bind(*args, **kwargs)
-        except TypeError:
-            return None
+    def _leading(self, given: set[str]) -> int:
+        """Return how many of these parameters a call can give by position."""
+        for at, each in enumerate(self._signature.parameters.values()):
+            if each.kind not in _POSITIONAL or each.name not in given:
+                return at
+        return len(self._signature.parameters)
+
+    def _spellings(self, defaults: list[str], given: set[str]) -> Iterator[str]:
+        """Yield the texts of all spellings of a call that may have a result."""
+        most = len(defaults) if len(defaults) <= DEFAULTS_MAX else 0
+        for count in range(most + 1):
+            for spelled_out in combinations(defaults, count):
+                leading = self._leading(given.difference(defaults).union(spelled_out))
+                yield from (_text_of_spelling(named, spelled_out) for named in range(leading + 1))
 
     def _text_as_given(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         kinds = [each.kind for each in self._signature.parameters.values()]
@@ -170,23 +203,27 @@ class CallKeys:
     def _mark(self, *, may_wait: bool) -> None:
         """Determine what distinguishes the function from others of its name."""
         try:
-            with memos_left_out() as memos:
+            with Doubts() as doubts:
                 self._front = self._name + _marks(self._function)
         except InvalidKey as error:
             if may_wait and isinstance(error, TooEarly):
                 return
             self.flaw = str(error)
         else:
-            if memos:
-                self.flaw = f"an object that it uses {_holds_memo(memos)}"
+            if doubts:
+                self.flaw = f"an object that it uses {doubts[0]}"
         self._is_marked = True
 
 
-def _holds_memo(memos: list[str]) -> str:
-    return (
-        f"holds a value for the cached_property {memos[0]}, which may have been assigned: make "
-        "that a `property`, or give `key`"
-    )
+def _text_of_spelling(named: int, spelled_out: Sequence[str]) -> str:
+    """Return how a call differs from the usual spelling; empty if it does not.
+
+    Args:
+        named: how many arguments it gives by name although it could give them by position.
+        spelled_out: the parameters to which it gives their default value.
+    """
+    parts = [f"{named} by name", *spelled_out] if named else spelled_out
+    return f"; {', '.join(parts)}" if parts else ""
 
 
 def _is_default(parameter: Parameter, text: str) -> bool:
@@ -194,19 +231,19 @@ def _is_default(parameter: Parameter, text: str) -> bool:
     if parameter.default is Parameter.empty:
         return False
     try:
-        with memos_left_out():
+        with Doubts():
             return text_of(parameter.default) == text
     except InvalidKey:  # the argument has a text, so it is another value
         return False
 
 
-def _signatures_of_wrappers(function: Any, shown: Signature) -> list[Signature]:
-    """Return what the wrappers of a function take, unless the first takes just what it shows."""
-    wrappers = [each for each in layers_of(function)[:-1] if not only_caches(each)]
-    signatures = list(map(_own_signature_of, wrappers))
-    if signatures and _is_alike(signatures[0], shown):
-        return []
-    return signatures
+def _signature_of_wrapper(function: Any, shown: Signature) -> Signature | None:
+    """Return what the first wrapper takes that uses the arguments, unless it shows just that."""
+    for wrapper in layers_of(function)[:-1]:
+        if not only_caches(wrapper) and not only_passes_on(wrapper):
+            own = _own_signature_of(wrapper)
+            return None if _is_alike(own, shown) else own
+    return None
 
 
 def _own_signature_of(wrapper: Any) -> Signature:
@@ -223,12 +260,6 @@ def _is_alike(one: Signature, other: Signature) -> bool:
         for signature in (one, other)
     )
     return first == second
-
-
-def _begins_like(wrapper: Signature, inner: Signature) -> bool:
-    """Whether the positions that a wrapper names have the same names in the function inside."""
-    names = [each.name for each in wrapper.parameters.values() if each.kind in _POSITIONAL]
-    return names == list(inner.parameters)[: len(names)]
 
 
 def _signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> Signature:
@@ -269,7 +300,8 @@ def _marks(function: Any) -> str:
     if only_caches(function):
         return _marks(function.__wrapped__)
     if is_identified_by_name(function):
-        return _mark_of_layer(function)
+        mark = _mark_of_layer(function)
+        return mark + mark_of_redefinition(function, mark)
     return f"<{digest(text_of_used(function, []))}>"
 
 

@@ -15,25 +15,24 @@ import inspect
 import logging
 import math
 from collections import OrderedDict, defaultdict
-from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import suppress
 from contextvars import ContextVar
 from pathlib import PosixPath, PurePath, WindowsPath
-from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
+from types import BuiltinMethodType, CodeType, FunctionType, MemberDescriptorType, ModuleType
 from typing import Any, Final
 
 from cluster.client.adapters.cached_methods import CachedMethod
+from cluster.client.adapters.hashes import ATTRS_HASH, REMEMBERS_HASH, remembers_hash
 from cluster.client.adapters.names import (
     NAMELESS,
+    first_holder,
     imported_name,
     is_identified_by_name,
     is_importable,
+    layers_of,
     name_of,
 )
 from cluster.errors import InvalidKey
-
-ATTRS_HASH: Final = "_attrs_cached_hash"
-"""The attribute in which attrs remembers a hash. Hashes differ from process to process."""
 
 _DIGEST_BYTES: Final = 16
 _PLAIN: Final = (str, int, float, bytes)
@@ -63,22 +62,31 @@ _DECLARED: Final = ("__dataclass_fields__", "__attrs_attrs__", "__pydantic_field
 """Attributes that dataclasses, attrs and pydantic add to classes whose objects consist of their
 fields.
 """
-_memos: Final = ContextVar[list[str] | None]("memos", default=None)
+_doubts: Final = ContextVar[list[str] | None]("doubts", default=None)
 
 
-@contextmanager
-def memos_left_out() -> Iterator[list[str]]:
-    """Collect the name of each `cached_property` whose value the texts of this block leave out.
+class Doubts:
+    """Collects the reasons why the texts that a block makes may also stand for other values.
 
-    Such a value appears on first use, which must not change the key that `invalidate` deletes. But
-    it may also have been assigned, so the text does not describe the object completely.
+    A key with such a text is deleted by `invalidate`, but no result is read or stored under it.
     """
-    names: list[str] = []
-    token = _memos.set(names)
-    try:
-        yield names
-    finally:
-        _memos.reset(token)
+
+    __slots__ = ("_token",)
+
+    def __enter__(self) -> list[str]:
+        """Return the list that gets the reasons."""
+        reasons: list[str] = []
+        self._token = _doubts.set(reasons)
+        return reasons
+
+    def __exit__(self, *_error: object) -> None:
+        """Stop collecting."""
+        _doubts.reset(self._token)
+
+
+def _doubt(reason: str) -> None:
+    if (reasons := _doubts.get()) is not None:
+        reasons.append(reason)
 
 
 class TooEarly(InvalidKey):
@@ -131,6 +139,8 @@ def _text_by_base(value: Any, kind: type) -> str:
             return _text_of_object(value, _text_of_items(value, base), *_hidden_parts(value))
     if any(hasattr(kind, mark) for mark in _DECLARED):
         check_state_is_visible(kind)
+        if remembers_hash(value):
+            raise InvalidKey(f"of type {kind.__name__} {REMEMBERS_HASH}, or give `key`")
         return _text_of_object(value)
     raise _no_text(kind)
 
@@ -246,10 +256,17 @@ def _text_of_object(value: Any, *parts: str, base: type = object) -> str:
 
 
 def _without_memos(kind: type, attributes: dict[str, Any]) -> dict[str, Any]:
-    """Return the attributes of an object as they are before its first use."""
+    """Return the attributes of an object as they are before its first use.
+
+    The value of a `cached_property` appears then, which must not change the key that `invalidate`
+    deletes. But it may also have been assigned.
+    """
     memos = [name for name in attributes if _is_memo(kind, name)]
-    if (noted := _memos.get()) is not None:
-        noted.extend(f"{kind.__name__}.{name}" for name in memos)
+    for name in memos:
+        _doubt(
+            f"holds a value for the cached_property {kind.__name__}.{name}, which may have been "
+            "assigned: make that a `property`, or give `key`"
+        )
     kept = {name: held for name, held in attributes.items() if name not in memos}
     if ATTRS_HASH in kept:
         kept[ATTRS_HASH] = None
@@ -257,9 +274,18 @@ def _without_memos(kind: type, attributes: dict[str, Any]) -> dict[str, Any]:
 
 
 def _is_memo(kind: type, name: str) -> bool:
-    """Whether an attribute holds the value of a `cached_property` of Python or Django."""
-    definitions = (vars(base).get(name) for base in kind.__mro__)
-    return any(type(each).__name__ == "cached_property" for each in definitions)
+    """Whether an attribute is no field, and a descriptor like `cached_property` has its name."""
+    for base in kind.__mro__:
+        if name in vars(base):
+            defined = type(vars(base)[name])
+            is_computed = hasattr(defined, "__get__") and defined is not MemberDescriptorType
+            return is_computed and not _is_field(kind, name)
+    return False
+
+
+def _is_field(kind: type, name: str) -> bool:
+    of_attrs = (field.name for field in getattr(kind, "__attrs_attrs__", ()))
+    return name in getattr(kind, "__dataclass_fields__", ()) or name in of_attrs
 
 
 def text_of_state(state: Any) -> str:
@@ -280,10 +306,16 @@ def text_of_class(kind: type) -> str:
     """
     module = imported_name(kind.__module__)
     generic = vars(kind).get("__pydantic_generic_metadata__", {})
-    if module == NAMELESS or not is_importable(generic.get("origin") or kind):
+    named = generic.get("origin") or kind
+    if module == NAMELESS or not is_importable(named):
         raise InvalidKey(
             f"needs the class {kind.__name__}, which cannot be imported by its name: define it at "
             "the top level of a module, or give `key`"
+        )
+    if first_holder(named) is not named:
+        _doubt(
+            f"needs the class {kind.__name__}, whose name has stood for another class: define it "
+            "only once, or give `key`"
         )
     # Pydantic makes `Page[User]` on first use, and its name does not say where `User` is from.
     arguments = generic.get("args", ())
@@ -336,7 +368,44 @@ def _text_of_function(function: FunctionType, above: list[Any]) -> str:
     """Return a function's name, and what distinguishes it from others of that name."""
     name = name_of(function)
     if is_identified_by_name(function):
-        return name
+        return name + mark_of_redefinition(function, f" used with {len(layers_of(function))}")
+    return f"{name}{_texts_of_body(function, above)}"
+
+
+def mark_of_redefinition(function: Any, mark: str) -> str:
+    """Return what distinguishes a function from an earlier one of its global name and mark.
+
+    Raises:
+        InvalidKey: there is such a one, and no text describes this one completely.
+    """
+    if not inspect.isfunction(inspect.unwrap(function)):
+        return ""
+    first = first_holder(function, mark)
+    if first is function:
+        return ""
+    try:
+        text = _text_of_definition(function)
+    except InvalidKey as error:
+        raise InvalidKey(f"the name {function.__name__} is defined again, and {error}") from None
+    with suppress(InvalidKey):
+        if _text_of_definition(first) == text:
+            return ""
+    return f"<{digest(text)}>"
+
+
+def _text_of_definition(function: Any) -> str:
+    """Return a text for the code and the variables of a function and of its wrappers."""
+    layers = layers_of(function)
+    texts = [
+        _texts_of_body(layer, layers) if type(layer) is FunctionType else text_of(layer)
+        for layer in layers
+        if not only_caches(layer)
+    ]
+    return str(texts)
+
+
+def _texts_of_body(function: FunctionType, above: list[Any]) -> list[str]:
+    """Return texts for the code of a function, and for the values that it uses."""
     texts = [_text_of_code(function.__code__)]
     # The defaults of the cached function itself are among its arguments, unlike a wrapper's.
     if above or hasattr(function, "__wrapped__"):
@@ -356,7 +425,7 @@ def _text_of_function(function: FunctionType, above: list[Any]) -> str:
             texts.append(text_of_used(held, [*above, function]))
         except InvalidKey as error:
             raise type(error)(f"{variable!r}, which it uses, {error}") from None
-    return f"{name}{texts}"
+    return texts
 
 
 def _text_of_code(code: CodeType) -> str:

@@ -18,6 +18,8 @@ NAMELESS: Final = "__main__"
 _PROGRAMS: Final = ("__main__", "__mp_main__")
 _FILES_REMEMBERED: Final = 256
 _MISSING: Final = object()
+_first_holders: Final = dict[tuple[str, str], tuple[object, Any]]()
+"""By module and name: the run of the module, and what the name has first stood for in it."""
 
 
 def name_of(function: Callable[..., Any]) -> str:
@@ -89,8 +91,30 @@ def layers_of(function: Any) -> list[Any]:
 
 
 def is_importable(kind: type) -> bool:
-    """Whether the full name of a class leads to it, so that no other class has that name."""
-    return _look_up(_variables_of(kind.__module__), kind.__qualname__) is kind
+    """Whether the full name of a class leads to it."""
+    return holder_of_class_name(kind) is kind
+
+
+def holder_of_class_name(kind: type) -> object:
+    """Return what the full name of a class leads to at present."""
+    return _look_up(_variables_of(kind.__module__), kind.__qualname__)
+
+
+def first_holder(named: Any, mark: str = "") -> Any:
+    """Return the class or function for which a key first used the name of this one, with a mark.
+
+    A program may bind a global name again, as in a loop. A module that is loaded again counts as
+    a new start of the program.
+    """
+    inner = named if isinstance(named, type) else inspect.unwrap(named)
+    variables = inner.__globals__ if inspect.isfunction(inner) else _variables_of(named.__module__)
+    run = variables.get("__spec__") or variables
+    name = (named.__module__, named.__qualname__ + mark)
+    known_run, first = _first_holders.setdefault(name, (run, named))
+    if known_run is run:
+        return first
+    _first_holders[name] = (run, named)
+    return named
 
 
 def is_identified_by_name(function: Any) -> bool:

@@ -8,7 +8,8 @@ Any other result is stored as a tree, with the fingerprints of the annotation an
 process builds only objects of classes that it knows for this function: those that the annotation
 leads to, and those that the function has returned in this process. A result with any other class,
 with another shape of one, or with another annotation is computed again. A class that is made at run
-time has no name that identifies it, so it is known only from the annotation.
+time has no name that identifies it, so it is known only from the annotation. A class is no
+longer known once its name is bound to another one, as when the cell of a notebook runs again.
 
 Any thread may call this module. A race can only cost a further call of the function.
 """
@@ -20,7 +21,7 @@ from functools import cached_property
 from typing import Any, Final
 
 from cluster.client._interruption import is_of_signal_handler
-from cluster.client.adapters.names import name_of
+from cluster.client.adapters.names import holder_of_class_name, name_of
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.loading.load_codec import CopyDiffers, LoadCodec, check_copy
 from cluster.client.results.annotations import Expected, expected_of
@@ -43,6 +44,8 @@ class ResultCodec(LoadCodec):
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function: Final = function
         self._returned: Final = dict[str, Form]()
+        self._holders: Final = dict[str, object]()
+        """For each known form, what the name of its class led to when it became known."""
         self._undeclared: Final = set[type]()
         """The types of the plain results that the function has returned against its annotation."""
 
@@ -55,6 +58,8 @@ class ResultCodec(LoadCodec):
         """The forms of the classes that the annotation leads to, by name."""
         forms = list(filter(None, map(form_of_class, self._expected.reachable_classes())))
         counts = Counter(form.name for form in forms)
+        for form in forms:
+            self._holders.setdefault(form.name, _holder_of(form))
         return {form.name: form for form in forms if counts[form.name] == 1}
 
     @cached_property
@@ -116,24 +121,31 @@ class ResultCodec(LoadCodec):
         declared = self._declared.get(form.name)
         if declared is None or declared.kind is not form.kind:
             raise InvalidValue(
-                f"the class {form.kind.__qualname__} cannot be imported by its name: define it at "
-                "the top level of a module, or name it in the return annotation"
+                f"the class {form.kind.__qualname__} is not identified by its name: define it "
+                "only once, at the top level of a module, or name it in the return annotation"
             )
 
     def _remember(self, forms: list[Form]) -> None:
         if len(self._returned) >= RETURNED_CLASSES_MAX:
+            for name in self._returned.keys() - self._declared.keys():
+                self._holders.pop(name, None)
             self._returned.clear()
         self._returned.update({form.name: form for form in forms})
+        self._holders.update({form.name: _holder_of(form) for form in forms})
 
     def _form_named(self, name: str) -> Form:
         form = STANDARD_FORMS.get(name) or self._returned.get(name) or self._declared.get(name)
-        if form is None:
+        if form is None or self._holders.get(name) is not _holder_of(form):
             shown = name.partition("#")[0]
             raise InvalidValue(
                 f"a stored result has the class {shown!r:.200}, which has changed, or which the "
                 "return annotation does not lead to"
             )
         return form
+
+
+def _holder_of(form: Form) -> object:
+    return None if form.kind is None else holder_of_class_name(form.kind)
 
 
 @contextmanager

@@ -20,11 +20,10 @@ from typing import Any, Final
 import attrs
 
 from cluster.client import typed_values
-from cluster.client.adapters.descriptions import ATTRS_HASH
+from cluster.client.adapters.hashes import ATTRS_HASH, REMEMBERS_HASH, remembers_hash
 from cluster.client.methods.loading.load_codec import check_copy
 from cluster.client.results.shapes import (
     fingerprint_of,
-    given_fields_of,
     is_model,
     is_named_tuple,
     slots_of,
@@ -171,7 +170,6 @@ def has_own_way_to_copy(kind: type) -> bool:
 
 def _model_form(kind: type) -> Form:
     slots = slots_of(kind)
-    given = given_fields_of(kind)
     complete_once = cache(partial(_complete, kind))
 
     def build(parts: list[Any]) -> Any:
@@ -179,16 +177,9 @@ def _model_form(kind: type) -> Form:
         return _build_model(kind, slots, parts)
 
     def parts_of(model: Any) -> list[Any]:
-        parts = _parts_of_model(slots, model)
-        hash_method: object = kind.__hash__
-        if hash_method not in (None, object.__hash__):
-            numbers = _derived_numbers(slots, given, parts)
-            if numbers and _has_hash_among(build(parts), numbers):
-                raise InvalidValue(
-                    f"{kind.__qualname__} remembers its hash, which differs from process to "
-                    "process: let `__hash__` compute it each time"
-                )
-        return parts
+        if remembers_hash(model):
+            raise InvalidValue(f"{kind.__qualname__} {REMEMBERS_HASH}")
+        return _parts_of_model(slots, model)
 
     return Form(fingerprint_of(kind), parts_of, build, kind)
 
@@ -201,24 +192,6 @@ def _complete(kind: Any) -> None:
         kind.model_rebuild(raise_errors=False)
     elif "__pydantic_complete__" in vars(kind):
         sys.modules["pydantic.dataclasses"].rebuild_dataclass(kind, raise_errors=False)
-
-
-def _derived_numbers(
-    slots: list[MemberDescriptorType], given: set[str], parts: list[Any]
-) -> list[int]:
-    """Return the integers among the attributes that a model has given to itself."""
-    attributes, in_slots = parts
-    by_name = attributes | {slots[number].__name__: held for number, held in in_slots.items()}
-    by_name |= by_name.get("__pydantic_private__") or {}
-    return [held for name, held in by_name.items() if type(held) is int and name not in given]
-
-
-def _has_hash_among(model: Any, numbers: list[int]) -> bool:
-    try:
-        own = hash(model)
-    except TypeError:  # one of its fields has no hash
-        return False
-    return any(own in (number, hash(number)) for number in numbers)
 
 
 def _member_form(kind: type[enum.Enum]) -> Form:

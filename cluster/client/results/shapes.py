@@ -18,7 +18,7 @@ import attrs
 
 from cluster.client._interruption import is_of_signal_handler
 from cluster.client.adapters.descriptions import digest, text_of
-from cluster.client.adapters.names import imported_name, is_importable
+from cluster.client.adapters.names import first_holder, imported_name, is_importable
 from cluster.errors import InvalidKey
 
 _INITIALISERS: Final = ("__init__", "__post_init__", "__attrs_post_init__", "model_post_init")
@@ -49,13 +49,14 @@ def fingerprint_of(kind: type) -> str:
 def is_identified_by_fingerprint(kind: type) -> bool:
     """Whether all classes with the fingerprint of this one behave alike.
 
-    Classes that are made at run time may differ in their methods and settings. Those of
-    `namedtuple` have none of their own, and pydantic's `Page[User]` has those of `Page`.
+    Classes that are made at run time, or take over the name of another, may differ in their methods
+    and settings. Those of `namedtuple` have none of their own, and pydantic's `Page[User]` has
+    those of `Page`.
     """
     if is_named_tuple(kind) and kind.__bases__ == (tuple,) and "<" not in kind.__qualname__:
         return True
-    origin = vars(kind).get("__pydantic_generic_metadata__", {}).get("origin")
-    return is_importable(origin or kind)
+    origin = vars(kind).get("__pydantic_generic_metadata__", {}).get("origin") or kind
+    return is_importable(origin) and first_holder(origin) is origin
 
 
 def is_named_tuple(kind: type) -> bool:
@@ -79,15 +80,6 @@ def fields_of(kind: type) -> list[DeclaredField]:
         for name, annotation in annotations_of(base).items()
     }
     return [declared.get(name, DeclaredField(name, Any, kind)) for name in names]
-
-
-def given_fields_of(kind: Any) -> set[str]:
-    """Return the names of the fields that the maker of a model gives to it."""
-    if attrs.has(kind):
-        return {field.name for field in attrs.fields(kind) if field.init}
-    if dataclasses.is_dataclass(kind):
-        return {field.name for field in dataclasses.fields(kind) if field.init}
-    return set(_field_names(kind)) - set(getattr(kind, "__private_attributes__", ()))
 
 
 def slots_of(kind: type) -> list[MemberDescriptorType]:

@@ -46,6 +46,18 @@ def connected(function):
         return function(0, *args, **kwargs)
     return wrapper
 
+def checking(function):
+    @functools.wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*args[1:], **kwargs)
+    return wrapper
+
+def converting(function):
+    @functools.wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*map(shown, args), **kwargs)
+    return wrapper
+
 def preferring(function):
     @functools.wraps(function)
     def wrapper(*args, **kwargs):
@@ -86,7 +98,8 @@ PLAIN = (
 OF_MODULE = ("Query(1)", "Query(2)", "Query", "Colour.RED")
 WITHOUT_TEXT = ("made('name')", "made('salary')", "Backlog([1])", "Backlog([2])")
 DEFAULTS = ("0", "1")
-DECORATORS = ("", "passing", "times(2)", "connected", "preferring")
+DECORATORS = ("", "passing", "times(2)", "connected", "preferring", "checking", "converting")
+PASSING = DECORATORS[:3]
 FUNCTIONS = 30
 CALLS = 25
 
@@ -121,10 +134,14 @@ def program_of(seed):
         source += definition
         for _ in range(CALLS):
             values = _values(rng, names, defaults)
-            written = _written(rng, names, values)
+            written, is_by_position = _written(rng, names, values)
+            if decorator == "checking":
+                written = f"{rng.choice(DEFAULTS)}, {written}"
             has_key = not set(values.values()) & set(WITHOUT_TEXT)
             spells_default = any(values.get(name) == text for name, text in defaults.items())
-            is_changed = decorator == "connected" or (bool(decorator) and spells_default)
+            is_usual = is_by_position and not spells_default
+            is_shifted = decorator in ("connected", "checking")
+            is_changed = is_shifted or (decorator not in PASSING and not is_usual)
             is_as_released = has_key and form != "wrapped twice" and not is_changed
             calls += [Call(f"observed({f}, {written})", has_key, is_as_released) for f in functions]
     listed = "".join(f"        {call.source},\n" for call in calls)
@@ -164,9 +181,14 @@ def _values(rng, names, defaults):
 
 
 def _written(rng, names, values):
-    """Write the first arguments by position, and the others by name in any order."""
+    """Write the first arguments by position, and the others by name in any order.
+
+    Also returns whether as many as possible are given by position.
+    """
     leading = next((at for at, name in enumerate(names) if name not in values), len(names))
     by_position = names[: rng.randint(0, leading)]
     by_name = [f"{name}={value}" for name, value in values.items() if name not in by_position]
     rng.shuffle(by_name)
-    return ", ".join([*(values[name] for name in by_position), *by_name])
+    return ", ".join([*(values[name] for name in by_position), *by_name]), len(
+        by_position
+    ) == leading

@@ -4,6 +4,7 @@ import datetime as dt
 import enum
 import logging
 import os
+import pickle
 import subprocess
 import sys
 from collections import OrderedDict, deque
@@ -11,9 +12,10 @@ from dataclasses import dataclass, make_dataclass
 from decimal import Decimal
 from functools import cache, cached_property, partial, wraps
 from ipaddress import ip_address
+from itertools import product
 from pathlib import Path
 from random import Random
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 from typing import Generic, NamedTuple, TypeVar
 
 import attrs
@@ -415,6 +417,29 @@ def test_a_filled_cached_property_stops_loading_but_not_invalidating():
         assert "cached_property Query.double" in CallKeys(scaled(query)).flaw
 
 
+class Lazy:
+    """Works like `cached_property`, as the descriptors of several frameworks do."""
+
+    def __get__(self, instance, owner):
+        return self if instance is None else vars(instance).setdefault("total", 2)
+
+
+@dataclass
+class Order:
+    total = Lazy()
+    paid: object = Lazy()
+
+
+def test_any_descriptor_that_fills_an_attribute_counts_as_a_cached_property():
+    order = Order(paid=1)
+    key = KEYS.key_to_load(order)
+    assert key != KEYS.key_to_load(Order(paid=0))
+    assert order.total == 2
+    assert KEYS.keys_to_delete(order) == [key]
+    with pytest.raises(InvalidKey, match=r"Order\.total"):
+        KEYS.key_to_load(order)
+
+
 @attrs.frozen(cache_hash=True)
 class Tag:
     name: str
@@ -483,6 +508,14 @@ def connected(function):
     return wrapper
 
 
+def checking(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*args[1:], **kwargs)
+
+    return wrapper
+
+
 def times(rate, function):
     @wraps(function)
     def wrapper(*args, by=rate):
@@ -511,8 +544,37 @@ def stacked(user):
 def test_a_wrapper_that_passes_its_arguments_on_has_the_keys_of_its_function():
     keys = CallKeys(passed)
     assert keys.key_of(7) == keys.key_of(user=7) == f"{__name__}.passed(7, False)"
-    both = [keys.key_of(7), keys.key_of(7, False)]
-    assert keys.keys_to_delete(7) == keys.keys_to_delete(user=7, full=False) == both
+    assert keys.keys_to_delete(7) == [keys.key_of(7, full=False)] == [keys.key_of(7)]
+
+
+@checking
+def span(start=0, end=0, *, step=0):
+    """Not called."""
+
+
+def test_each_spelling_of_a_call_has_its_own_key_below_a_wrapper_that_may_change_it():
+    keys = CallKeys(span)
+    calls = []
+    for values in product((None, 0, 5), repeat=3):
+        pairs = zip(("start", "end", "step"), values, strict=True)
+        given = [(name, value) for name, value in pairs if value is not None]
+        bound = [value or 0 for value in values]
+        counts = [count for count in range(3) if None not in values[:count]]
+        calls += [(bound, values[:count], dict(given[count:])) for count in counts]
+    assert len({keys.key_of(*args, **kwargs) for _, args, kwargs in calls}) == len(calls)
+    for values, args, kwargs in calls:
+        alike = {keys.key_of(*each[1], **each[2]) for each in calls if each[0] == values}
+        assert sorted(keys.keys_to_delete(*args, **kwargs)) == sorted(alike)
+    assert keys.key_of(5, 5) == f"{__name__}.span(5, 5, 0)"
+
+
+def test_a_wrapper_that_names_a_parameter_takes_it_either_way():
+    @wraps(rows.__wrapped__)
+    def wrapper(user):
+        """Not called."""
+
+    keys = CallKeys(wrapper)
+    assert keys.keys_to_delete(user=7) == [keys.key_of(7)]
 
 
 def test_a_wrapper_may_add_an_argument():
@@ -551,3 +613,79 @@ class Repository:
 
 def test_only_a_client_is_left_out_of_the_variables_of_a_function():
     assert "type Repository" in CallKeys(scaled(Repository())).flaw
+
+
+# ---------------------------------------------------------------- names that are bound again
+
+
+def new_module(monkeypatch, **variables):
+    """Return a function that runs source in a module, as a loop or a notebook does."""
+    module = ModuleType("rebound")
+    vars(module).update(variables, dataclass=dataclass)
+    monkeypatch.setitem(sys.modules, "rebound", module)
+
+    def run(source, name):
+        exec(source, vars(module))
+        return getattr(module, name)
+
+    return run
+
+
+def test_a_class_that_takes_over_a_name_stops_loading_but_not_invalidating(monkeypatch):
+    source = "@dataclass\nclass Tax: rate = {}"
+    run = new_module(monkeypatch)
+    key = KEYS.key_to_load(run(source.format(7), "Tax")())
+    later = run(source.format(19), "Tax")
+    with pytest.raises(InvalidKey, match="has stood for another class: define it only once"):
+        KEYS.key_to_load(later())
+    assert KEYS.keys_to_delete(later()) == [key]
+    assert KEYS.key_to_load(new_module(monkeypatch)(source.format(7), "Tax")()) == key
+
+
+@pytest.mark.parametrize("use", [lambda function: function, twice])
+@pytest.mark.parametrize(
+    "source",
+    ["def price(item): return {}", "@partial(times, {})\ndef price(item): return 1"],
+)
+def test_a_function_that_takes_over_a_name_has_its_own_keys(monkeypatch, source, use):
+    run = new_module(monkeypatch, partial=partial, times=times)
+    keys = [key_of(use(run(source.format(rate), "price"))) for rate in (1, 2, 3, 1, 2)]
+    assert len(set(keys)) == 3
+    assert keys[3:] == keys[:2]
+
+
+# ---------------------------------------------------------------- methods
+
+
+@dataclass
+class Till:
+    @cached(None, 60)
+    def price(this, item=0):  # noqa: N805 - the name must not matter
+        """Not called."""
+
+    @staticmethod
+    @cached(None, 60)
+    def rate(item):
+        """Not called."""
+
+    @classmethod
+    @cached(None, 60)
+    def owner(cls, item):
+        """Not called."""
+
+
+def test_invalidate_knows_the_object_of_a_method_whatever_its_parameter_is_called(monkeypatch):
+    calls = []
+    monkeypatch.setattr(
+        "cluster.client.caching._Results.invalidate", lambda _, args, _kwargs: calls.append(args)
+    )
+    till = Till()
+    till.price.invalidate(7)
+    till.rate.invalidate(7)
+    till.owner.invalidate(Till, 7)
+    assert calls == [(till, 7), (7,), (Till, 7)]
+
+
+def test_all_kinds_of_methods_can_be_pickled():
+    for method in (Till.price, Till.rate, Till.owner):
+        assert pickle.loads(pickle.dumps(method)) == method

@@ -13,7 +13,7 @@ import pydantic
 import pytest
 
 from cluster.client.caching import cached
-from tests.client.adapters.test_call_keys import Query, connected, passing
+from tests.client.adapters.test_call_keys import Query, connected, new_module
 from tests.client.kit.fake_cluster import in_time
 from tests.client.results.test_codec import (
     Basket,
@@ -116,6 +116,80 @@ def test_the_advised_result_is_kept(refused, advice, advised):
     check_advice(refused, advice, *advised)
 
 
+def test_deeply_nested_objects_are_kept_in_a_list():
+    chain = functools.reduce(lambda inner, _: Box(inner), range(2000), None)
+
+    @in_time
+    async def check(town):
+        async with town.client("a") as cache:
+            function = returning(cache, chain)
+            with logged() as lines:
+                assert await function() is await function() is chain
+            assert "return its objects in a list" in lines[0]
+            assert await runs_of(returning(cache, [Box(None) for _ in range(2000)])) == (1, [])
+
+    check()
+
+
+@pytest.mark.slow
+@in_time
+async def test_an_endpoint_that_names_its_model_in_response_model_is_shared_at_once(town):
+    fastapi = pytest.importorskip("fastapi")
+
+    def process(cache, annotations, **options):
+        async def visitor(name: str):
+            RUNS.append(name)
+            return {"name": name, "password": "sesame"}
+
+        visitor.__annotations__.update(annotations)
+        app = fastapi.FastAPI()
+        app.get("/", **options)(cached(cache, 60)(visitor))
+        return app
+
+    async def runs_in_two_processes(cache, name, annotations, **options):
+        RUNS.clear()
+        scope = {"type": "http", "method": "GET", "path": "/", "headers": []}
+        sent = []
+
+        async def send(message):
+            sent.append(message.get("body"))
+
+        with logged() as lines:
+            for _ in range(2):
+                app = process(cache, annotations, **options)
+                await app(scope | {"query_string": f"name={name}".encode()}, None, send)
+        assert sent == 2 * [None, f'{{"name":"{name}"}}'.encode()]
+        return len(RUNS), bool(lines)
+
+    async with town.client("a") as cache:
+        assert await runs_in_two_processes(cache, "Ada", {"return": Visitor}) == (2, True)
+        assert await runs_in_two_processes(cache, "Bob", {}, response_model=Visitor) == (1, False)
+
+
+def test_a_class_that_takes_over_a_name_is_kept_if_the_annotation_names_it(monkeypatch):
+    run = new_module(monkeypatch)
+    source = "@dataclass\nclass Tax: rate = {}"
+    made = [run(source.format(7), "Tax")]
+
+    async def tax():
+        RUNS.append(1)
+        return made[-1]()
+
+    @in_time
+    async def check(town):
+        async with town.client("a") as cache:
+            function = cached(cache, 60, key=lambda: "tax")(tax)
+            assert await runs_of(function) == (1, [])
+            made.append(run(source.format(19), "Tax"))
+            runs, lines = await runs_of(function)
+            assert runs == 2
+            assert "or name it in the return annotation" in lines[-1]
+            assert (await function()).rate == 19
+            assert await runs_of(returning(cache, made[-1](), made[-1])) == (1, [])
+
+    check()
+
+
 @pytest.mark.slow
 def test_the_advised_forms_of_sqlalchemy_are_kept():
     sql = pytest.importorskip("sqlalchemy")
@@ -180,6 +254,7 @@ def used_query():
     [
         (Made(3), "define it at the top level of a module, or give `key`", Box(3)),
         (used_query(), "make that a `property`, or give `key`", PlainWord("a")),
+        (Word("a"), "compute it each time from the fields, or give `key`", PlainWord("a")),
         (object(), "give `key`", 7),
     ],
 )
@@ -206,8 +281,16 @@ def awaited(wrapper):
     return call
 
 
+def converting(function):
+    @functools.wraps(function)
+    def wrapper(*args, **kwargs):
+        return function(*map(int, args), **kwargs)
+
+    return wrapper
+
+
 @awaited
-@passing
+@converting
 async def search(a=0, b=0, c=0, d=0, e=0, f=0, g=0, h=0, i=0):
     RUNS.append((a, b, c, d, e, f, g, h, i))
 

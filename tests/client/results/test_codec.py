@@ -446,7 +446,7 @@ def test_classes_that_one_function_makes_are_not_taken_for_each_other():
     euros, dollars = price_in("EUR"), price_in("USD")
     assert in_another_process(type(euros), euros).text() == "3 EUR"
     for annotation in (Any, type(dollars), type(euros) | type(dollars)):
-        with pytest.raises(InvalidValue, match="Local cannot be imported by its name"):
+        with pytest.raises(InvalidValue, match="Local is not identified by its name"):
             write(codec_for(annotation), euros)
 
 

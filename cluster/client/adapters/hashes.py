@@ -1,0 +1,91 @@
+"""Finds the models that remember their hash, which differs from process to process.
+
+Such a model is no part of a key, which would differ, too. Nor is it stored as a result: a hit would
+be equal to the models of its process, but not be found among them in a set.
+"""
+
+import dataclasses
+from collections.abc import Collection
+from typing import Any, Final
+
+import attrs
+
+from cluster.client._interruption import is_of_signal_handler
+
+ATTRS_HASH: Final = "_attrs_cached_hash"
+"""The attribute in which attrs remembers a hash. Keys and stored results leave its value out."""
+REMEMBERS_HASH: Final = (
+    "remembers its hash, or a number for it, which may differ from process to process: let "
+    "`__hash__` compute it each time from the fields"
+)
+
+_PRIVATE: Final = "__pydantic_private__"
+
+
+def remembers_hash(model: Any) -> bool:
+    """Whether the hash of a model takes a number that the model has stored in place of a field.
+
+    A copy shows which attributes the hash takes: it changes or fails if they are replaced.
+    """
+    kind: Any = type(model)
+    if kind.__hash__ in (None, object.__hash__):
+        return False
+    given = _given_fields_of(kind)
+    attributes = _attributes_of(model)
+    attributes |= attributes.pop(_PRIVATE, None) or {}
+    derived = attributes.keys() - given - {ATTRS_HASH}
+    numbers = [name for name in derived if _has_number(attributes[name])]
+    if not numbers:
+        return False
+    own = _hash_without(model, ())
+    if own is None or _hash_without(model, numbers) == own:
+        return False
+    return not given or any(_hash_without(model, [name]) == own for name in given)
+
+
+def _given_fields_of(kind: Any) -> set[str]:
+    """Return the names of the fields that the maker of a model gives to it."""
+    if attrs.has(kind):
+        return {field.name for field in attrs.fields(kind) if field.init}
+    if dataclasses.is_dataclass(kind):
+        return {field.name for field in dataclasses.fields(kind) if field.init}
+    return set(kind.model_fields if hasattr(kind, "model_fields") else kind.__fields__)
+
+
+def _has_number(value: Any) -> bool:
+    kind = type(value)
+    if kind in (tuple, list, set, frozenset, dict):
+        return any(map(_has_number, value.values() if kind is dict else value))
+    return kind is int
+
+
+def _attributes_of(model: Any) -> dict[str, Any]:
+    state: Any = object.__getstate__(model)
+    in_dict, in_slots = state if type(state) is tuple else (state, {})
+    return {**(in_dict or {}), **in_slots}
+
+
+def _hash_without(model: Any, names: Collection[str]) -> int | None:
+    """Return the hash of a copy that has other values in some attributes; None if it has none."""
+
+    def replaced(attributes: dict[str, Any]) -> dict[str, Any]:
+        return {name: object() if name in names else held for name, held in attributes.items()}
+
+    attributes = replaced(_attributes_of(model))
+    if attributes.get(_PRIVATE):
+        attributes[_PRIVATE] = replaced(attributes[_PRIVATE])
+    if ATTRS_HASH in attributes:
+        attributes[ATTRS_HASH] = None
+    in_dict = getattr(model, "__dict__", ())
+    copy: Any = object.__new__(type(model))
+    for name, held in attributes.items():
+        if name in in_dict:
+            vars(copy)[name] = held
+        else:
+            object.__setattr__(copy, name, held)
+    try:
+        return hash(copy)
+    except Exception as error:  # the program's `__hash__` may raise anything for such a value
+        if is_of_signal_handler(error):
+            raise
+        return None
