@@ -32,7 +32,7 @@ async def ask(actor: Ref[M], request: Askable[M, R], timeout_s: float) -> R:
         if isinstance(error.error, CoreError):
             raise InvalidValue(str(error.error)) from error
         if isinstance(error.error, ClusterError):
-            raise error.error from error
+            raise error.error from error.error.__cause__  # `error` would be a circle of causes
         raise InternalError(str(error)) from error
     except AskError as error:
         raise InternalError(str(error)) from error
