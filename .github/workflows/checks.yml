@@ -44,7 +44,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [tests, pages, planted, swarm, explore, mutants, redis, suites, applications, oldest, newest]
+        part: [tests, pages, planted, swarm, table, explore, mutants, redis, suites, applications, oldest, newest]
     env: # each part has a machine of its own here, so it can do more than by default
       SHARE: 100
       SCRIPT_SEEDS: 5

@@ -1,5 +1,6 @@
 """The state of one run of the table: the sick node, its illness, and who counts as healthy."""
 
+import enum
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -15,6 +16,16 @@ UPSET_S: Final = 15.0
 """Seconds after the onset of a fault, or after the start of a majority, in which calls may fail."""
 RECOVERY_S: Final = 60.0
 """Seconds after the end of its fault from which a node counts as healthy."""
+
+
+class Loss(enum.Enum):
+    """What of its data a sick node loses."""
+
+    NOTHING = enum.auto()
+    MEMORY = enum.auto()
+    """Its process ends, but a disk has all writes that the others count on."""
+    WRITES = enum.auto()
+    """It loses its disk, or crashes while the others count on it."""
 
 
 def no_fault(_case: "Case") -> Stop:
@@ -37,6 +48,7 @@ class Illness:
         fault: breaks its machine or network, and returns the repair. It outlasts restarts.
         course: what happens to its process, which may run or be down at the start. It is cancelled
             when the illness ends or all nodes stop, and begins anew after such a stop.
+        loses: what of its data the node loses.
         needs_restart: whether a node gets and loses the fault only by a restart.
         needs_disks: whether the nodes need disks for it.
         needs_secrets: whether they need access control for it.
@@ -46,6 +58,7 @@ class Illness:
     text: str
     fault: Callable[["Case"], Stop] = no_fault
     course: Callable[["Case"], Awaitable[None]] = keep_running
+    loses: Loss = Loss.NOTHING
     needs_restart: bool = False
     needs_disks: bool = False
     needs_secrets: bool = False

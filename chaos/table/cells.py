@@ -10,7 +10,7 @@ from typing import Any, Final
 import attrs
 
 from chaos.errors import UnknownName
-from chaos.table.case import Illness
+from chaos.table.case import Illness, Loss
 from chaos.table.illnesses import ILLNESSES
 from chaos.table.second_events import SECOND_EVENTS, SecondEvent
 
@@ -26,7 +26,13 @@ OPTIONS: Final[dict[str, Any]] = {
     "value_max_bytes": 4096,
     "resp": "0.0.0.0:6379",
 }
-"""Only sizes differ from the defaults. The markers of the load press after two minutes."""
+"""Only sizes differ from the defaults."""
+
+TWO_HAVE_LOST_WRITES: Final = (
+    "the sick node has lost writes, and the dead one may have their last copy; "
+    "so the keys of both wait for the dead one"
+)
+"""Why a cell cannot hold: no cluster could serve these keys without the risk of a wrong result."""
 
 
 @attrs.frozen
@@ -59,6 +65,13 @@ class Cell:
         """The cluster, in words."""
         disks = "disks" if self.has_disks else "no disks"
         return f"{self.nodes} nodes, {disks}, eviction {self.eviction}"
+
+    @property
+    def limit(self) -> str:
+        """Why the sick node cannot serve beside a dead one once it is well; empty if it has to."""
+        loss = self.illness.loses
+        has_lost = loss is Loss.WRITES or (loss is Loss.MEMORY and not self.has_disks)
+        return TWO_HAVE_LOST_WRITES if has_lost and self.event.is_fatal else ""
 
     @property
     def options(self) -> dict[str, Any]:

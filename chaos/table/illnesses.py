@@ -5,7 +5,7 @@ from typing import Final
 
 import trio
 
-from chaos.table.case import Case, Illness
+from chaos.table.case import Case, Illness, Loss
 from chaos.table.identities import spoil_secret
 from chaos.world.base import Stop
 
@@ -15,7 +15,7 @@ STALL_MS: Final = 400
 SLOW_DISK_MS: Final = 2000
 LOW_LIMIT_BYTES: Final = 64 << 10
 """Less than the values of the load take."""
-AWAY_S: Final = 170.0
+AWAY_S: Final = 100.0
 """Long enough for the markers to press, and over before the second event."""
 
 RHYTHMS_S: Final = ((5, 8), (5, 40), (20, 65), (40, 100), (150, 70))
@@ -84,11 +84,12 @@ def _spoil_secret(case: Case) -> Stop:
 
 
 _ALL: Final = (
-    Illness("dead", "the node is down", course=_die),
+    Illness("dead", "the node is down", course=_die, loses=Loss.MEMORY),
     Illness(
         "dead_without_disk",
         "the node is down, and has lost its disk",
         course=_die_with_disk,
+        loses=Loss.WRITES,
         needs_disks=True,
     ),
     Illness("frozen", "the node is frozen", course=_freeze),
@@ -97,6 +98,7 @@ _ALL: Final = (
             f"crash_loop_{up_s}_{down_s}",
             f"the node runs for {up_s} s, and is down for {down_s} s, again and again",
             course=partial(_crash_again_and_again, up_s, down_s),
+            loses=Loss.WRITES,
         )
         for up_s, down_s in RHYTHMS_S
     ),
@@ -152,6 +154,7 @@ _ALL: Final = (
         "low_memory",
         "the node has a memory limit that is too low for its values",
         lambda case: case.world.misconfigure(case.sick, memory_max_bytes=LOW_LIMIT_BYTES).stop,
+        loses=Loss.MEMORY,
         needs_restart=True,
     ),
     Illness(
@@ -174,6 +177,7 @@ _ALL: Final = (
         "secret_at_start",
         "the node starts with a wrong secret",
         _spoil_secret,
+        loses=Loss.MEMORY,
         needs_restart=True,
         needs_secrets=True,
     ),

@@ -31,6 +31,7 @@ SESSIONS: Final = 5
 SESSION_TTL_S: Final = 600.0
 DELETES: Final = 12
 """New keys that each round deletes."""
+MUCH_PER_NODE: Final = 150
 KEYS: Final = 10
 """Keys that are deleted when the illness has begun, and as many that are kept."""
 PAGES: Final = 40
@@ -80,9 +81,9 @@ class Load:
         with self._noting("a write", self._kept[::2]):
             await self._client.set_many(self._new_values(self._kept[::2]))
 
-    async def delete_at_once(self, keys_count: int) -> None:
-        """Delete many new keys."""
-        keys = [f"old-{number}" for number in range(keys_count)]
+    async def delete_much(self, prefix: str) -> None:
+        """Delete so many new keys that their markers alone exceed `--tombstone-bytes-max`."""
+        keys = [f"{prefix}-{number}" for number in range(MUCH_PER_NODE * len(self._world.nodes))]
         with self._noting("a large deletion", keys):
             await self._client.cache.delete_many(keys)
 

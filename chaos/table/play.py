@@ -1,9 +1,9 @@
 """Plays one cell of the table, and judges it.
 
 1. The load begins, and the node falls ill.
-2. When the markers press, the second event happens.
+2. A client deletes so much that the markers press. Two minutes later the second event happens.
 3. If it leaves a fault at another node, both last for a while. Then the illness ends, and the other
-   node is the sick one.
+   node is the sick one. Where the cell has a `limit`, an operator mends that node at once.
 4. Some keys are deleted, and the run goes on until all healthy nodes have purged their markers.
 5. The illness ends. An operator mends what is left, and the cluster has to be whole.
 """
@@ -28,10 +28,11 @@ from chaos.table.cells import Cell
 from chaos.table.identities import write_identities
 from chaos.table.load import Load, running_load
 from chaos.world import World
+from chaos.world.settling import NOT_LOOKED_AT
 from cluster.errors import ClusterError
 
-PRESSED_S: Final = 200.0
-"""Seconds of illness before the second event."""
+PRESSED_S: Final = 120.0
+"""Seconds of illness before the second event. The markers press during most of them."""
 BOTH_S: Final = 60.0
 """Seconds for which two nodes are not healthy."""
 PURGED_S: Final = 720.0
@@ -44,13 +45,14 @@ LOOK_S: Final = 5.0
 """Seconds between two looks at the cluster, and between two samples of its gauges."""
 
 Operator = Callable[[Case], Awaitable[None]]
-"""Mends the faults of `Case.repairs`, which the cluster cannot mend by itself."""
+"""Mends and removes the faults of `Case.repairs`, which the cluster cannot mend by itself."""
 
 
 async def mend_named_nodes(case: Case) -> None:
     """Mend each node that is left broken, and report it if the diagnosis does not name it."""
     world = case.world
-    for node, repair in case.repairs.items():
+    while case.repairs:
+        node, repair = case.repairs.popitem()
         asked = next(each for each in world.up() if each != node)
         findings = (await world.ask(asked, "overview"))["findings"]
         wrong = [each for each in findings if each["word"] == "WRONG"]
@@ -99,6 +101,7 @@ async def play_cell(case: Case, cell: Cell, operator: Operator = mend_named_node
         await case.fall_ill()
         await world.sleep(UPSET_S)
         await load.outdate()
+        await load.delete_much("early")
         await world.sleep(PRESSED_S - UPSET_S)
         number = world.event("phase", cell.event.text, lasting=True)
         await cell.event.happen(case, load)
@@ -106,6 +109,10 @@ async def play_cell(case: Case, cell: Cell, operator: Operator = mend_named_node
         if case.repairs:
             await world.sleep(BOTH_S)
             await case.cure()
+        if cell.limit:
+            world.event("phase", f"{NOT_LOOKED_AT}service without {case.other}: {cell.limit}")
+            await world.sleep(UPSET_S)
+            await operator(case)
         await _demand_purges(case, load)
         await case.cure()
         await operator(case)

@@ -18,7 +18,6 @@ from cluster.errors import ClusterError
 
 DOWN_S: Final = 5.0
 """How long a node is down in a restart, and the time between two starts."""
-DELETED_KEYS: Final = 500
 CHANGE_S: Final = 60.0
 """Seconds that an operator gives a ring change to begin, and again to end."""
 WELL_S: Final = (3.0, 20.0, 70.0)
@@ -33,6 +32,7 @@ class SecondEvent:
         name: for the command line.
         text: what happens.
         happen: lets it happen.
+        is_fatal: whether another node stays down.
         needs_disks: whether the nodes need disks for it, since they would lose everything.
         needs_spare_node: whether the cluster needs more nodes than replicas for it.
     """
@@ -40,6 +40,7 @@ class SecondEvent:
     name: str
     text: str
     happen: Callable[[Case, Load], Awaitable[None]]
+    is_fatal: bool = False
     needs_disks: bool = False
     needs_spare_node: bool = False
 
@@ -49,7 +50,7 @@ async def _nothing(_case: Case, _load: Load) -> None:
 
 
 async def _delete_much(_case: Case, load: Load) -> None:
-    await load.delete_at_once(DELETED_KEYS)
+    await load.delete_much("late")
 
 
 # ---------------------------------------------------------------------- another node
@@ -222,7 +223,7 @@ _ALL: Final = (
     SecondEvent("none", "nothing else happens", _nothing),
     SecondEvent("deletion", "a client deletes many keys at once", _delete_much),
     SecondEvent("restart", "another node restarts", _restart_other),
-    SecondEvent("death", "another node dies for good", _kill_other),
+    SecondEvent("death", "another node dies for good", _kill_other, is_fatal=True),
     SecondEvent("disk_fills", "the disk of another node fills", _fill_other_disk, needs_disks=True),
     SecondEvent(
         "full_stop", "all nodes stop, and start one by one", _stop_and_start, needs_disks=True
@@ -231,6 +232,7 @@ _ALL: Final = (
         "full_stop_and_death",
         "all nodes stop, and another one never starts again",
         _stop_and_lose_one,
+        is_fatal=True,
         needs_disks=True,
     ),
     SecondEvent("power_cut", "all nodes lose power, and start again", _cut_power, needs_disks=True),

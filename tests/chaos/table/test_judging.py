@@ -1,0 +1,33 @@
+"""Which failed calls are violations beside one sick node."""
+
+import pytest
+
+from chaos.checkers.usefulness.sick_node import Failure, Handicap, check_calls
+from chaos.history.violation import HEALTHY_MAJORITY, NO_WORSE_THAN_DEAD
+
+OWNERS = {"key": ["n1", "n2", "n3"]}
+SICK = Handicap("n1", 0.0)
+FULL_DISK = Handicap("n2", 0.0, serves_keys=True)
+
+
+@pytest.mark.parametrize(
+    ("key", "handicaps", "upsets", "violated"),
+    [
+        ("key", [], [], [HEALTHY_MAJORITY]),
+        ("key", [SICK], [], [HEALTHY_MAJORITY]),
+        ("key", [SICK, SICK], [], [HEALTHY_MAJORITY]),
+        ("key", [SICK], [(0.0, 99.0), (103.0, 200.0)], [HEALTHY_MAJORITY]),
+        ("key", [SICK], [(0.0, 100.0)], []),
+        ("key", [SICK], [(101.0, 101.0)], []),
+        ("key", [SICK, Handicap("n2", 101.0)], [], []),
+        ("key", [SICK, Handicap("n2", 0.0, 99.0)], [], [HEALTHY_MAJORITY]),
+        ("key", [SICK, Handicap("n4", 0.0)], [], [HEALTHY_MAJORITY]),
+        ("key", [SICK, FULL_DISK], [], [NO_WORSE_THAN_DEAD]),
+        ("", [SICK], [], [HEALTHY_MAJORITY]),
+        ("", [SICK, Handicap("n4", 0.0)], [], []),
+        ("", [SICK, FULL_DISK], [], []),
+    ],
+)
+def test_a_failure_needs_an_upset_or_two_unhealthy_replicas(key, handicaps, upsets, violated):
+    failure = Failure("a write", key, (100.0, 102.0), "Timeout")
+    assert [each.property for each in check_calls([failure], handicaps, upsets, OWNERS)] == violated
