@@ -121,5 +121,16 @@ class _BoundMethod(_StandIn):
     def __getattribute__(self, name: str) -> Any:
         method = _target_of(self)
         if name == "invalidate":
-            return partial(method.invalidate, method.__self__)
+            return partial(_invalidate, method)
         return getattr(method, name)
+
+
+def _invalidate(method: Any, /, *args: Any, **kwargs: Any) -> Any:
+    """Delete the result of a bound method.
+
+    Release 0.5.0 passed the object only to a parameter called `self`. Its programs pass the object
+    of any other method themselves.
+    """
+    instance = method.__self__
+    is_given = bool(args) and args[0] is instance and _receiver_of(method.__func__) != "self"
+    return method.invalidate(*(args if is_given else (instance, *args)), **kwargs)

@@ -681,9 +681,10 @@ def test_invalidate_knows_the_object_of_a_method_whatever_its_parameter_is_calle
     )
     till = Till()
     till.price.invalidate(7)
+    till.price.invalidate(till, 7)  # as programs of 0.5.0 do
     till.rate.invalidate(7)
     till.owner.invalidate(Till, 7)
-    assert calls == [(till, 7), (7,), (Till, 7)]
+    assert calls == [(till, 7), (till, 7), (7,), (Till, 7)]
 
 
 def test_all_kinds_of_methods_can_be_pickled():
