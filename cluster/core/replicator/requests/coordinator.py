@@ -195,6 +195,8 @@ class Coordinator:
             elif request.request_id < session.settled_below:
                 unanswered += 1
                 self._counters.requests_repeated += 1  # a late copy of a settled write
+            elif request.request_id < session.forgotten_below:
+                self._refuse_as_forgotten(session, request)
             elif self._reply_cache.begin(session, request.request_id):
                 self._admit(session, request, is_ordered=is_ordered)
             else:
@@ -349,6 +351,16 @@ class Coordinator:
         if outcome is not None:
             self.output.answer(session.session_id, outcome)
         return outcome is not None
+
+    def _refuse_as_forgotten(self, session: SessionReplies, request: ClientRequest) -> None:
+        """Refuse a write that may be a retry of one whose outcome was dropped for lack of room."""
+        self._counters.requests_repeated += 1
+        text = (
+            f"{self.settings.node_id} had no room to keep the outcome of this write; "
+            "it may or may not have taken effect: read it back or do it again"
+        )
+        refused = Refused(request.request_id, FailureCode.TIMEOUT, text)
+        self.output.answer(session.session_id, refused)
 
     def _refuse_as_overloaded(self, session: SessionReplies, request: ClientRequest) -> None:
         """Refuse a write for which the reply cache of its session has no room.

@@ -8,7 +8,8 @@ session, and for `IDLE_S` after its connection has ended. Large values are not k
 
 Writes under way are never forgotten, since a retry would be executed a second time. So a session
 with too many writes under way is refused further ones. A late copy of a write that the client has
-settled is not begun either: it would undo what the client has done since.
+settled is not begun either: it would undo what the client has done since. Nor is a write whose
+outcome may have been dropped for lack of room (`forgotten_below`).
 """
 
 import itertools
@@ -36,8 +37,8 @@ making room always finds enough of them to be worth the search."""
 IDLE_S: Final = 60.0
 
 ENDED_OUTCOMES_MAX: Final = 100_000
-"""Most outcomes of sessions without a connection. Beyond it, the session with the most is
-forgotten."""
+"""Most outcomes of sessions without a connection. Beyond it, the session with the most loses
+them."""
 
 KEPT_RECORD_BYTES_MAX: Final = 256
 """Largest record that is kept with an outcome, such as the holder of a lock."""
@@ -58,6 +59,8 @@ class SessionReplies:
     """How many of the outcomes are None."""
     settled_below: int = 0
     """The client has the outcome of every write below this id."""
+    forgotten_below: int = 0
+    """A write below this id may have been executed, even if it is not among the outcomes."""
 
 
 class ReplyCache:
@@ -95,9 +98,7 @@ class ReplyCache:
         outcomes = session.outcomes
         if len(outcomes) >= OUTCOMES_MAX:
             finished = (number for number, reply in outcomes.items() if reply is not None)
-            oldest = list(itertools.islice(finished, FORGOTTEN_AT_ONCE))
-            self._drop(session, oldest)
-            self.forgotten += len(oldest)
+            self._make_room(session, list(itertools.islice(finished, FORGOTTEN_AT_ONCE)))
         outcomes[request_id] = None
         session.under_way += 1
         return True
@@ -122,6 +123,12 @@ class ReplyCache:
         session.settled_below = max(session.settled_below, below)
         self._drop(session, list(itertools.takewhile(below.__gt__, session.outcomes)))
 
+    def _make_room(self, session: SessionReplies, request_ids: list[int]) -> None:
+        """Drop outcomes that the client may lack, so that retries of these writes are refused."""
+        self._drop(session, request_ids)
+        session.forgotten_below = max(session.forgotten_below, max(request_ids) + 1)
+        self.forgotten += len(request_ids)
+
     @staticmethod
     def _drop(session: SessionReplies, request_ids: list[int]) -> None:
         """Drop these outcomes of a session."""
@@ -132,7 +139,7 @@ class ReplyCache:
     def session_ended(self, session_id: int, now: float) -> None:
         """Note the end of a session's connection; forget sessions that ended `IDLE_S` ago.
 
-        If the ended sessions still have too many outcomes, the largest of them is forgotten, too.
+        If the ended sessions still have too many outcomes, the largest of them loses its own.
         """
         if session_id in self._sessions:
             ended = self.get(session_id)  # this takes back an earlier end of it
@@ -142,14 +149,18 @@ class ReplyCache:
         for old in list(idle):
             self._forget(old)
         if self._ended_outcomes > ENDED_OUTCOMES_MAX:
-            largest = max(self._gone, key=lambda one: len(self._sessions[one].outcomes))
-            self.forgotten += len(self._sessions[largest].outcomes)
-            self._forget(largest)
+            largest = max(map(self._sessions.__getitem__, self._gone), key=_outcome_count)
+            self._ended_outcomes -= len(largest.outcomes)
+            self._make_room(largest, list(largest.outcomes))
 
     def _forget(self, session_id: int) -> None:
         """Drop the reply cache of a session without a connection."""
         del self._gone[session_id]
         self._ended_outcomes -= len(self._sessions.pop(session_id).outcomes)
+
+
+def _outcome_count(session: SessionReplies) -> int:
+    return len(session.outcomes)
 
 
 @overload

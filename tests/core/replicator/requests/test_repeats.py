@@ -1,8 +1,10 @@
 """Retries of writes are answered, ignored or refused, but never executed twice."""
 
+import pytest
+
 from cluster.core.messages.operations import FailureCode, Refused, Settled, Write, WriteReply
 from cluster.core.replicator.requests import reply_cache
-from tests.core.replicator.replication.coordination import Cluster
+from tests.core.replicator.replication.coordination import CLIENT, Cluster
 
 
 def write(cluster, request_id, value):
@@ -45,6 +47,24 @@ def test_a_write_beyond_the_reply_cache_limit_is_refused_and_not_begun(monkeypat
     again = cluster.write("n1", {b"k": b"again"})
     cluster.run(0.1)
     assert isinstance(cluster.reply(again), WriteReply)
+
+
+@pytest.mark.parametrize("limit", ["OUTCOMES_MAX", "ENDED_OUTCOMES_MAX"])
+def test_the_retry_of_a_write_whose_outcome_had_no_room_is_not_executed(monkeypatch, limit):
+    monkeypatch.setattr(reply_cache, limit, 1)
+    cluster = Cluster(3)
+    for request_id, value in ((5, b"old"), (6, b"new")):
+        cluster.submit("n1", write(cluster, request_id, value))
+        cluster.run(0.1)
+    cluster.nodes["n1"].coordinator.client_gone(CLIENT)
+    cluster.replies.clear()
+    cluster.submit("n1", write(cluster, 5, b"old"))
+    cluster.run(0.1)
+    assert values(cluster) == {b"new"}
+    assert cluster.reply(5).code is FailureCode.TIMEOUT
+    cluster.submit("n1", write(cluster, 7, b"next"))
+    cluster.run(0.1)
+    assert values(cluster) == {b"next"}
 
 
 def test_a_refusal_is_an_outcome_too():

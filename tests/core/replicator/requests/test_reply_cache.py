@@ -144,7 +144,7 @@ def test_a_session_that_came_back_is_not_idle():
     assert sessions.get(7).outcomes == {1: None}
 
 
-def test_the_largest_of_many_ended_sessions_is_forgotten():
+def test_the_largest_of_many_ended_sessions_loses_its_outcomes():
     sessions, large = ReplyCache(), ENDED_OUTCOMES_MAX // 4
     for number in range(6):
         session = sessions.get(number)
@@ -152,7 +152,8 @@ def test_the_largest_of_many_ended_sessions_is_forgotten():
         for request_id in range(count):
             finish(sessions, session, request_id)
         sessions.session_ended(number, 0.0)
-    assert len(sessions) == 5
+    assert (sessions.get(1).outcomes, sessions.get(1).forgotten_below) == ({}, OUTCOMES_MAX)
+    sessions.session_ended(1, 0.0)
     assert sessions.forgotten == OUTCOMES_MAX
     assert len(sessions.get(0).outcomes) == 3, "the small one is kept"
     sessions.session_ended(0, IDLE_S)
