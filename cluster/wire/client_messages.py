@@ -98,6 +98,8 @@ CLIENT_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
         16: Follow,
         17: Changed,
         18: op.CallReport,
+        19: op.Inquiry,
+        20: op.InquiryReply,
         22: op.ReplicaWriteReply,
         24: op.ReplicaReadReply,
         31: RingRequest,

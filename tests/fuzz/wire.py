@@ -13,6 +13,7 @@ from cluster.core.messages.operations import (
     CallReport,
     ClientRequest,
     DirectRequest,
+    Inquiry,
     ReplicaReadReply,
     ReplicaWriteReply,
     Settled,
@@ -50,7 +51,8 @@ from tests.net.websocket.test_protocol import received
 CODECS = {name: Codec(name) for name in ("msgpack", "json")}
 HANDSHAKE = (Hello, Welcome, Reject, Challenge, Proof)
 REQUESTS = (
-    *ClientRequest.__args__, *DirectRequest.__args__, Settled, Follow, RingRequest, ControlRequest,
+    *ClientRequest.__args__, *DirectRequest.__args__, Settled, Inquiry, Follow, RingRequest,
+    ControlRequest,
     CallReport,
 )  # fmt: skip
 """Messages of clients."""

@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.client.machine.call_log import CallLog
 from cluster.client.machine.connector import Connector
-from cluster.client.machine.heartbeat import ASLEEP_S
 from cluster.client.machine.in_flight.answers import REPLY_TYPES, Answers
 from cluster.client.machine.in_flight.bundles import BYTES_MAX, FRAME_SHARE
 from cluster.client.machine.in_flight.operations import IN_FLIGHT_MAX, OperationsInFlight
@@ -36,7 +35,7 @@ from cluster.client.machine.silence import SilenceJudge
 from cluster.client.machine.statistics import Statistics, of_link
 from cluster.core.membership.home import Home
 from cluster.core.messages.following import Changed
-from cluster.core.messages.operations import Settled
+from cluster.core.messages.operations import InquiryReply, Settled
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.errors import InvalidValue
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure, RingRequest, RingState
@@ -128,6 +127,7 @@ class ClientCore:
             session_id,
         )  # fmt: skip
         self._requests: Final = self._operations.requests
+        self._inquiries: Final = self._operations.inquiries
         self._answers: Final = Answers(
             self.session,
             self._operations,
@@ -211,6 +211,8 @@ class ClientCore:
             retried_keys=operations.put_off,
             retries_refused=operations.budget.refused,
             resent_writes=operations.resent,
+            inquiries=self._inquiries.budget.taken,
+            lost_requests=self._inquiries.lost,
             ring_epoch=ring.epoch if ring is not None else 0,
             ring_conflicts=self._connector.ring_conflicts,
             clock=self.session.clock,
@@ -356,19 +358,18 @@ class ClientCore:
         link = self._links.by_address[address]
         link.gathering = False
         link.writing = False
+        is_quiet = link.heard_at + self._slow_nodes.quiet_after_s <= now
+        is_held = is_quiet and link.is_up and self._check_quiet(link, now)
         if link.state is not LinkState.UP:
             return None
-        if link.is_to_tell:
-            return self._flush_probe(link, now)
-        if not link.outbox and not link.direct:
-            return None
-        # After a pause of the process, a request may come before the tick that checks idle links.
-        if link.heard_at + ASLEEP_S <= now and self._silence.close_if_forgotten(link, now):
-            return None
+        if link.is_to_tell or link.to_inquire:
+            return self._flush_question(link, now)
         messages: list[Any] = []
-        if link.outbox:
+        if link.outbox and not is_held:
             messages = self._requests.fetch(link, now)
             link.writing = bool(link.outbox)
+            if self._inquiries.at == inf:
+                self.actions.wake_by(self._inquiries.begin(now))
         if link.direct and self._direct is not None:
             messages += self._direct.fetch(link, now)
         if not messages:
@@ -390,9 +391,19 @@ class ClientCore:
         if self.feed is not None:  # the node has to follow a key before it reads the key
             messages[:0] = self.feed.asks(link, messages, self._router.ring)
 
-    def _flush_probe(self, link: ClientLink, now: float) -> Flush:
-        """Return a frame that asks a node for its ring; waiting requests follow in the next one."""
+    def _check_quiet(self, link: ClientLink, now: float) -> bool:
+        """Return whether the outbox of a quiet node is held; a forgotten connection is closed."""
+        # After a pause of the process, a request may come before the tick that checks idle links.
+        if self._silence.close_if_forgotten(link, now):
+            return True
+        return self._requests.has_unsent_write(link) and self._silence.hold_writes(link, now)
+
+    def _flush_question(self, link: ClientLink, now: float) -> Flush:
+        """Return a frame with a probe or an inquiry; waiting requests follow in the next one."""
         link.writing = True
+        if not link.is_to_tell:
+            inquiry = self._inquiries.message(link, now)
+            return Flush(self._header, [inquiry], has_more=True)
         self._silence.probe_sent(link, now)
         link.told_unreached = self._links.unreached()
         request = RingRequest(link.told_unreached)
@@ -479,12 +490,14 @@ class ClientCore:
         return not link.gathering and not link.writing
 
     def _handle_notice(self, link: ClientLink, message: Any, now: float) -> None:
-        """Handle a message that belongs to no operation: a ring, an invalidation or an error."""
+        """Handle a message that belongs to no operation, such as a ring or an invalidation."""
         if type(message) is RingState:
             self._handle_ring(link, message, now)
         elif type(message) is Changed:
             if self.feed is not None:
                 self.feed.heard(link, message)
+        elif type(message) is InquiryReply:
+            self._inquiries.answered(link, message, now)
         elif type(message) is ProtocolFailure:
             self._connector.close(link, f"node {link.node_id} says: {message.reason}")
         else:
@@ -551,6 +564,8 @@ class ClientCore:
         if verdict.late:
             self._hedge(verdict.late, now)
             self._silence.probe_others(verdict.late)
+        for link in verdict.lagging:
+            self._operations.move_unsent(link)
 
     def _avoid_late_owners(self, late: Sequence[ClientLink], now: float) -> None:
         """Route around the nodes that have kept a round of the direct path waiting."""
@@ -562,8 +577,6 @@ class ClientCore:
         """Ask other nodes for what the late nodes have not answered."""
         for link in late:
             self._operations.hedge(link, now)
-            if link.outbox:  # these requests cannot move, and must not wait for a late answer
-                self._requests.send_now(link)
 
     # ---------------------------------------------------------------- routes
 

@@ -123,6 +123,10 @@ class ClientLink:
     """Whether the node has a ring, so that it answers requests for it."""
     is_to_tell: bool = False
     """Whether the node should be asked for its ring."""
+    probed_at: float = -inf
+    """When it was last asked for that."""
+    to_inquire: list[int] = attrs.field(factory=list)
+    """The ids of the requests that the node should be asked about; see `in_flight.inquiries`."""
     told_unreached: list[str] = attrs.field(factory=list)
     """The members that the last such request has named; see `Links.unreached`."""
     failed_at: float = -inf

@@ -3,12 +3,16 @@
     the node owes an answer   late      its reads go to other nodes, too       see `slow_nodes`
                               silent    it is asked last until it answers      `SILENT_AFTER_S`
                               given up  its connection is closed               `CLOSE_AFTER_S`
-    the node owes none        idle      it is probed, and then owes an answer  `HEARTBEAT_S`
+    the node owes none        quiet     it is probed before it gets a write    `QUIET_RATIO`
+                              idle      it is probed, and then owes an answer  `HEARTBEAT_S`
                               forgotten its connection is replaced unprobed    `ASLEEP_S`
 
 A *probe* is a request for the ring, which a node answers at once. It names the members that do
 not answer this client, for the node's story. This module moves no requests and changes no routes:
 it tells `core` when that is needed.
+
+A write that a node has got can go to no other one, so it fails if that node has frozen. A write
+that is *held* until a quiet node has answered a probe can still move when the node becomes late.
 """
 
 import random
@@ -30,10 +34,12 @@ class SilenceVerdict(NamedTuple):
     Attributes:
         must_reroute: whether the health of any node has changed.
         late: the nodes that have just become late or silent; other nodes should get their requests.
+        lagging: the late nodes that have just begun to lag; they lose the writes that are held.
     """
 
     must_reroute: bool
     late: Sequence[ClientLink]
+    lagging: Sequence[ClientLink] = ()
 
 
 _UNCHANGED: Final = SilenceVerdict(must_reroute=False, late=())
@@ -111,17 +117,20 @@ class SilenceJudge:
         owing = [link for link in self._links.up.values() if link.unanswered_since < inf]
         self._judge_at = inf
         late = []
+        lagging = []
         must_reroute = False
         for link in owing:
             decision, again_at = self._slow_nodes.judge(link, now, was_busy=was_busy)
             self._judge_at = min(self._judge_at, again_at)
             if decision is WaitDecision.CLOSE:
                 self._close(link, f"no answer for {CLOSE_AFTER_S:.0f} s")
+            elif decision is WaitDecision.PASS_OVER:
+                lagging.append(link)
             elif decision is WaitDecision.HEDGE:
                 assert link.is_awaited, "only a late or silent node loses its requests"
                 late.append(link)
             must_reroute |= decision is not WaitDecision.WAIT
-        return SilenceVerdict(must_reroute, late)
+        return SilenceVerdict(must_reroute, late, lagging)
 
     def mark_late(self, links: Sequence[ClientLink], now: float) -> None:
         """Count nodes as late that a round of the direct path has waited for, and probe them."""
@@ -185,6 +194,14 @@ class SilenceJudge:
         if all(link.heard_at <= since for link in links):
             self.probe([link for link in links if link.unanswered_since == inf][:1])
 
+    def hold_writes(self, link: ClientLink, now: float) -> bool:
+        """Decide whether writes wait for a sign of life of a quiet node, and plan a probe if so."""
+        if len(self._links.up) == 1 or not link.tells_ring:  # They could not move, or it is mute.
+            return False
+        if link.probed_at + self._slow_nodes.late_after_s <= now:  # An earlier one may be lost.
+            link.is_to_tell = True
+        return True
+
     def tell_unreached(self) -> None:
         """Probe the nodes that answer, if their last probe has named other unreached members."""
         unreached = self._links.unreached()
@@ -195,6 +212,7 @@ class SilenceJudge:
         """Note that the probe for a node leaves now, and begin to wait for its answer."""
         assert link.is_to_tell, "only a planned probe is sent"
         link.is_to_tell = False
+        link.probed_at = now
         if link.tells_ring:
             link.unanswered_since = min(link.unanswered_since, now)
             self.sent(link)

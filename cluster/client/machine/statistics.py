@@ -100,7 +100,7 @@ class Statistics:
         moved_keys: keys for which another node was asked after the first.
         retried_keys: keys that were retried after a pause.
         retries_refused: retries that were not made because the retry budget was used up.
-        resent_writes: writes sent again to the node that had them when its connection broke.
+        resent_writes: writes sent again to the same node, after a broken connection or a loss.
         ring_epoch: epoch of the ring by which requests are routed; 0: no ring is known.
         ring_conflicts: rings from nodes that conflicted with the known one: of the same epoch but
             different, or of another cluster.
@@ -113,6 +113,8 @@ class Statistics:
         unreported_calls: slow or failed calls that no node was told about, as there were too many.
         handed_over: how often a coordinator had to continue one of these.
         failed_watch_reads: reads of `watch` that have failed, and were repeated.
+        inquiries: how often a node was asked whether it has the requests that waited long.
+        lost_requests: requests that were sent again after that, as they or their answers were lost.
     """
 
     in_flight: int
@@ -133,6 +135,8 @@ class Statistics:
     unreported_calls: int = 0
     handed_over: int = 0
     failed_watch_reads: int = 0
+    inquiries: int = 0
+    lost_requests: int = 0
 
 
 def of_link(link: "ClientLink") -> LinkStatistics:

@@ -23,6 +23,9 @@ import attrs
 
 _U64_MAX: Final = (1 << 64) - 1
 
+INQUIRY_IDS_MAX: Final = 1000
+"""Most requests that one `Inquiry` asks about; a node ignores further ones."""
+
 
 class FailureCode(enum.IntEnum):
     """Why an operation, or one key of it, failed; the number is part of the protocol."""
@@ -273,6 +276,19 @@ class Settled:
     below: int
 
 
+@attrs.frozen
+class Inquiry:
+    """Which of the requests with these ids is the node not working on?
+
+    The answer is an `InquiryReply`; there is none if it works on all of them. Releases up to 0.5.0
+    do not know it.
+    """
+
+    request_id: int
+    deadline: float
+    asked: list[int]
+
+
 @attrs.define
 class DirectWrite:
     """Merge each record into the receiver's local copy; the client counts the answers itself.
@@ -357,6 +373,8 @@ def chain_of(session_id: int, request_id: int) -> int:
 
 
 ClientRequest: TypeAlias = Write | Delete | Read | Touch | Expire | Atomic
+AboutRequests: TypeAlias = Settled | Inquiry
+"""Messages of clients about their earlier requests. They have no keys."""
 DirectRequest: TypeAlias = DirectWrite | DirectRead | DirectMissed
 UNANSWERED: Final = (Settled, DirectMissed)
 """Messages of clients that get no answer. They have no request id."""
@@ -448,6 +466,17 @@ class AtomicReply:
 
 
 @attrs.frozen
+class InquiryReply:
+    """The requests with these ids have not arrived, or were answered before this message.
+
+    So if the client has no answer to one of them, a frame was lost.
+    """
+
+    request_id: int
+    absent: list[int]
+
+
+@attrs.frozen
 class Refused:
     """The whole request has failed, for one reason."""
 
@@ -459,7 +488,7 @@ class Refused:
     """A `FailureDetail`, or 0. Nodes up to release 0.2.0 send none."""
 
 
-ClientReply: TypeAlias = WriteReply | ReadReply | TouchReply | AtomicReply | Refused
+ClientReply: TypeAlias = WriteReply | ReadReply | TouchReply | AtomicReply | InquiryReply | Refused
 
 
 # --------------------------------------------------------------------------- node <-> node

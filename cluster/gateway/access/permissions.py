@@ -68,6 +68,7 @@ REQUESTS: Final[Mapping[type[Any], frozenset[Scope]]] = {
     op.Expire: _WRITES,
     op.Atomic: _BOTH,  # they return the value of the key
     op.Settled: frozenset(),
+    op.Inquiry: frozenset(),
     op.CallReport: frozenset(),
     Follow: _READS,  # and a permission for all keys
     op.DirectWrite: _WRITES,

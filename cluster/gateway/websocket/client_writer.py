@@ -22,6 +22,7 @@ from cluster.core.messages.operations import (
     ClientReply,
     FailureCode,
     FailureDetail,
+    InquiryReply,
     ReadReply,
     Refused,
     ReplicaReadReply,
@@ -113,7 +114,7 @@ class _Answered:
 
 
 _WITH_RECORDS: Final = (ReplicaReadReply, ReadReply, AtomicReply)
-_WITHOUT_FAILURES: Final = (ReplicaReadReply, ReplicaWriteReply, Refused)
+_WITHOUT_FAILURES: Final = (ReplicaReadReply, ReplicaWriteReply, InquiryReply, Refused)
 
 
 def weigh(message: Any) -> int:

@@ -36,23 +36,16 @@ from cluster.core.messages.digests import (
 from cluster.core.messages.following import Follow
 from cluster.core.messages.operations import (
     UNANSWERED,
-    Atomic,
+    AboutRequests,
     CallReport,
-    Delete,
-    DirectMissed,
-    DirectRead,
-    DirectWrite,
-    Expire,
+    ClientRequest,
+    DirectRequest,
     FailureCode,
-    Read,
     Refused,
     ReplicaRead,
     ReplicaReadReply,
     ReplicaWrite,
     ReplicaWriteReply,
-    Settled,
-    Touch,
-    Write,
 )
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.messages.paxos import (
@@ -125,7 +118,7 @@ BUGGIFY_REFUSE_RATE: Final = 0.03
 """Share of batches that buggify refuses as overload, in simulation."""
 
 _REQUESTS: Final = frozenset(
-    (Write, Read, Delete, Touch, Expire, Atomic, Settled, DirectWrite, DirectRead, DirectMissed)
+    (*get_args(ClientRequest), *get_args(AboutRequests), *get_args(DirectRequest))
 )
 _REPLICA: Final = frozenset(get_args(PeerMessage))
 

@@ -6,7 +6,7 @@ path take. Coordinated requests are all timed by the replicator.
 
 from typing import Final
 
-from cluster.core.messages.operations import UNANSWERED, DirectRead, DirectWrite, Read
+from cluster.core.messages.operations import UNANSWERED, DirectRead, DirectWrite, Inquiry, Read
 from cluster.core.ring.ring import RingView
 from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.values import quorum
@@ -49,7 +49,7 @@ class RequestSamples:
         now, copies = self._now(), 1 if view is None else view.replication_factor
         is_direct = False
         for request in batch.requests:
-            if isinstance(request, UNANSWERED):
+            if isinstance(request, (*UNANSWERED, Inquiry)):
                 continue
             kind = type(request)
             owners = 1

@@ -13,13 +13,13 @@ from cluster.core.messages.digests import (
     RecordsRequest,
 )
 from cluster.core.messages.operations import (
+    AboutRequests,
     ClientRequest,
     DirectMissed,
     DirectRequest,
     Origin,
     ReplicaReply,
     ReplicaRequest,
-    Settled,
 )
 from cluster.core.messages.paxos import (
     RegisterAccept,
@@ -53,7 +53,7 @@ class ClientBatch:
     session_id: int
     reply_to: Ref[ToSession]
     header: FrameHeader
-    requests: list[ClientRequest | DirectRequest | Settled]
+    requests: list[ClientRequest | DirectRequest | AboutRequests]
     size_bytes: int
     connection: int = 0
     """Number of the connection; each new connection of this node gets a higher one."""

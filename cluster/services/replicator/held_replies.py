@@ -22,7 +22,7 @@ import attrs
 
 from actors import TraceLog
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.messages.operations import ClientRequest, ReplicaWrite, Settled, chain_of
+from cluster.core.messages.operations import AboutRequests, ClientRequest, ReplicaWrite, chain_of
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest
 from cluster.core.replicator.common.own_copies import OwnCopies
@@ -166,7 +166,7 @@ class ReservedReplies:
         self._turn = 0
         """The turn that the replies to these sessions wait for."""
 
-    def asked(self, session_id: int, requests: Iterable[ClientRequest | Settled]) -> None:
+    def asked(self, session_id: int, requests: Iterable[ClientRequest | AboutRequests]) -> None:
         """Note the requests of a session for ordered databases, before they begin.
 
         This also tells the coordinator whether the disk is stuck. If it is, the own copies abstain
@@ -177,7 +177,7 @@ class ReservedReplies:
         if not self._copies.is_disk_stuck:
             self._abstained.clear()  # from now on the own copies may count in open requests, too
             return
-        ids = (each.request_id for each in requests if not isinstance(each, Settled))
+        ids = (each.request_id for each in requests if not isinstance(each, AboutRequests))
         self._abstained.update((session_id, each) for each in ids)
 
     def hold_answer(self, node: str, message: NodeRequest, answer: NodeReply, now: float) -> bool:

@@ -15,6 +15,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.core.messages.operations import (
+    AboutRequests,
     Atomic,
     AtomicKind,
     ClientReply,
@@ -25,7 +26,6 @@ from cluster.core.messages.operations import (
     Read,
     Refused,
     ReplicaReply,
-    Settled,
     Write,
     chain_of,
 )
@@ -60,11 +60,11 @@ class RequestSpans:
         self._open: Final[dict[int, _Open]] = {}
 
     def received(
-        self, session_id: int, requests: Iterable[ClientRequest | Settled], now: float
+        self, session_id: int, requests: Iterable[ClientRequest | AboutRequests], now: float
     ) -> None:
         """Begin spans for requests that a client has sent; retries of open requests are ignored."""
         for request in requests:
-            if isinstance(request, Settled):
+            if isinstance(request, AboutRequests):
                 continue
             given = checked(request.trace)  # the client's context; empty if missing or invalid
             if not given and not self._spans.is_chosen():

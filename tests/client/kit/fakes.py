@@ -16,6 +16,8 @@ from cluster.core.messages.operations import (
     DirectRead,
     DirectRequest,
     Expire,
+    Inquiry,
+    InquiryReply,
     Read,
     ReadReply,
     ReplicaReadReply,
@@ -98,8 +100,11 @@ class FakeNode:
     remember: bool = True
     reject: str = ""
     request_tag_max: int = REQUEST_TAG_MAX
-    reports: list[CallReport] = attrs.field(factory=list)
     """The highest tag of requests that it knows; an older release knows fewer."""
+    reports: list[CallReport] = attrs.field(factory=list)
+    inquiries: list[Inquiry] = attrs.field(factory=list)
+    has_lost: bool = False
+    """Whether it answers inquiries; if not, it seems to work on every unanswered request."""
     seen: int = 0
     """The highest clock reading that a client, or this node, has sent."""
     roots: tuple[int, ...] = ()
@@ -133,6 +138,10 @@ class FakeNode:
                 continue
             if isinstance(message, CallReport):
                 self.reports += [message] if self.remember else []
+                continue
+            if isinstance(message, Inquiry):
+                self.inquiries += [message] if self.remember else []
+                replies += [InquiryReply(message.request_id, message.asked)] * self.has_lost
                 continue
             if self.remember:
                 self.requests.append(message)

@@ -14,7 +14,7 @@ from cluster.client.machine.operation import (
     ReadOperation,
     WriteOperation,
 )
-from cluster.core.messages.operations import AtomicKind
+from cluster.core.messages.operations import AtomicKind, Inquiry
 from cluster.core.ring.ring import RingView
 from cluster.core.values import Level
 from cluster.wire.client_messages import FrameHeader
@@ -95,6 +95,8 @@ class World:
                 return
             node = self.nodes[address]
             replies = node.handle(flush.header, flush.messages)
+            if not replies and isinstance(flush.messages[0], Inquiry):
+                continue
             if address in self.hold_replies:
                 self.held.append((address, node.header(), replies))
             else:

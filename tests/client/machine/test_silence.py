@@ -46,7 +46,7 @@ def test_a_node_is_late_until_it_is_heard_and_the_others_are_probed(judged):
     silence = judged.silence
     judged.ask_first()
     assert judged.actions.wake_at == silence.due_at == LATE_MIN_S
-    assert silence.judge(LATE_MIN_S, LATE_MIN_S) == (True, [judged.first])
+    assert silence.judge(LATE_MIN_S, LATE_MIN_S) == (True, [judged.first], [])
     silence.probe_others(silence.awaited())
     assert judged.actions.flushes == [judged.second.address]
     assert silence.heard(judged.first, 0.1)
@@ -56,7 +56,7 @@ def test_a_node_is_late_until_it_is_heard_and_the_others_are_probed(judged):
 
 def test_a_busy_client_does_not_blame_the_node(judged):
     judged.ask_first()
-    assert judged.silence.judge(0.5, planned_at=LATE_MIN_S) == (False, [])
+    assert judged.silence.judge(0.5, planned_at=LATE_MIN_S) == (False, [], [])
 
 
 def test_only_a_node_that_owes_an_answer_is_given_up(judged):

@@ -244,7 +244,7 @@ async def test_nodes_of_earlier_releases_get_no_report(monkeypatch):
 async def test_a_call_that_failed_in_a_partition_is_reported_afterwards():
     async with memory_cluster(**QUIET) as cluster, cluster.client() as cache:
         await cache.set("a", 1)
-        await trio.sleep(1)
+        await trio.sleep(0.2)
         cluster.network.faults.partition("client-1", NODES)
         with pytest.raises(Timeout) as failure:
             await cache.incr("a", timeout=0.3)

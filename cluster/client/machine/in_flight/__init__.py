@@ -4,7 +4,8 @@ A module imports only modules from the lines below its own:
 
     answers                           matches answers to requests
     operations                        passes each event to the modules below
-    retries   resends   fail_fast     refused keys | broken connections | silent nodes
+    inquiries                         finds requests that were lost
+    retries   resends   fail_fast     refused keys | lost requests | silent nodes
     placement                         sends keys to nodes, or lets them wait for one
     open_operations                   admits and completes operations
     requests   explain   slow_nodes   requests by id | texts of errors | late nodes

@@ -104,7 +104,7 @@ class Answers:
                 self._on_goodbye(link, reply.message, now)
                 return
             if reply.code in BEFORE_A_LOOK:
-                parts = self._requests.waiting_for(request_id) if bundle is None else bundle.members
+                parts = self._requests.parts_of(request_id)
                 refusal = refusal_of(0, reply)
                 if self._operations.resends.refused(parts, refusal, now):
                     self._on_refused(link, [refusal], now)

@@ -22,11 +22,23 @@ class RetryBudget:
     """The retries that may still be made.
 
     The code that completes requests increments `successes`.
+
+    Args:
+        now: seconds on the client's clock.
+        per_s: retries that one second adds.
+        saved_max: the largest budget.
     """
 
-    __slots__ = ("_counted", "_refilled_at", "_tokens", "refused", "successes", "taken")
+    __slots__ = (
+        "_counted", "_per_s", "_refilled_at", "_saved_max", "_tokens", "refused", "successes",
+        "taken",
+    )  # fmt: skip
 
-    def __init__(self, now: float) -> None:
+    def __init__(
+        self, now: float, per_s: float = RETRY_FLOOR_PER_S, saved_max: float = RETRIES_SAVED_MAX
+    ) -> None:
+        self._per_s: Final = per_s
+        self._saved_max: Final = saved_max
         self.successes = 0
         self.taken = 0
         self.refused = 0
@@ -35,11 +47,15 @@ class RetryBudget:
         self._counted = 0
         self._refilled_at = now
 
+    def fill(self) -> None:
+        """Raise the budget to the largest one."""
+        self._tokens = self._saved_max
+
     def take(self, now: float) -> bool:
         """Use up the budget for one retry; returns False if it is too small."""
         earned = (self.successes - self._counted) * RETRY_SHARE
-        earned += (now - self._refilled_at) * RETRY_FLOOR_PER_S
-        self._tokens = min(RETRIES_SAVED_MAX, self._tokens + earned)
+        earned += (now - self._refilled_at) * self._per_s
+        self._tokens = min(self._saved_max, self._tokens + earned)
         self._counted, self._refilled_at = self.successes, now
         if self._tokens < 1.0:
             self.refused += 1

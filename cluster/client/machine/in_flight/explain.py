@@ -77,9 +77,16 @@ def error_of(operation: BatchOperation, refusal: RefusedKey) -> ClusterError:
 
 
 def nowhere_to_ask(
-    operation: BatchOperation, indices: Sequence[int], why: str, failures: str
+    operation: BatchOperation,
+    indices: Sequence[int],
+    why: str,
+    failures: str,
+    missing: Collection[str] = (),
 ) -> ClusterError:
-    """The error for keys that no node has, and that no node can have executed before."""
+    """The error for keys that no node has, and that no node can have executed before.
+
+    `missing` are the nodes that are late or away: a write may have been held for one of them.
+    """
     if indices[0] in operation.tried:
         return may_be_done(operation, indices, why)
     what = _shown(operation, indices)
@@ -89,6 +96,9 @@ def nowhere_to_ask(
     if isinstance(operation, ControlOperation) and operation.node is not None:
         return Unavailable(f"{what}: {why}, and no node {operation.node!r:.80} was connected")
     why += _silent(operation)
+    if missing and not failures:
+        silence = f"{', '.join(sorted(missing))} gave no sign of life"
+        return Unavailable(f"{what}: {why} before it could be sent: {silence}; nothing was done")
     if not failures:
         return Unavailable(f"{what}: {why} before it could be sent: too many calls at once")
     return _unreachable(f"{what}: {why} before a node could be asked; {failures}", failures)

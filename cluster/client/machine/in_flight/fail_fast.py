@@ -70,18 +70,19 @@ class FailFast:
         """Return the error for hopeless keys, which names the nodes that do not answer."""
         silent_s = now - self._owners_silent_since(operation, hopeless[0])
         assert silent_s >= SILENT_MIN_S, "calls wait during a shorter silence"
-        return too_silent(operation, hopeless, silent_s, sorted(self._missing_nodes()))
+        return too_silent(operation, hopeless, silent_s, sorted(self.missing_nodes()))
 
     def missing_owners(self, part: NodePart) -> set[str]:
         """Return the owners of a request's keys that are late or away; may omit its coordinator."""
-        missing = self._missing_nodes()
+        missing = self.missing_nodes()
         if type(part.operation) is ControlOperation or missing <= {part.link.node_id}:
             return set()
         keys = part.operation.keys
         owners = {node for at in part.all_indices() for node in self._router.owners(keys[at])}
         return missing & owners
 
-    def _missing_nodes(self) -> set[str]:
+    def missing_nodes(self) -> set[str]:
+        """Return the nodes that are late or away."""
         late = {node for node, link in self._links.up.items() if link.is_awaited}
         return late.union(self._links.unreached())
 

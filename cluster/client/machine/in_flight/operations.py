@@ -5,7 +5,7 @@ is in exactly one place at any time:
 
 * unchecked: the next `tick` decides whether it is sent (`fail_fast`, `budget`),
 * waiting for any node to be connected (`placement`),
-* in a part that waits in a link's outbox or was sent (`requests`),
+* in a part that waits in a link's outbox or was sent (`requests`, `inquiries`),
 * stranded: sent, but the connection to that node broke (`resends`),
 * put off: refused or hopeless, to be tried later (`retries`, `fail_fast`).
 
@@ -15,7 +15,7 @@ changes nothing and names no node counts as a read.
 """
 
 import random
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.client.machine.in_flight.budget import RetryBudget
@@ -27,6 +27,7 @@ from cluster.client.machine.in_flight.explain import (
     refused_repeat,
 )
 from cluster.client.machine.in_flight.fail_fast import FailFast
+from cluster.client.machine.in_flight.inquiries import Inquiries
 from cluster.client.machine.in_flight.open_operations import OpenOperations
 from cluster.client.machine.in_flight.placement import KeyPlacement
 from cluster.client.machine.in_flight.refusals import RefusedKey
@@ -88,6 +89,7 @@ class OperationsInFlight:
         self.placement: Final = KeyPlacement(router, links, self.requests, self.open)
         self.fail_fast: Final = FailFast(router, links, slow_nodes)
         self.resends: Final = WriteResends(self.open, self.requests, self._delayed)
+        self.inquiries: Final = Inquiries(self.requests, self.resends, slow_nodes, self.budget, now)
         self.retries: Final = KeyRetries(
             self.placement,
             self.open,
@@ -202,20 +204,30 @@ class OperationsInFlight:
         The reads use up the retry budget, except after a stale answer: those would have gone on
         anyway. The late node keeps them, too: it may only be slow, and others may refuse them.
         """
-        for part in self.requests.of_link(link):
+        for part, tried in self._movable(link):
             operation = part.operation
-            tried = (*part.tried, link.boot)
-            indices = part.all_indices()
-            if part.elsewhere or not self.placement.can_move(operation, indices, tried):
+            if not (part.sent and operation.moves_freely):
                 continue
-            if not part.sent:
-                if not self._is_bound_to(operation, link):
-                    self.placement.replace(part, tried)
-            elif operation.moves_freely and (
-                operation.is_searching(indices) or self.budget.take(now)
-            ):
+            if operation.is_searching(part.all_indices()) or self.budget.take(now):
                 operation.silent_node = link.node_id
                 self.placement.duplicate(part, tried)
+        self.move_unsent(link)
+
+    def move_unsent(self, link: ClientLink) -> None:
+        """Ask other nodes for the requests that a late node has not got yet."""
+        for part, tried in self._movable(link):
+            if not part.sent and not self._is_bound_to(part.operation, link):
+                self.placement.replace(part, tried)
+        if link.outbox:  # these requests cannot move, and must not wait for a late answer
+            self.requests.send_now(link)
+
+    def _movable(self, link: ClientLink) -> Iterator[tuple[NodePart, tuple[int, ...]]]:
+        """Yield the parts of a link for which another node is left, with the boots tried."""
+        for part in self.requests.of_link(link):
+            tried = (*part.tried, link.boot)
+            indices = part.all_indices()
+            if not part.elsewhere and self.placement.can_move(part.operation, indices, tried):
+                yield part, tried
 
     def _is_bound_to(self, operation: BatchOperation, link: ClientLink) -> bool:
         """Whether even an unsent request has to stay with a late node."""
@@ -238,7 +250,8 @@ class OperationsInFlight:
                 self._note_timeout(operation, now)
                 self._give_up(operation, "the deadline passed")
             self.placement.sweep()
-        return min(self.open.check_at, self._delayed.at)
+        self.inquiries.tick(now)
+        return min(self.open.check_at, self._delayed.at, self.inquiries.at)
 
     def _note_timeout(self, operation: BatchOperation, now: float) -> None:
         """Note at which nodes an operation has waited in vain."""
@@ -302,7 +315,8 @@ class OperationsInFlight:
             if outdated := self.placement.nodes_if_all_outdated(operation):
                 error = not_known(operation, indices, outdated)
             else:
-                error = nowhere_to_ask(operation, indices, why, self._links.failures())
+                missing = self.fail_fast.missing_nodes()
+                error = nowhere_to_ask(operation, indices, why, self._links.failures(), missing)
             operation.set_same_outcome(indices, error)
 
     # ---------------------------------------------------------------- for the core

@@ -25,6 +25,7 @@ from cluster.client.machine.output import Actions
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import chain_of
 from cluster.core.values import Level
+from cluster.wire.control import ControlRequest
 
 GATHERED_FROM: Final = 3
 """While a node has this many requests to answer, further ones at level LINEARIZABLE wait for its
@@ -110,6 +111,14 @@ class Requests:
         if not (can_wait and link.outstanding >= GATHERED_FROM) or link.is_late or link.silent:
             self.send_now(link)
 
+    def has_unsent_write(self, link: ClientLink) -> bool:
+        """Whether an outbox has a request that another node could get now, but not once it left."""
+        parts = (self._parts[each] for each in link.outbox if each in self._parts)
+        return any(
+            not (part.sent or part.operation.moves_freely or type(part.message) is ControlRequest)
+            for part in parts
+        )
+
     def send_now(self, link: ClientLink) -> None:
         """Tell the driver to send the outbox of a link now."""
         if not link.gathering and not link.writing:
@@ -189,6 +198,17 @@ class Requests:
         """Return the part that an answer belongs to, in a list; empty if no caller waits for it."""
         part = self._parts.get(request_id)
         return [] if part is None else [part]
+
+    def parts_of(self, request_id: int) -> list[NodePart]:
+        """Return the parts of a request or bundle for which callers still wait."""
+        bundle = self.bundles.find(request_id)
+        if bundle is None:
+            return self.waiting_for(request_id)
+        return [part for part in bundle.members if part in self]
+
+    def on_wire(self) -> list[NodePart]:
+        """Return the parts that were sent on open connections, and wait for their answers."""
+        return [part for part in self._parts.values() if part.on_wire]
 
     def keys_of(self, request_id: int) -> Sequence[bytes]:
         """Return the keys of the request that was answered; empty if no caller waits for it."""

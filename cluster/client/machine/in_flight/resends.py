@@ -1,4 +1,4 @@
-"""Sends writes again to the node that had them when its connection broke.
+"""Sends requests again to the same node, after a connection broke or a frame was lost.
 
 A request that is not a read is never sent to another node once it was sent: the first node may
 execute it, and a write with two coordinators can take effect twice, before and after another write.
@@ -6,11 +6,12 @@ It is sent again to the same boot of the same node with the same id, so that the
 retry. If the node refuses the retry, the outcome of the first copy is still unknown. Then the
 request is sent to this node once more, or given up as unknown, but never sent to another node.
 
-These retries do not use up the retry budget: they are few, they back off, and without them the
-outcome stays unknown.
+These retries do not use up the retry budget: each follows a loss and not a delay, they back off,
+and without them the outcome stays unknown.
 """
 
 from collections.abc import Sequence
+from math import inf
 from typing import Final
 
 from cluster.client.machine.in_flight.explain import lost_with_boot, refused_repeat
@@ -33,7 +34,7 @@ class WriteResends:
         self, operations: OpenOperations, requests: Requests, delayed: DelayedRetries[Delayed]
     ) -> None:
         self.count = 0
-        """Requests that were sent again."""
+        """Requests other than reads that were sent again."""
         self._operations: Final = operations
         self._requests: Final = requests
         self._delayed: Final = delayed
@@ -51,13 +52,20 @@ class WriteResends:
                 self._operations.fail_part(part, lost_with_boot(part))
         self._send(remembered)
 
+    def resend_lost(self, parts: Sequence[NodePart]) -> None:
+        """Resend the parts of a request on the open connection that has lost it, or its answer."""
+        for part in parts:
+            self._requests.take_back(part)
+            if part.repeat_until is None and not part.operation.moves_freely:
+                part.repeat_until = inf  # A node keeps the session of a client that is connected.
+        self._send(parts)
+
     def refused(self, parts: Sequence[NodePart], refusal: RefusedKey, now: float) -> bool:
         """Put off or fail the parts of a refused resend; returns False if it was no resend.
 
         Nodes may refuse a request before they look into their reply cache, so the first copy may
         have been executed.
         """
-        parts = [part for part in parts if part in self._requests]
         if not parts or parts[0].repeat_until is None:
             return False
         resend_at = now + refusal.retry_after_s + self._delayed.pause_of(parts[0].operation)
@@ -81,7 +89,7 @@ class WriteResends:
         for part in parts:
             if part in self._requests:
                 part.put_off = False
-                self.count += 1
+                self.count += not part.operation.moves_freely
                 self._requests.put(part)
 
 

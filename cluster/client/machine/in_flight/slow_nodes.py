@@ -15,6 +15,9 @@ down, and there is no better node to ask. Then the time after which they became 
 time at once, and they are not asked last. A node that has not answered yet may hang, so it neither
 counts for this nor is excused by it.
 
+A node is *quiet* if it has sent nothing for many times as long. It may have frozen meanwhile, so it
+has to answer a probe before it gets a write; see `silence`.
+
 A node that refuses requests is asked last, too, if the reason is its own: it drains, is overloaded,
 or is cut off from other owners.
 """
@@ -43,6 +46,11 @@ LATE_MAX_S: Final = 1.0
 these limits in seconds.
 """
 
+QUIET_RATIO: Final = 10.0
+"""A node is quiet after this many times the time after which it would be late. So probes stay rare
+beside the requests of a caller that calls all the time, however slow the cluster is.
+"""
+
 LEAST_S: Final = LATE_MIN_S / LATE_RATIO
 """The usual time is never taken to be less than this, however fast answers are."""
 
@@ -69,7 +77,7 @@ class WaitDecision(enum.Enum):
     HEDGE = enum.auto()
     """Send its reads to other nodes as well."""
     PASS_OVER = enum.auto()
-    """Choose the coordinators of registers again."""
+    """Choose the coordinators of registers again, also for requests that were not sent yet."""
     CLOSE = enum.auto()
     """Close the connection."""
 
@@ -78,11 +86,13 @@ class SlowNodes:
     """Learns how long answers usually take, and decides which nodes are late."""
 
     def __init__(self) -> None:
-        self._usual = Percentile(LEAST_S, LEAST_S, LATE_MAX_S / LATE_RATIO)
+        self._usual = _new_usual_time()
         self.quick_s = LEAST_S
         """Answers that take no longer need not be reported to `answered`."""
         self.late_after_s = LATE_MIN_S
         """Seconds without an answer after which a node is late."""
+        self.quiet_after_s = QUIET_RATIO * LATE_MIN_S
+        """Seconds without a frame after which a node is quiet."""
         self._slowed_at = -inf
         """When a slowdown of the whole cluster was last noticed."""
         self._raised_by: ClientLink | None = None
@@ -110,6 +120,12 @@ class SlowNodes:
         self._usual.observe(took_s)
         self._follow_usual_time()
 
+    def note_loss(self, link: ClientLink, now: float) -> None:
+        """Learn the usual time anew, as a node has lost a frame: silences were taken for delays."""
+        link.unanswered_since = now
+        self._usual = _new_usual_time()
+        self._follow_usual_time()
+
     def notice_slowdown(self, links: Collection[ClientLink], now: float) -> None:
         """After a late answer, excuse the nodes that became late together with most others.
 
@@ -135,6 +151,7 @@ class SlowNodes:
         """Derive from the usual time which answers are quick, and which are late."""
         usual_s = self._usual.value_s
         self.late_after_s = LATE_RATIO * usual_s
+        self.quiet_after_s = QUIET_RATIO * self.late_after_s
         self.quick_s = LEAST_S if usual_s <= LEAST_S else 0.0  # the usual time gets no lower
 
     def judge(self, link: ClientLink, now: float, *, was_busy: bool) -> tuple[WaitDecision, float]:
@@ -177,6 +194,10 @@ class SlowNodes:
         link.late_at = now
         link.late_until = max(link.late_until, now + AVOID.pause_s(link.times_late))
         link.times_late += 1
+
+
+def _new_usual_time() -> Percentile:
+    return Percentile(LEAST_S, LEAST_S, LATE_MAX_S / LATE_RATIO)
 
 
 def refusing_until(link: ClientLink, refusals: Iterable[RefusedKey], now: float) -> float:

@@ -34,12 +34,16 @@ from math import inf
 from typing import Final, TypeAlias
 
 from cluster.core.messages.operations import (
+    INQUIRY_IDS_MAX,
+    AboutRequests,
     Atomic,
     AtomicKind,
     ClientRequest,
     Delete,
     Expire,
     FailureCode,
+    Inquiry,
+    InquiryReply,
     Read,
     Refused,
     Settled,
@@ -166,7 +170,7 @@ class Coordinator:
     def submit(
         self,
         session_id: int,
-        requests: Sequence[ClientRequest | Settled],
+        requests: Sequence[ClientRequest | AboutRequests],
         *,
         wants_early: bool = False,
         is_ordered: bool = False,
@@ -177,7 +181,8 @@ class Coordinator:
         reserved keys.
 
         Returns:
-            How many get no answer of their own: retries of writes that are under way or settled.
+            How many get no answer of their own: retries of writes that are under way or settled,
+            and inquiries that find nothing.
         """
         self.time.asked_at = self.time.now
         if wants_early:
@@ -188,10 +193,12 @@ class Coordinator:
             if isinstance(request, Settled):
                 self._reply_cache.settle(session, request.below)
             elif isinstance(request, Read):
+                session.reads.add(request.request_id)
                 self._admit(session, request, is_ordered=is_ordered)
+            elif isinstance(request, Inquiry):
+                unanswered += not self._answer_inquiry(session, request)
             elif request.request_id in session.outcomes:  # a retry
-                if not self._repeat(session, request):
-                    unanswered += 1
+                unanswered += not self._repeat(session, request)
             elif request.request_id < session.settled_below:
                 unanswered += 1
                 self._counters.requests_repeated += 1  # a late copy of a settled write
@@ -352,6 +359,14 @@ class Coordinator:
             self.output.answer(session.session_id, outcome)
         return outcome is not None
 
+    def _answer_inquiry(self, session: SessionReplies, inquiry: Inquiry) -> bool:
+        """Name the requests that are not under way; returns False if there is none to name."""
+        asked = inquiry.asked[:INQUIRY_IDS_MAX]
+        absent = [request_id for request_id in asked if not session.is_under_way(request_id)]
+        if absent:
+            self.output.answer(session.session_id, InquiryReply(inquiry.request_id, absent))
+        return bool(absent)
+
     def _refuse_as_forgotten(self, session: SessionReplies, request: ClientRequest) -> None:
         """Refuse a write that may be a retry of one whose outcome was dropped for lack of room."""
         self._counters.requests_repeated += 1
@@ -376,7 +391,9 @@ class Coordinator:
     def _refuse(self, session: SessionReplies, refused: Refused, *, is_read: bool = False) -> None:
         """Answer a request with a refusal; for a write, keep it in the reply cache."""
         self.output.answer(session.session_id, refused)
-        if not is_read:
+        if is_read:
+            self._reply_cache.end_read(session.session_id, refused.request_id)
+        else:
             self._reply_cache.end(session.session_id, refused.request_id, refused)
 
     # ------------------------------------------------------------------ 2. its rounds start
@@ -604,7 +621,9 @@ class Coordinator:
         reply = request.reply(wall_ms, self.settings.client_reply_bytes_max)
         self.output.answer(request.session_id, reply)
         self.output.effects.finished.append(request)
-        if not is_get:
+        if is_get:
+            self._reply_cache.end_read(request.session_id, request.request_id)
+        else:
             self._reply_cache.end(request.session_id, request.request_id, reply)
 
     def _count_failure(self, outcome: str) -> None:

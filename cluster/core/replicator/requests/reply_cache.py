@@ -10,6 +10,9 @@ Writes under way are never forgotten, since a retry would be executed a second t
 with too many writes under way is refused further ones. A late copy of a write that the client has
 settled is not begun either: it would undo what the client has done since. Nor is a write whose
 outcome may have been dropped for lack of room (`forgotten_below`).
+
+A client that misses an answer asks which of its requests are under way (`Inquiry`). For that, the
+ids of its reads under way are kept here, too.
 """
 
 import itertools
@@ -57,10 +60,18 @@ class SessionReplies:
     outcomes: dict[int, ClientReply | None] = attrs.field(factory=dict)
     under_way: int = 0
     """How many of the outcomes are None."""
+    reads: set[int] = attrs.field(factory=set)
+    """The ids of the reads under way."""
     settled_below: int = 0
     """The client has the outcome of every write below this id."""
     forgotten_below: int = 0
     """A write below this id may have been executed, even if it is not among the outcomes."""
+
+    def is_under_way(self, request_id: int) -> bool:
+        """Whether a request has arrived, and is not answered yet."""
+        if request_id in self.outcomes:
+            return self.outcomes[request_id] is None
+        return request_id in self.reads
 
 
 class ReplyCache:
@@ -114,6 +125,11 @@ class ReplyCache:
                 sizes = map(len, filter(None, reply.records))
                 if max(sizes, default=0) > KEPT_RECORD_BYTES_MAX:
                     session.outcomes[request_id] = without_values(reply)
+
+    def end_read(self, session_id: int, request_id: int) -> None:
+        """Note that a read is answered. Its outcome is not kept: a retry reads again."""
+        if session_id in self._sessions:
+            self._sessions[session_id].reads.discard(request_id)
 
     def settle(self, session: SessionReplies, below: int) -> None:
         """Drop the outcomes below this id, which the client has.

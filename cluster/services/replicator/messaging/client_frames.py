@@ -5,12 +5,12 @@ from typing import Any, Final
 
 from actors import Context
 from cluster.core.messages.operations import (
+    AboutRequests,
     ClientRequest,
     DirectMissed,
     DirectRead,
     DirectWrite,
     ReplicaReadReply,
-    Settled,
     chain_of,
 )
 from cluster.core.replicator.dispatch import Dispatcher
@@ -62,7 +62,7 @@ class ClientFrames:
         is_clock_sure = self._dispatcher.hear_client(batch.header.clock)
         # Without a trusted clock, direct requests are refused like those for another ring.
         same_ring = is_clock_sure and batch.header.digest == self._mail.ring.header.digest
-        to_coordinate: list[ClientRequest | Settled] = []
+        to_coordinate: list[ClientRequest | AboutRequests] = []
         unanswered = 0
         has_only_read = True
         for request in batch.requests:
@@ -105,7 +105,7 @@ class ClientFrames:
         return True
 
     def _submit(
-        self, ctx: Context[Any], batch: ClientBatch, requests: list[ClientRequest | Settled]
+        self, ctx: Context[Any], batch: ClientBatch, requests: list[ClientRequest | AboutRequests]
     ) -> int:
         """Give requests to the coordinator. Returns how many will get no reply of their own."""
         session_id = batch.session_id
@@ -113,7 +113,7 @@ class ClientFrames:
         chains = [
             chain_of(session_id, request.request_id)
             for request in requests
-            if not isinstance(request, Settled)
+            if not isinstance(request, AboutRequests)
         ]
         ctx.notes("ClientRequest", chains, message_id=None, cause=ctx.message_id)
         if batch.is_ordered and self._reserved is not None:

@@ -2,7 +2,15 @@
 
 import pytest
 
-from cluster.core.messages.operations import FailureCode, Refused, Settled, Write, WriteReply
+from cluster.core.messages.operations import (
+    FailureCode,
+    Inquiry,
+    Read,
+    Refused,
+    Settled,
+    Write,
+    WriteReply,
+)
 from cluster.core.replicator.requests import reply_cache
 from tests.core.replicator.replication.coordination import CLIENT, Cluster
 
@@ -77,3 +85,23 @@ def test_a_refusal_is_an_outcome_too():
     assert cluster.nodes["n1"].coordinator.counters.requests_repeated == 1
     [session] = cluster.nodes["n1"].coordinator._reply_cache._sessions.values()
     assert session.under_way == 0
+
+
+def test_an_inquiry_names_the_requests_that_are_not_under_way():
+    cluster = Cluster(3)
+
+    def absent():
+        cluster.replies.clear()
+        cluster.submit("n1", Inquiry(9, cluster.now + 1, [1, 2, 3, 4]))
+        cluster.run(0.01)
+        return cluster.reply(9).absent
+
+    cluster.cut = {(a, b) for a in cluster.nodes for b in cluster.nodes}
+    too_late = Read(4, 2, cluster.now, [b"k"])
+    cluster.submit("n1", write(cluster, 1, b"v"), Read(2, 2, cluster.now + 5, [b"k"]), too_late)
+    assert absent() == [3, 4]
+    coordinator = cluster.nodes["n1"].coordinator
+    assert coordinator.submit(CLIENT, [Inquiry(8, cluster.now + 1, [1, 2])]) == 1, "no answer"
+    cluster.cut = set()
+    cluster.run(3)
+    assert absent() == [1, 2, 3, 4]

@@ -1,0 +1,144 @@
+"""Finds the requests that were lost on an open connection, or whose answers were.
+
+Silence does not tell a lost frame from a busy node, and a resend would add to the load of a busy
+one. So the client asks first. An `Inquiry` names the requests that have waited long. The node
+answers with those that it is not working on, behind all answers that it has sent. Only these are
+sent again (`resends`). So on a connection that loses nothing, no request is sent twice.
+
+The pause between the inquiries about a request doubles each time. Inquiries have a budget of their
+own, which each loss that they find fills up. Those that find nothing soon become rarer than
+heartbeats.
+"""
+
+from math import inf
+from typing import Final, NamedTuple
+
+from cluster.client.machine.in_flight.budget import RetryBudget
+from cluster.client.machine.in_flight.requests import Requests
+from cluster.client.machine.in_flight.resends import WriteResends
+from cluster.client.machine.in_flight.slow_nodes import SlowNodes
+from cluster.client.machine.links import ClientLink
+from cluster.client.machine.operation import ControlOperation, NodePart
+from cluster.core.messages.operations import INQUIRY_IDS_MAX, Inquiry, InquiryReply
+
+INQUIRY_TAG: Final = 19
+"""The tag of `Inquiry`, which nodes up to release 0.5.0 do not know."""
+
+CHECK_EVERY_S: Final = 0.05
+"""Seconds between two checks of the requests, while any is unanswered."""
+
+FIRST_PAUSE_SHARE: Final = 1 / 16
+"""The first pause takes at most this share of a call's time, so that several inquiries fit in."""
+
+INQUIRIES_SAVED_MAX: Final = 10.0
+INQUIRIES_PER_S: Final = 0.1
+"""The largest budget, and what one second adds to it."""
+
+INQUIRY_LIFE_S: Final = 1.0
+"""The deadline of an inquiry, by which a busy node decides whether to shed it."""
+
+
+class _Wait(NamedTuple):
+    """When to inquire about a request next, and the pause that ends then, in seconds."""
+
+    until: float
+    pause_s: float
+
+
+class Inquiries:
+    """Asks nodes about requests that wait long, and has the lost ones sent again.
+
+    Args:
+        requests: the requests in flight.
+        resends: sends requests again under their ids.
+        slow_nodes: knows how long answers usually take.
+        retry_budget: counts the successes, with which the budget of inquiries grows, too.
+        now: seconds on the client's clock.
+    """
+
+    def __init__(
+        self,
+        requests: Requests,
+        resends: WriteResends,
+        slow_nodes: SlowNodes,
+        retry_budget: RetryBudget,
+        now: float,
+    ) -> None:
+        self.at = inf
+        """When `tick` has work next; inf: no request was waiting at the last one."""
+        self.budget: Final = RetryBudget(now, INQUIRIES_PER_S, INQUIRIES_SAVED_MAX)
+        self.lost = 0
+        """Requests that were found to be lost, or whose answers were."""
+        self._requests: Final = requests
+        self._resends: Final = resends
+        self._slow_nodes: Final = slow_nodes
+        self._retry_budget: Final = retry_budget
+        self._waits: dict[int, _Wait] = {}
+        """The requests that were waiting at the last check, by the id that their node knows."""
+
+    def begin(self, now: float) -> float:
+        """Plan a check, as requests are sent while none was waiting; returns its time."""
+        self.at = now + CHECK_EVERY_S
+        return self.at
+
+    def tick(self, now: float) -> None:
+        """Plan inquiries about the requests whose pause has ended.
+
+        The first pause begins at the first check after a request was sent. So the many requests
+        that are answered in time cost nothing here.
+        """
+        if now < self.at:
+            return
+        waits: dict[int, _Wait] = {}
+        due: dict[ClientLink, list[int]] = {}
+        for request_id, part in self._waiting().items():
+            wait = self._waits.get(request_id) or self._first_wait(part, now)
+            if wait.until <= now:
+                due.setdefault(part.link, []).append(request_id)
+                wait = _Wait(now + 2 * wait.pause_s, 2 * wait.pause_s)
+            waits[request_id] = wait
+        self._waits = waits
+        self.at = now + CHECK_EVERY_S if waits else inf
+        for link, request_ids in due.items():
+            self._inquire(link, request_ids, now)
+
+    def message(self, link: ClientLink, now: float) -> Inquiry:
+        """Return the planned inquiry for a node, to be sent now."""
+        request_ids = link.to_inquire
+        link.to_inquire = []
+        return Inquiry(self._requests.new_id(), now + INQUIRY_LIFE_S, request_ids)
+
+    def answered(self, link: ClientLink, reply: InquiryReply, now: float) -> None:
+        """Resend the requests that a node is not working on, and that still have no answer."""
+        for request_id in reply.absent:
+            parts = self._requests.parts_of(request_id)
+            if lost := [part for part in parts if part.on_wire and part.link is link]:
+                self.lost += 1
+                self.budget.fill()
+                self._slow_nodes.note_loss(link, now)
+                self._waits.pop(request_id, None)
+                self._resends.resend_lost(lost)
+
+    def _waiting(self) -> dict[int, NodePart]:
+        """Return a part of each unanswered request about which its node can be asked, by id."""
+        parts = filter(_can_inquire, self._requests.on_wire())
+        return {part.bundle_id or part.request_id: part for part in parts}
+
+    def _first_wait(self, part: NodePart, now: float) -> _Wait:
+        """Return the wait until a request is late; a shorter one if its caller has little time."""
+        share_s = (part.operation.deadline - now) * FIRST_PAUSE_SHARE
+        pause_s = max(CHECK_EVERY_S, min(self._slow_nodes.late_after_s, share_s))
+        return _Wait(now + pause_s, pause_s)
+
+    def _inquire(self, link: ClientLink, request_ids: list[int], now: float) -> None:
+        """Make an inquiry the next frame to a node, if the budget allows it."""
+        self.budget.successes = self._retry_budget.successes
+        if not link.to_inquire and self.budget.take(now):
+            link.to_inquire = request_ids[:INQUIRY_IDS_MAX]
+            self._requests.send_now(link)
+
+
+def _can_inquire(part: NodePart) -> bool:
+    """Whether a node can tell if it has a request. It keeps no account of control requests."""
+    is_control = type(part.operation) is ControlOperation
+    return part.link.request_tag_max >= INQUIRY_TAG and not is_control
