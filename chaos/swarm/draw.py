@@ -48,6 +48,7 @@ from chaos.swarm.loads.ordered import (
 )
 from chaos.swarm.loads.saturation import SATURATION, saturation_steps
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, SMALL_NODES_MAX, Load, Outcast, Plan, PlanStep
+from chaos.swarm.trials.fresh_clients import FRESH_CLIENTS
 from chaos.swarm.trials.full_cache import FULL_CACHE, PAGE_MOVES_FACTOR, full_options
 from chaos.swarm.trials.lock_line import LOCK_LINE
 from chaos.swarm.trials.long_absence import ABSENCE, absence_options
@@ -116,6 +117,7 @@ LIKELY: Final = {
     FULL_CACHE: 0.15,
     LOCK_LINE: 0.12,
     ABSENCE: 0.06,
+    FRESH_CLIENTS: 0.2,
     "ordered_small_pages": 0.8,
 }
 """Probabilities of kinds and sites that differ from the others; see also `LARGE_LIKELY`.
@@ -279,7 +281,7 @@ def _compatible(on: tuple[str, ...], *, is_large: bool) -> tuple[str, ...]:
     own = [kind for kind in OWN_LIMITS if fits and kind in on][:1]
     left_out = {*OWN_LIMITS} - {*own}
     if own or FULL_MEMORY in on or ONLY_ORDERED in on:
-        left_out |= {SPARE, LOCK_LINE}
+        left_out |= {SPARE, LOCK_LINE, FRESH_CLIENTS}
     if ABSENCE in own:  # the trial needs a node to spare
         left_out |= {"ring", "crash"}
     return tuple(kind for kind in on if kind not in left_out)

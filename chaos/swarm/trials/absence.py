@@ -17,8 +17,7 @@ WAYS: Final = (ISOLATE, PAUSE, CRASH, LOSE_DISK)
 """How a node goes away. Without disks, the last two are the same."""
 
 NOTICED_S: Final = HEARTBEAT_S + SILENT_AFTER_S + 1.0
-"""Seconds after which even an idle client avoids a node that has fallen silent. Until then, a write
-may go to that node, and end with an unknown outcome."""
+"""Seconds after which even an idle client avoids a node that has fallen silent."""
 TIMEOUT_S: Final = 5.0
 """Time limit of the calls of trials."""
 

@@ -5,6 +5,11 @@ from typing import Final
 from chaos.checkers.usefulness import spare_memory
 from chaos.history.violation import LIVENESS, Violation
 from chaos.swarm.plan import Plan
+from chaos.swarm.trials.fresh_clients import (
+    FRESH_CLIENTS,
+    demand_calls_beside_frozen_node,
+    demand_calls_with_lost_frames,
+)
 from chaos.swarm.trials.full_cache import FULL_CACHE, FullCache
 from chaos.swarm.trials.lock_line import LOCK_LINE, demand_end_of_line, has_quick_locks
 from chaos.swarm.trials.long_absence import ABSENCE, LongAbsence
@@ -48,6 +53,9 @@ class Trials:
             await demand_end_of_line(world)
         if SPARE in plan.kinds and suits_trial(plan.options):
             await miss_sessions_and_pages(world, rng)
+        if FRESH_CLIENTS in plan.kinds:
+            await demand_calls_with_lost_frames(world)
+            await demand_calls_beside_frozen_node(world, rng)
         if FULL_CACHE in plan.kinds:
             await self._full_cache.judge(has_marker_memory=plan.options["tombstone_max_bytes"] > 0)
         if ABSENCE in plan.kinds:

@@ -12,6 +12,7 @@ from chaos.swarm.loads.large import large_size
 from chaos.swarm.loads.ordered import ALONE, OWN_LIMITS, WITH_ORDERED
 from chaos.swarm.loads.saturation import FLOOD, SATURATION
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
+from chaos.swarm.trials.fresh_clients import FRESH_CLIENTS
 from chaos.swarm.trials.lock_line import LOCK_LINE
 from chaos.swarm.trials.long_absence import ABSENCE
 from chaos.swarm.trials.spare_memory import SPARE
@@ -222,6 +223,7 @@ def test_plans_with_only_ordered_databases_have_no_other_clients_but_all_faults(
         *OWN_LIMITS,
         SPARE,
         LOCK_LINE,
+        FRESH_CLIENTS,
     }
     assert 0.1 < sum("memory_max_bytes" in plan.options for plan in plans) / len(plans) < 0.2
 
@@ -229,7 +231,7 @@ def test_plans_with_only_ordered_databases_have_no_other_clients_but_all_faults(
 @pytest.mark.slow
 def test_trials_are_played_by_default_and_have_the_limits_of_their_own_kind():
     plans = [draw(seed) for seed in SEEDS]
-    for kind in (SPARE, LOCK_LINE, *OWN_LIMITS):
+    for kind in (SPARE, LOCK_LINE, FRESH_CLIENTS, *OWN_LIMITS):
         assert sum(kind in plan.kinds for plan in plans) > 5
     assert all(len({SPARE, *OWN_LIMITS}.intersection(plan.kinds)) <= 1 for plan in plans)
     assert all(ALONE.isdisjoint(plan.kinds) for plan in plans if SPARE in plan.kinds)

@@ -1,0 +1,59 @@
+"""The scripts for clients that lose frames, or write beside a frozen node."""
+
+import random
+from unittest.mock import patch
+
+import pytest
+
+from chaos.history.violation import LINEARIZABLE, LIVENESS
+from chaos.swarm.trials import fresh_clients
+from cluster.client.machine.in_flight.inquiries import Inquiries
+from cluster.client.machine.silence import SilenceJudge
+from cluster.core.replicator.requests.reply_cache import ReplyCache
+from tests.chaos.scripted.kit import lose, shows, under_way
+
+pytestmark = pytest.mark.swarm
+
+
+def resends_are_executed_again():
+    """A node forgets a write as soon as it has answered it."""
+
+    def forget(cache, session_id, request_id, _reply):
+        session = cache._sessions.get(session_id)
+        if session is not None and request_id in session.outcomes:
+            cache._drop(session, [request_id])
+
+    return patch.object(ReplyCache, "end", forget)
+
+
+def clients_never_inquire():
+    """A lost frame costs the whole timeout, as up to release 0.5.0."""
+    return patch.object(Inquiries, "_inquire", lambda *_: None)
+
+
+def quiet_nodes_get_writes_at_once():
+    """An idle client sends its write to a node that has frozen long ago."""
+    return patch.object(SilenceJudge, "hold_writes", lambda *_: False)
+
+
+@shows({resends_are_executed_again: LINEARIZABLE})
+async def test_the_answer_to_an_increment_is_lost(world):
+    async with world.client() as client:
+        await client.incr("n")
+        fault = lose(world, "AtomicReply", targets="c*")
+        async with under_way(client.incr, "n", for_s=0.02):
+            fault.stop()
+        assert client.cache.statistics().resent_writes == 1
+    world.check_all()
+
+
+@shows({clients_never_inquire: LIVENESS})
+async def test_fresh_clients_lose_frames(world):
+    await fresh_clients.demand_calls_with_lost_frames(world)
+    world.check_all()
+
+
+@shows({quiet_nodes_get_writes_at_once: LIVENESS})
+async def test_fresh_clients_call_beside_a_frozen_node(world):
+    await fresh_clients.demand_calls_beside_frozen_node(world, random.Random(world.seed))
+    world.check_all()
