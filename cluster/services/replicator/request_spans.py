@@ -23,6 +23,7 @@ from cluster.core.messages.operations import (
     EarlyWriteReply,
     Failure,
     FailureCode,
+    InquiryReply,
     Read,
     Refused,
     ReplicaReply,
@@ -205,5 +206,5 @@ def _failure(reply: ClientReply) -> str:
     """Return the name of the first failure; empty if there is none."""
     if isinstance(reply, Refused):
         return reply.code.name.lower()
-    failures: list[Failure] = reply.failures
+    failures: list[Failure] = [] if isinstance(reply, InquiryReply) else reply.failures
     return FailureCode(failures[0].code).name.lower() if failures else ""

@@ -60,7 +60,7 @@ class WriteResends:
                 part.repeat_until = inf  # A node keeps the session of a client that is connected.
         self._send(parts)
 
-    def refused(self, parts: Sequence[NodePart], refusal: RefusedKey, now: float) -> bool:
+    def refused(self, parts: list[NodePart], refusal: RefusedKey, now: float) -> bool:
         """Put off or fail the parts of a refused resend; returns False if it was no resend.
 
         Nodes may refuse a request before they look into their reply cache, so the first copy may

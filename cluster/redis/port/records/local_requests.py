@@ -30,6 +30,7 @@ from actors import Ref
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
+    AboutRequests,
     Atomic,
     AtomicKind,
     AtomicReply,
@@ -483,7 +484,7 @@ class LocalRequests:
         """Pass requests to the replicator; returns the id of the last one."""
         assert self._reply_to is not None, "requests are only taken while this runs"
         deadline, size_bytes = now + self._timeout_s, 0
-        messages: list[ClientRequest | DirectRequest | Settled] = []
+        messages: list[ClientRequest | DirectRequest | AboutRequests] = []
         ids = []
         for request in requests:
             if self._is_sampled():
