@@ -1,6 +1,7 @@
 """Why a dial has failed, as a value: `status` reports it, and the doctor decides by it."""
 
 import enum
+from typing import Final
 
 from cluster.errors import ConnectionLost, HandshakeRefused
 
@@ -37,16 +38,15 @@ class NoAnswer(ConnectionLost):
         return cls(f"cannot connect to {address}: no answer within {timeout_s:g} s")
 
 
+_CAUSES: Final = {
+    NotListening: DialCause.NOT_LISTENING,
+    NoAnswer: DialCause.NO_ANSWER,
+    HandshakeRefused: DialCause.HANDSHAKE,
+}
+
+
 def cause_of(error: BaseException | None) -> DialCause:
     """Return the cause of an error of a dial or handshake, or of one that was raised from it."""
-    match error:
-        case None:
-            return DialCause.OTHER
-        case NotListening():
-            return DialCause.NOT_LISTENING
-        case NoAnswer():
-            return DialCause.NO_ANSWER
-        case HandshakeRefused():
-            return DialCause.HANDSHAKE
-        case _:
-            return cause_of(error.__cause__)
+    errors = () if error is None else (error, error.__cause__)
+    found = (cause for each in errors for kind, cause in _CAUSES.items() if isinstance(each, kind))
+    return next(found, DialCause.OTHER)
