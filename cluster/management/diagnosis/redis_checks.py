@@ -4,14 +4,16 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.management.diagnosis.advice import with_restarts
+from cluster.management.diagnosis.advice import as_consequence, with_restarts
 from cluster.management.diagnosis.findings import Finding, judged, named
-from cluster.management.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
+from cluster.management.diagnosis.node_answers import DAY_S, HOUR_S, NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
 from cluster.redis.core.refused_commands import ADVICE, RefusalReason
 
 REFUSAL_TOLD_S: Final = DAY_S
 """How long a refusal is reported. A worker that has exited for it causes no further ones."""
+DROP_TOLD_S: Final = HOUR_S
+"""The same for writes of clients that had left. One stall causes these, and nothing stays wrong."""
 
 _CHECKS: Final = {
     RefusalReason.WRONG_DATABASE: (
@@ -44,17 +46,20 @@ def check_redis(situation: Situation) -> Iterator[Finding]:
             advice = ADVICE[reason]
             if reason in _MENDED_BY_OPTIONS:
                 advice = with_restarts(situation, advice)
+            elif reason is RefusalReason.CLIENT_LEFT and situation.is_broken:
+                advice = as_consequence(situation)
             yield judged(check, seen, advice, headline=headline, is_warning=True)
 
 
 def _refused(nodes: Sequence[NodeAnswers], reason: RefusalReason) -> str:
+    told_s = DROP_TOLD_S if reason is RefusalReason.CLIENT_LEFT else REFUSAL_TOLD_S
     counts = Counter[str]()
     ages_s: dict[str, float] = {}
     for node in nodes:
         times_s = node.by_label("resp_refused_timestamp_seconds", "command", reason=reason)
         for name, at_s in times_s.items():
             age_s = max(0.0, node.status["wall_ms"] / 1000 - at_s)
-            if age_s < REFUSAL_TOLD_S:
+            if age_s < told_s:
                 counts[name] += int(node.metric("resp_refused_total", command=name, reason=reason))
                 ages_s[node.id] = min(age_s, ages_s.get(node.id, age_s))
     if not counts:

@@ -12,6 +12,7 @@ from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.host_checks import check_hosts, may_share_hosts
 from cluster.management.diagnosis.situation import Situation
+from tests.cli.commands.test_doctor import without_third
 from tests.cli.commands.test_survey import status, three_nodes
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -79,6 +80,23 @@ def test_a_refusal_is_reported_for_a_day(age_s, is_told):
     assert [each.seen[:35] for each in findings if each.is_warning] == is_told * [
         "refused: 4 SET, the last 10 min ago"
     ]
+
+
+def dropped_before(age_s):
+    labels = {"command": "set", "reason": "client_left"}
+    metrics = [
+        ("resp_refused_total", {"labels": labels, "value": 1}),
+        ("resp_refused_timestamp_seconds", {"labels": labels, "value": 1000 - age_s}),
+    ]
+    return seen_by("n2", metrics=metrics)
+
+
+def test_dropped_writes_deserve_a_look_for_an_hour_and_blame_no_program_in_an_outage():
+    check = "Redis clients wait for their writes"
+    assert finding(dropped_before(3500), check).word == "LOOK"
+    assert check not in [each.check for each in diagnose(dropped_before(3700))]
+    in_outage = attrs.evolve(without_third(), stats=dropped_before(5).stats)
+    assert finding(in_outage, check).advice == "this follows from the above: first start n3 again"
 
 
 @pytest.mark.parametrize(("slow_steps", "is_named"), [(1, False), (6, True)])
