@@ -76,6 +76,7 @@ class SwimOutput:
         sends: messages, each with the member to send it to.
         verdicts: members whose observed state has changed, in this order.
         probe_times_s: response times of the members that have just answered, in seconds.
+        late: those of these members whose ping had to be repeated.
         has_left: whether all members have acknowledged that this node leaves, or did not answer.
         wake_at: when to call `wake`, on the clock whose time is passed in.
     """
@@ -83,6 +84,7 @@ class SwimOutput:
     sends: Sequence[tuple[NodeId, SwimMessage]]
     verdicts: Sequence[MemberChange]
     probe_times_s: Sequence[float]
+    late: Sequence[NodeId]
     has_left: bool
     wake_at: float
 
@@ -341,8 +343,9 @@ class Swim:
         wake_at = self._clock.sleep_until(self._wake_at(t))
         verdicts, self.members.verdicts = tuple(self.members.verdicts.values()), {}
         times, self._prober.times_s = self._prober.times_s, []
+        late, self._prober.late = self._prober.late, []
         has_left = self._farewells is not None and not self._farewells
-        return SwimOutput(self._sender.take(), verdicts, times, has_left, wake_at)
+        return SwimOutput(self._sender.take(), verdicts, times, late, has_left, wake_at)
 
 
 def _ends_at(member: KnownMember) -> float:

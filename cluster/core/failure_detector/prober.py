@@ -43,6 +43,8 @@ class Prober:
         self._turn_watched = 0
         self.times_s: list[float] = []
         """How long members took to answer, since this list was last taken."""
+        self.late: list[NodeId] = []
+        """Those of them whose ping had to be repeated."""
 
     @property
     def wake_at(self) -> float | None:
@@ -194,6 +196,8 @@ class Prober:
         self._probes.end(probe)
         self._answered_at[member.node_id] = t
         self.times_s.append(t - probe.began)
+        if probe.was_repeated_by(t):
+            self.late.append(member.node_id)
         self._members.counters.probes_answered += 1
         self._members.health.improve()
         self._members.answered(member)

@@ -55,6 +55,10 @@ class MemberProbe:
         due = min(self.next_ping, self.ends_at)
         return due if self.asked else min(due, self.ask_at)
 
+    def was_repeated_by(self, now: float) -> bool:
+        """Whether the first ping has not been answered before the second one was due."""
+        return now >= self.began + self.timeout_s / PINGS_PER_TIMEOUT
+
     def pinged(self, now: float) -> None:
         """Schedule the next ping. The one that was due has been sent, if there is a connection."""
         self.next_ping = now + self.timeout_s / PINGS_PER_TIMEOUT

@@ -1,4 +1,4 @@
-"""Records in the story of a node which clients cannot reach its peers.
+"""Records in the story and the metrics of a node which clients cannot reach its peers.
 
 A client names the members that do not answer it in its requests for the ring. That is news only if
 this node reaches them: otherwise its story already says that they are away. The clients of one host
@@ -7,6 +7,7 @@ count as one, since the network mostly treats them alike.
 
 from collections import Counter
 from collections.abc import Container, Iterable
+from functools import partial
 from math import inf
 from typing import Final
 
@@ -37,6 +38,13 @@ class CutOffClients:
         """By connection."""
         self._counts: Final = Counter[tuple[str, str]]()
         """How many of them there are, by host and peer."""
+        self._hosts: Final = node.registry.gauge(
+            "hypercache_dist_member_cut_off_hosts",
+            "Hosts whose Python clients are connected to this node, and cannot reach a member.",
+            ("node",),
+        )
+        for (peer,) in self._hosts.series:  # those of the actor's last start
+            self._show(peer)
         self._left = 0
         self._until = -inf
 
@@ -56,6 +64,7 @@ class CutOffClients:
         for peer in sorted(peers - before):
             self._counts[host, peer] += 1
             if self._counts[host, peer] == 1:
+                self._show(peer)
                 self._record(ctx, f"hears that clients cannot reach {peer} from", host, peer)
         for peer in sorted(before - peers):
             self._count_down(host, peer)
@@ -67,6 +76,12 @@ class CutOffClients:
         if (client := self._clients.pop(connection, None)) is not None:
             for peer in client.peers:
                 self._count_down(client.host, peer)
+
+    def _show(self, peer: str) -> None:
+        self._hosts.follow(partial(self._count_hosts, peer), peer)
+
+    def _count_hosts(self, peer: str) -> int:
+        return sum(unreached == peer for _, unreached in self._counts)
 
     def _count_down(self, host: str, peer: str) -> None:
         assert self._counts[host, peer] > 0, "each client is counted for each of its peers"

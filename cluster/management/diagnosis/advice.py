@@ -55,17 +55,19 @@ def when_settled(situation: Situation, advice: str) -> str:
     return advice
 
 
-def with_restarts(situation: Situation, advice: str) -> str:
-    """Make an advice safe for which nodes have to be restarted."""
+def with_restarts(situation: Situation, advice: str, only: Sequence[str] = ()) -> str:
+    """Make an advice safe for which nodes have to be restarted; `only` names them, if not all."""
+    node = only[0] if len(only) == 1 else "NODE"
     advice = when_settled(situation, advice)
     if situation.copies == 1 and not all(x.has_disk for x in situation.nodes if x.is_owner):
         return f"{advice}; a restart loses the only copy of keys: first hypercache export FILE"
     if situation.copies in (1, 2):  # a quorum needs all of them
         return (
             f"{advice}; keys are unavailable while one of their owners restarts: stop one at a "
-            "time, by hypercache drain NODE --force"
+            f"time, by hypercache drain {node} --force"
         )
-    return f"{advice}; stop one node at a time, by hypercache drain NODE"
+    stopping = f"stop only {node}" if len(only) == 1 else "stop one node at a time"
+    return f"{advice}; {stopping}, by hypercache drain {node}"
 
 
 def keep_running(situation: Situation) -> str:
@@ -95,6 +97,42 @@ def for_load(situation: Situation, busy: Iterable[str]) -> str:
         "database, so more nodes do not help with these: use a faster core, keep caches at the "
         "cache port, or send fewer commands (docs/queues.md#how-many-jobs-a-second); "
         f"for other load, {general}"
+    )
+
+
+def for_crashes(crashing: Sequence[str]) -> str:
+    """Return the advice about nodes that crash again and again; empty if there are none."""
+    if not crashing:
+        return ""
+    return (
+        f"end the crashes of {named(crashing, ', ')}: their cause is at the end of the log, or "
+        "else look for a lack of memory and for a failing liveness probe"
+    )
+
+
+def for_late_answers(situation: Situation) -> str:
+    """Return the advice about nodes that answer probes late, or not at all.
+
+    A node with a bad network accuses healthy ones. So only `late_places` names the cause.
+    """
+    general = "look for what pauses these nodes, and for lost packets"
+    if situation.is_late_everywhere:
+        slower = with_restarts(situation, "raise --probe-timeout on all, if their network is slow")
+        return joined(general, slower)
+    steps = [
+        f"look for lost packets at {each.nodes[0]}, and for what pauses it"
+        if len(each.nodes) == 1
+        else f"look for lost packets between {' and '.join(each.nodes)}"
+        for each in situation.late_places
+    ]
+    return joined(named(steps) or f"if these numbers grow, {general}", "restart no node")
+
+
+def for_disks_in_change(disks: Sequence[str]) -> str:
+    """Return the advice about a ring change that waits for the disks of these nodes."""
+    return (
+        f"free space on the disk of {', '.join(disks)}, or repair it, or cancel the ring change "
+        "(hypercache cancel)"
     )
 
 
@@ -166,7 +204,7 @@ def for_absent(situation: Situation, silent: Sequence[str], down: Sequence[str])
         silent: names or addresses of those that may still run.
         down: those whose processes have exited.
     """
-    steps = []
+    steps = [for_crashes([each for each in (*silent, *down) if each in situation.crashing])]
     if silent:
         steps.append(
             f"look for {', '.join(silent)}: if the process runs, it is frozen or cut off, so let "

@@ -1,5 +1,6 @@
 """Runs all checks of a cluster: `diagnose` turns the answers of its nodes into findings."""
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
@@ -17,6 +18,7 @@ from cluster.management.diagnosis.findings import (
 )
 from cluster.management.diagnosis.host_checks import check_hosts
 from cluster.management.diagnosis.load_checks import check_load
+from cluster.management.diagnosis.member_checks import check_members
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.diagnosis.outage_checks import check_outage
 from cluster.management.diagnosis.redis_checks import check_redis
@@ -40,6 +42,7 @@ def _check_all(situation: Situation) -> Iterator[Finding]:
     if not situation.nodes:
         return
     answered = [answer for answer in situation.survey.statuses if answer.body is not None]
+    yield from check_members(situation)
     yield from check_data(situation)
     yield _pace(situation.survey)
     yield from check_load(situation)
@@ -80,16 +83,20 @@ def _clocks(answered: Sequence[Answer], nodes: Sequence[NodeAnswers]) -> Finding
     trips.
     """
     limit_ms = OFFSET_SHARE_MAX * min(each.body["clock_offset_max_ms"] for each in answered)
-    advice = "run a time service (chrony, ntpd) on all machines; meanwhile nodes go by the majority"
+    advice = "run a time service (chrony, ntpd) on {}; meanwhile nodes go by the majority"
     own_ms = {each.id: each.metric("clock_offset_seconds") * 1000 for each in nodes}
-    wrong = named(
-        f"{node_id} is {abs(off_ms):.0f} ms {'ahead of' if off_ms > 0 else 'behind'} most others"
-        for node_id, off_ms in own_ms.items()
-        if abs(off_ms) > limit_ms
-    )
-    headline = "The clocks of the nodes differ"
-    if wrong:
-        return judged("clocks agree", wrong, advice, headline=headline)
+    off = {node_id: off_ms for node_id, off_ms in own_ms.items() if abs(off_ms) > limit_ms}
+    if off:
+        return judged(
+            "clocks agree",
+            named(
+                f"{node_id} is {abs(ms):.0f} ms {'ahead of' if ms > 0 else 'behind'} most others"
+                for node_id, ms in off.items()
+            ),
+            advice.format(named(off, ", ")),
+            headline=nodes_that(off, "has a wrong clock", "have wrong clocks"),
+        )
+    advice, headline = advice.format("all machines"), "The clocks of the nodes differ"
     offsets = {each.member.id: _offset_ms(each) for each in answered}
     doubt_ms = sum(sorted(each.took_s * 500 for each in answered)[-2:])
     spread_ms = max(offsets.values()) - min(offsets.values())
@@ -127,13 +134,21 @@ def _releases(situation: Situation) -> Finding:
         for each in situation.nodes
     }
     distinct = set(versions.values())
-    advice = "finish the upgrade: neighbouring releases work together, but not for ever"
+    advice = (
+        "finish the upgrade, or go back (docs/operating/upgrading.md#going-back): neighbouring "
+        "releases work together, but not for ever"
+    )
+    counts = Counter(versions.values())
+    few = [node_id for node_id, each in versions.items() if 2 * counts[each] < len(versions)]
+    headline = "Nodes have different releases"
+    if 0 < len(few) < len(versions):
+        headline = nodes_that(few, "has another release", "have another release") + " than the rest"
     return judged(
         "one release",
         grouped(versions) if len(distinct) > 1 else "",
         with_restarts(situation, advice),
         min(distinct),
-        headline="Nodes have different releases",
+        headline=headline,
         passed="Nodes have the same release",
     )
 

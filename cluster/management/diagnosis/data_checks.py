@@ -4,8 +4,9 @@ Nodes of earlier releases do not report how many keys they hold. Then that is es
 records.
 """
 
+import shlex
 from collections.abc import Iterator, Sequence
-from statistics import median_high
+from statistics import median_high, median_low
 from typing import Final
 
 from cluster.client.control.answers import copies_per_key
@@ -38,6 +39,8 @@ EVICTED_SHARE_MAX: Final = 0.1
 """Share of all keys that may be evicted in an hour; if more are, memory is too small."""
 MEMORY_SHARE_MAX: Final = 0.9
 """Share of `--memory-max` in use above which there is a warning."""
+LOW_LIMIT_SHARE: Final = 0.8
+"""Share of the usual `--memory-max` below which the limit of a node counts as the cause."""
 EXPIRY_LOOK_S: Final = 7 * DAY_S
 """Time before a certificate expires at which there is a warning."""
 EXPIRY_WRONG_S: Final = 2 * DAY_S
@@ -168,6 +171,10 @@ def _memory(situation: Situation) -> Finding:
     advice = f"let values live shorter (--ttl); {with_restarts(situation, more)}"
     if any(map(_gone, full)):
         advice = f"keys that are gone are purged within minutes while all owners run; else {advice}"
+    if full and all(_has_low_limit(each, nodes) for each in full):
+        small = [each.id for each in full]
+        headline = nodes_that(small, "has too low a memory limit", "have too low a memory limit")
+        advice = _for_low_limits(situation, small)
     return judged(
         "there is memory for all values",
         named(seen),
@@ -176,6 +183,24 @@ def _memory(situation: Situation) -> Finding:
         headline=headline,
         is_warning=refused < 1 and share < EVICTED_SHARE_MAX,
     )
+
+
+def _has_low_limit(node: NodeAnswers, nodes: Sequence[NodeAnswers]) -> bool:
+    """Whether the limit of a node is well below that of most owners."""
+    limits = [each.status.get("memory_max", 0) for each in nodes if each.is_owner]
+    return bool(node.status["memory_max"] < LOW_LIMIT_SHARE * median_low(limits or [0]))
+
+
+def _for_low_limits(situation: Situation, small: Sequence[str]) -> str:
+    """Name both ways for nodes with less memory than the others: that may be intended."""
+    raising = f"give {named(small, ', ')} the --memory-max of the other nodes"
+    advice = with_restarts(situation, raising, small)
+    shares = {each["id"]: each for each in situation.ring.get("nodes", ())}
+    if len(shares) <= situation.copies or not shares.keys() >= set(small):
+        return advice  # every owner holds all keys, whatever its weight
+    weights = [f"{each}={shares[each]['weight'] / 2:g}" for each in small]
+    command = shlex.join(["hypercache", "plan", "weight", *weights, "--commit"])
+    return f"{advice}; if the lower limit is intended, run this instead: {command}"
 
 
 def _gone(node: NodeAnswers) -> int:
@@ -227,16 +252,22 @@ def _disks(situation: Situation) -> Finding:
     advice, headlines = [], []
     if late:
         headlines.append(nodes_that(late, "is not saving to disk", "are not saving to disk"))
+        failing = named((node for node in late if failures[node]), ", ")
+        hanging = named((node for node in late if not failures[node]), ", ")
+        steps = joined(
+            failing and f"free space on the disk of {failing}, or replace it if it is broken",
+            hanging and f"find out what holds up the disk of {hanging}, or replace it",
+        )
         advice.append(
-            "free space on the disk of --data-dir, or replace it "
-            "(docs/alerts/HyperCacheDiskBehind.md); the running node then saves everything"
+            f"{steps} (docs/alerts/HyperCacheDiskBehind.md); the running node then saves everything"
         )
     if slow := {each.id: took_s for each in nodes if (took_s := _sync_s(each)) > SYNC_S_MAX}:
         seen += [f"a sync takes about {took_s:.1f} s on {node}" for node, took_s in slow.items()]
         headlines.append(nodes_that(slow, "has a slow disk", "have slow disks"))
         advice.append(
-            "look for other users of these disks, or move --data-dir to faster ones: ordered "
-            "databases wait for syncs, and with --fsync-interval 0 all writes do"
+            f"look for other users of the disk of {named(slow, ', ')}, or move --data-dir to a "
+            "faster one: ordered databases wait for syncs, and with --fsync-interval 0 all "
+            "writes do"
         )
     if damaged := [each.id for each in nodes if each.metric("journal_damaged")]:
         seen.append(f"the journal of {named(damaged, ', ')} was damaged when it was loaded")

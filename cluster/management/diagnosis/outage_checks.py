@@ -211,6 +211,8 @@ def _change(situation: Situation) -> Finding:
     disks = sorted({node for change in changes for node in change.get("waits_for_disks", ())})
     joining = {node for change in changes for node in change.get("join", ())}
     told = waiting_advice(away)
+    if disks and not away:
+        told = advice.for_disks_in_change(disks)
     if away and joining.issuperset(away):
         told = "wait: a change is cancelled when a node that joins has been away for 10 s"
     texts = ", ".join(dict.fromkeys(change["text"] for change in changes))

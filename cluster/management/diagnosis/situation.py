@@ -16,10 +16,14 @@ from cluster.client.control.answers import copies_per_key
 from cluster.core.values import quorum
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
+from cluster.management.diagnosis.late_probes import LatePlace, late_places
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.net.dial_causes import DialCause
 
+SUSPECT: Final = "suspect"
 DEAD: Final = "dead"
+CRASHES_MIN: Final = 2
+"""With this many recent crashes, a member is taken to crash again."""
 
 
 class Presence(enum.Enum):
@@ -146,6 +150,35 @@ class Situation:
         rows = answer.body["databases"] if answer and answer.body else ()
         by_metric = {each.id for each in self.nodes if each.metric("ordered_led")}
         return by_metric | {each["leader"] for each in rows if each.get("leader")}
+
+    @property
+    def crashing(self) -> dict[str, int]:
+        """By member that crashes again and again: the most crashes that another node has seen."""
+        seen = [each.by_label("member_recent_crashes", "node") for each in self.nodes]
+        members = [each.member.id for each in self.survey.statuses]
+        counts = {x: int(max((each.get(x, 0) for each in seen), default=0)) for x in members}
+        return {
+            node_id: count
+            for node_id, count in counts.items()
+            if count >= CRASHES_MIN and self.absent.get(node_id) is not Presence.DISMISSED
+        }
+
+    @property
+    def late_places(self) -> list[LatePlace]:
+        """The nodes and links at which probes have lately been answered late."""
+        late = {
+            (each.id, member): int(count)
+            for each in self.nodes
+            for member, count in each.by_label("member_recent_late_probes", "node").items()
+        }
+        return late_places(late)
+
+    @property
+    def is_late_everywhere(self) -> bool:
+        """Whether there are several such places, and they take in half of all members or more."""
+        places = self.late_places
+        involved = {node_id for each in places for node_id in each.nodes}
+        return len(places) > 1 and 2 * len(involved) >= len(self.survey.statuses)
 
     @property
     def refusals(self) -> list[Cut]:
@@ -280,6 +313,8 @@ def _cuts(nodes: Sequence[NodeAnswers], absent: Mapping[str, Presence]) -> Itera
     for node in nodes:
         for row in node.members.get("members", ()):
             address = row.get("address", "")
+            if row["state"] == SUSPECT and node.dial_cause(address) is None:
+                continue  # this may be the gossip of a sick node, and is settled within seconds
             if row["id"] in running and row["state"] != ALIVE:
                 yield Cut.of(node, row["id"], address, "no answer")
             elif absent.get(row["id"]) is Presence.DOWN and _gets_no_refusal(node, row, nodes):

@@ -9,6 +9,7 @@ from typing import Final
 
 from cluster.management.diagnosis.advice import (
     as_consequence,
+    for_late_answers,
     for_load,
     when_settled,
     with_restarts,
@@ -95,8 +96,7 @@ def _suspicions(situation: Situation) -> Finding:
         for each in situation.nodes
         if (often := each.in_an_hour("refutations_total")) > REFUTATIONS_MAX
     ]
-    slower = with_restarts(situation, "raise --probe-timeout on all, if their network is slow")
-    advice = f"look for what pauses these nodes, and for lost packets; {slower}"
+    advice = for_late_answers(situation)
     headline = "Running nodes are often suspected to be dead"
     return _warning("no running node is taken for dead", seen, advice, "rarely suspected", headline)
 

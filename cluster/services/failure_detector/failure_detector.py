@@ -75,7 +75,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         """Start without members. It passes clock readings of other nodes to the node's clock."""
         self._node: Final = node
         self._settings: Final = settings
-        self._metrics: Final = DetectorMetrics(node.registry)
+        self._metrics: Final = DetectorMetrics(node.registry, node.environment.now)
         self._swim: Swim
         """Made in `started`, since it needs the actor's clock and random numbers."""
         self._links: Final[dict[NodeId, Ref[Outgoing]]] = {}
@@ -156,6 +156,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
     def _on_forget(self, ctx: _Context, node: NodeId) -> None:
         self._links.pop(node, None)
         self._verdicts.pop(node, None)
+        self._metrics.crashes.events.forget(node)
+        self._metrics.late_probes.events.forget(node)
         self._carry_out(ctx, self._swim.forget(node, ctx.now()))
 
     def _unlink(self, ctx: _Context, node: NodeId) -> None:
@@ -171,6 +173,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             self._report_verdict(ctx, verdict)
         for took_s in output.probe_times_s:
             self._metrics.probe_times.observe(took_s)
+        for node in output.late:
+            self._metrics.late_probes.add(node)
         if output.has_left:
             for reply in self._leaving:
                 reply.send(None)
@@ -207,12 +211,19 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._verdicts[node] = verdict
         self._node.refs.peers.tell_control(_as_message(verdict), cause=ctx.message_id)
         self._metrics.changed(state)
+        if before is not None and _has_crashed(before, verdict):
+            self._metrics.crashes.add(node)
         if before is None and state is ObservedState.ALIVE:
             return  # the member is seen for the first time, which `peers` logs
         text = f"{node} {_TEXTS[state]}"
         level = _LEVELS.get(state, "warning")
         decision = Decision(_DECISIONS[state], [node])
         self._node.announce(ctx, level, text, decision, kind="member", peer=node)
+
+
+def _has_crashed(before: MemberChange, after: MemberChange) -> bool:
+    """Whether a member has a new boot, and has not announced the end of the last one."""
+    return after.boot != before.boot and before.observed_state is not ObservedState.LEFT
 
 
 def _as_message(verdict: MemberChange) -> MemberVerdict:

@@ -1,11 +1,13 @@
 """Metrics of the failure detector."""
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from cluster.core.failure_detector.detector import Swim
 from cluster.core.failure_detector.members import Members, ObservedState
-from cluster.core.telemetry.metrics import Registry
+from cluster.core.telemetry.metrics import Gauge, MetricFamily, Registry
+from cluster.core.telemetry.recent import CRASHES_S, LATE_PROBES_S, RecentEvents
 
 _COUNTERS: Final = {
     "probes_answered": ("heartbeat_successes", "Probes that were answered."),
@@ -40,10 +42,26 @@ _COUNTERS: Final = {
 }
 
 
+class RecentGauge:
+    """Shows how many events of one kind each member has had lately. Only these have a series."""
+
+    def __init__(
+        self, family: MetricFamily[Gauge], window_s: float, now: Callable[[], float]
+    ) -> None:
+        self.events: Final = RecentEvents(window_s)
+        self._family: Final = family
+        self._now: Final = now
+
+    def add(self, node: str) -> None:
+        """Count an event."""
+        self.events.add(node, self._now())
+        self._family.follow(lambda: self.events.count(node, self._now()), node)
+
+
 class DetectorMetrics:
     """Publishes the counters of the core, and how many members are in each state."""
 
-    def __init__(self, registry: Registry) -> None:
+    def __init__(self, registry: Registry, now: Callable[[], float]) -> None:
         self._registry: Final = registry
         self._transitions: Final = registry.counter(
             "hypercache_dist_member_transitions_total",
@@ -54,6 +72,18 @@ class DetectorMetrics:
         self.probe_times: Final = registry.histogram(
             "hypercache_dist_probe_seconds", "How long members took to answer a probe."
         ).labels()
+        crashes = registry.gauge(
+            "hypercache_dist_member_recent_crashes",
+            "How often a member has come back without a clean shutdown in the last 15 minutes.",
+            ("node",),
+        )
+        self.crashes: Final = RecentGauge(crashes, CRASHES_S, now)
+        late_probes = registry.gauge(
+            "hypercache_dist_member_recent_late_probes",
+            "Probes of the last 5 minutes that a member has answered only after a repeated ping.",
+            ("node",),
+        )
+        self.late_probes: Final = RecentGauge(late_probes, LATE_PROBES_S, now)
 
     def follow(self, swim: Swim) -> None:
         """Publish the figures of this core from now on."""

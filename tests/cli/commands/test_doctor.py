@@ -127,7 +127,7 @@ HEADLINES = {
     "seeds lead to nodes": "A seed cannot be reached",
     "every member reaches every other": "Node n1 is cut off from n3",
     "clocks agree": "The clocks of the nodes differ",
-    "one release": "Nodes have different releases",
+    "one release": "Node n2 has another release than the rest",
 }
 
 

@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 from actors.tracing import TraceLog
+from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.websocket.cut_off_clients import FURTHER, PER_SECOND_MAX, CutOffClients
 from cluster.services.decisions import DecisionSums
 
@@ -14,7 +15,8 @@ class Door:
             path="/n1/front_door", now=lambda: 0.0, set_timer=lambda *_: None
         )
         self.sums = DecisionSums(self.trace)
-        self.clients = CutOffClients(SimpleNamespace(trace=self.trace), self.sums)
+        self.node = SimpleNamespace(trace=self.trace, registry=Registry())
+        self.clients = CutOffClients(self.node, self.sums)
 
     def hear(self, connection, host, *unreached):
         """Return the decisions that follow from a request for the ring."""
@@ -35,6 +37,18 @@ def test_a_client_that_has_left_counts_no_more():
     door.hear(1, "web", "n2")
     door.clients.left(1)
     assert door.hear(2, "web", "n2") == ["hears that clients cannot reach n2 from web"]
+
+
+def test_a_gauge_counts_the_hosts_until_they_reach_the_peer_or_the_actor_restarts():
+    door = Door()
+    for connection, host in enumerate(("web", "web", "jobs")):
+        door.hear(connection, host, "n2")
+    hosts = door.node.registry.find("hypercache_dist_member_cut_off_hosts").labels("n2")
+    assert hosts.value == 2
+    door.hear(2, "jobs")
+    assert hosts.value == 1
+    CutOffClients(door.node, door.sums)
+    assert hosts.value == 0
 
 
 def test_only_peers_that_the_node_reaches_are_told():

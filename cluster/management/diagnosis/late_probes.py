@@ -1,0 +1,51 @@
+"""Finds the nodes and links at which probes are answered late.
+
+A node with a bad network answers late, but also gets late answers from all others. So a late probe
+counts against both of its ends. The node with most of them explains these, and the search goes on
+with the rest.
+"""
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Final
+
+import attrs
+
+LATE_PROBES_MIN: Final = 15
+"""Fewer late probes may be chance. A node gets 300 probes in the time for which they count."""
+LINK_SHARE_MIN: Final = 0.8
+"""If this share of a node's late probes is with one peer, either end may be the cause."""
+
+
+@attrs.frozen
+class LatePlace:
+    """One node, or the two ends of a link, and the late probes that it explains."""
+
+    nodes: tuple[str, ...]
+    probes: int
+
+    @property
+    def text(self) -> str:
+        """The words that complete "probes"."""
+        preposition = "to and from" if len(self.nodes) == 1 else "between"
+        return f"{preposition} {' and '.join(self.nodes)}"
+
+
+def late_places(late: Mapping[tuple[str, str], int]) -> list[LatePlace]:
+    """Return the places, the worst first, given the late probes by sender and receiver."""
+    peers: dict[str, Counter[str]] = {}
+    for (sender, receiver), count in late.items():
+        peers.setdefault(sender, Counter())[receiver] += count
+        peers.setdefault(receiver, Counter())[sender] += count
+    places = []
+    while peers:
+        worst = max(sorted(peers), key=lambda node: peers[node].total())
+        own = peers.pop(worst)
+        if own.total() < LATE_PROBES_MIN:
+            break
+        [(peer, shared)] = own.most_common(1)
+        is_link = shared >= LINK_SHARE_MIN * own.total()
+        places.append(LatePlace(tuple(sorted((worst, peer))) if is_link else (worst,), own.total()))
+        for others in peers.values():
+            del others[worst]
+    return places

@@ -1,0 +1,80 @@
+"""Checks of `hypercache doctor` for members that answer, but only half work.
+
+A node forgets its crashes, and takes its own bad network for that of all others. So these checks
+go by what the other nodes have seen in the last minutes. That may be over, so they are warnings.
+"""
+
+from collections.abc import Iterator
+
+from cluster.core.telemetry.recent import CRASHES_S, LATE_PROBES_S
+from cluster.management.diagnosis import advice
+from cluster.management.diagnosis.answers import ALIVE
+from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
+from cluster.management.diagnosis.node_answers import age_text
+from cluster.management.diagnosis.situation import Situation
+
+
+def check_members(situation: Situation) -> Iterator[Finding]:
+    """Run all checks of this module; only those that find something have a finding."""
+    yield from _crashes(situation)
+    yield from _late_probes(situation)
+    yield from _clients(situation)
+
+
+def _crashes(situation: Situation) -> Iterator[Finding]:
+    crashes = situation.crashing
+    if crashes:
+        span = age_text(CRASHES_S)
+        yield judged(
+            "nodes keep running",
+            named(f"{node} has crashed {count} times in {span}" for node, count in crashes.items()),
+            advice.for_crashes(list(crashes)),
+            headline=nodes_that(crashes, "crashes again and again", "crash again and again"),
+            is_warning=True,
+        )
+
+
+def _late_probes(situation: Situation) -> Iterator[Finding]:
+    places = situation.late_places
+    if not places:
+        return
+    nodes = [node for each in places if len(each.nodes) == 1 for node in each.nodes]
+    links = [" and ".join(each.nodes) for each in places if len(each.nodes) > 1]
+    headline = f"The link between {named(links)} is slow or loses packets"
+    if situation.is_late_everywhere:
+        headline = "Nodes often answer each other late"
+    elif nodes:
+        headline = nodes_that(nodes, "often answers late", "often answer late")
+    seen = (
+        f"{each.probes} probes {each.text} had to be repeated in {age_text(LATE_PROBES_S)}"
+        for each in places
+    )
+    told = advice.for_late_answers(situation)
+    check = "probes are answered in time"
+    yield judged(check, named(seen), told, headline=headline, is_warning=True)
+
+
+def _clients(situation: Situation) -> Iterator[Finding]:
+    """Check for members that nodes reach, and their Python clients do not."""
+    hosts: dict[str, int] = {}
+    for node in situation.nodes:
+        for member, count in node.by_label("member_cut_off_hosts", "node").items():
+            if count and node.state_of(member) == ALIVE:
+                hosts[member] = max(int(count), hosts.get(member, 0))
+    if not hosts:
+        return
+    members = sorted(hosts)
+    names = named(members, ", ")
+    predicate = "cannot be reached by some clients"
+    yield judged(
+        "clients reach every member",
+        named(f"{x} is out of reach for the clients of {_hosts_text(hosts[x])}" for x in members),
+        f"open the network from the clients to {names} (hypercache story names their hosts); "
+        "if they are meant to use only the other nodes, do nothing; restart no node",
+        headline=nodes_that(members, predicate, predicate),
+        is_warning=True,
+    )
+
+
+def _hosts_text(count: int) -> str:
+    return "1 host" if count == 1 else f"{count} hosts"
