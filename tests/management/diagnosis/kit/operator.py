@@ -12,13 +12,9 @@ import trio
 
 from cluster.client.control.link import TargetsAsker
 from tests.management.diagnosis.kit.bad_night import NOTICED_S
+from tests.management.diagnosis.kit.clauses import follow, names_in
 
 ROUNDS_MAX = 12
-_NAME = re.compile(r"\b[nx]\d\b")
-
-
-def names_in(text):
-    return list(dict.fromkeys(_NAME.findall(text)))
 
 
 class Operator:
@@ -88,10 +84,7 @@ class Operator:
         if finding is None or finding["advice"].startswith("not yet"):
             return
         await self._check_warning(finding)
-        for clause in finding["advice"].split("; "):
-            act, arguments = _meaning_of(clause)
-            if act is not None:
-                await act(self, *arguments)
+        await follow(finding["advice"], self)
 
     async def _check_warning(self, finding):
         """The advice about a fault has to warn of each node that alone has some write."""
@@ -177,10 +170,16 @@ class Operator:
             self._night.kill(name)
             await self._night.start(name)
 
-    async def free_disks(self):
+    async def free_disks(self, _text):
         while self._night.full_disks:
             self._night.full_disks.popitem()[1]()
         await trio.sleep(NOTICED_S)
+
+    async def end_crashes(self, _text):
+        """The crashes of a bad night have no cause that lasts."""
+
+    async def replace(self, _text, _command):
+        """No node of a bad night is lost for good."""
 
     async def import_later(self, command):
         self._imports.append(command)
@@ -189,42 +188,3 @@ class Operator:
         self._night.note(f"$ {command}")
         ran = await self._command(shlex.split(command)[1:])
         assert ran.code == 0, f"{command} is refused: {ran.err}{ran.out}"
-
-
-CLAUSES = {
-    r"mend the network (between .*): check firewalls.*": Operator.mend_network,
-    r"do not restart (.*): mend the network from here.*": Operator.unhide,
-    r"do not stop .*, which may hold the last copies of writes": None,
-    r"(?:if none answers, )?look for (.*): if the process runs.*": Operator.look_for,
-    r"if it has exited, start it (.*)": Operator.start_if_exited,
-    r"(?:then |if none answers, )?start (.*) again, (with the same .*)": Operator.start_again,
-    r"stop (\w+), which has taken the address of \w+": Operator.stop,
-    r"check --target.*": None,
-    r"if there is no such node, correct --\w+.*": None,
-    r"if \w+ is lost for good, run this instead: .*": None,
-    r"clusters never merge.*": None,
-    r"save its keys by (.*)": Operator.run,
-    r"only then stop (.*), and start \w+ (with .*)": Operator.stop_and_start,
-    r"note for when all nodes are ready: (hypercache import .*)": Operator.import_later,
-    r"a key that both clusters have .*": None,
-    r"if a process still runs there, leave it.*": None,
-    r"nodes refuse each other: correct the option.*": Operator.correct_options,
-    r"restart only the node that has it wrong, .*": None,
-    r"leave .* running": None,
-    r"(?:then )?run (hypercache .*)": Operator.run,
-    r"free space on the disk.*": Operator.free_disks,
-    r"find out why these owners exited.*": None,
-    r"the disks have all earlier writes.*": None,
-    r"import --skip-existing adds the missing keys of a backup.*": None,
-    r"the running node then saves everything": None,
-    r"meanwhile .*": None,
-    r"wait\b.*": None,
-}
-"""What the operator does for each clause of an advice; None: it only informs."""
-
-
-def _meaning_of(clause):
-    for pattern, act in CLAUSES.items():
-        if match := re.fullmatch(pattern, clause):
-            return act, match.groups()
-    raise AssertionError(f"the operator does not know what to do: {clause}")

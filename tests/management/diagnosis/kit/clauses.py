@@ -1,0 +1,66 @@
+"""The meaning of each clause of an advice, for the operators that obey it."""
+
+import re
+
+_NAME = re.compile(r"\b[nx]\d\b")
+
+CLAUSES = {
+    r"mend the network (between .*): check firewalls.*": "mend_network",
+    r"do not restart (.*): mend the network from here.*": "unhide",
+    r"do not stop .*, which may hold the last copies of writes": None,
+    r"(?:if none answers, )?look for (.*): if the process runs.*": "look_for",
+    r"if it has exited, start it (.*)": "start_if_exited",
+    r"(?:then |if none answers, )?start (.*) again, (with the same .*)": "start_again",
+    r"stop (\w+), which has taken the address of \w+": "stop",
+    r"check --target.*": None,
+    r"if there is no such node, correct --\w+.*": None,
+    r"if (\w+) is lost for good, run this instead: (.*)": "replace",
+    r"clusters never merge.*": None,
+    r"save its keys by (.*)": "run",
+    r"only then stop (.*), and start \w+ (with .*)": "stop_and_start",
+    r"note for when all nodes are ready: (hypercache import .*)": "import_later",
+    r"a key that both clusters have .*": None,
+    r"if a process still runs there, leave it.*": None,
+    r"nodes refuse each other: correct the option.*": "correct_options",
+    r"restart only the node that has it wrong, .*": None,
+    r"leave .* running": None,
+    r"(?:then )?run (hypercache .*)": "run",
+    r"free space on the disk of (.*?), or .*": "free_disks",
+    r"(?:find out what holds up|look for other users of) the disk of (.*?), or .*": "relieve_disks",
+    r"end the crashes of (.*): their cause .*": "end_crashes",
+    r"nodes refuse each other: give (.*) the secret of .*": "correct_secret",
+    r"look for lost packets (?:at|between) (.*)": "end_delays",
+    r"open the network from the clients to (.*) \(.*": "admit_clients",
+    r"run a time service .* on (.*)": "set_clocks",
+    r"give (.*) the --memory-max of the other nodes": "raise_memory",
+    r"stop only (\w+), by hypercache drain \1": "restart",
+    r"if the lower limit is intended, run this instead: (.*)": "lighten",
+    r"restart no node.*": None,
+    r"if they are meant to use only the other nodes, do nothing": None,
+    r"find out why these owners exited.*": None,
+    r"the disks have all earlier writes.*": None,
+    r"import --skip-existing adds the missing keys of a backup.*": None,
+    r"the running node then saves everything": None,
+    r"meanwhile .*": None,
+    r"wait\b.*": None,
+}
+"""The method of an operator for each clause; None: the clause only informs."""
+
+
+def names_in(text):
+    return list(dict.fromkeys(_NAME.findall(text)))
+
+
+async def follow(advice, operator):
+    """Let an operator do what each clause says. Unknown words fail the test."""
+    for clause in advice.split("; "):
+        act, arguments = _meaning_of(clause)
+        if act is not None:
+            await getattr(operator, act)(*arguments)
+
+
+def _meaning_of(clause):
+    for pattern, act in CLAUSES.items():
+        if match := re.fullmatch(pattern, clause):
+            return act, match.groups()
+    raise AssertionError(f"the operator does not know what to do: {clause}")
