@@ -35,7 +35,7 @@ from cluster.client.machine.silence import SilenceJudge
 from cluster.client.machine.statistics import Statistics, of_link
 from cluster.core.membership.home import Home
 from cluster.core.messages.following import Changed
-from cluster.core.messages.operations import InquiryReply, Settled
+from cluster.core.messages.operations import InquiryReply, Refused, Settled
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.errors import InvalidValue
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure, RingRequest, RingState
@@ -472,6 +472,7 @@ class ClientCore:
         if direct is not None:
             direct.clock.hear(reading, now)
         link.heard_at = now
+        link.heard_count += len(messages)
         for message in messages:
             if direct is not None and direct.take(link, message, now):
                 continue
@@ -511,11 +512,15 @@ class ClientCore:
             self._connector.dial(now)
             self._reroute(now)
 
-    def _handle_goodbye(self, link: ClientLink, reason: str, now: float) -> None:
-        """Leave a node that shuts down cleanly. It has not read the requests that it still owes."""
-        self._connector.close(link, reason)
+    def _handle_goodbye(self, link: ClientLink, goodbye: Refused, now: float) -> None:
+        """Leave a node that shuts down cleanly. It has not read the requests that it still owes.
+
+        If messages were lost, it may have answered them, so the connection counts as broken.
+        """
+        self._connector.close(link, goodbye.message)
         self._reroute(now)
-        self._operations.left_unread(link, reason)
+        if not link.has_missed_messages(goodbye.message_count):
+            self._operations.left_unread(link, goodbye.message)
 
     def _handle_refusals(self, link: ClientLink, refusals: list[RefusedKey], now: float) -> None:
         """Avoid a node for a while if its refusals show that it cannot serve requests."""

@@ -113,6 +113,8 @@ class ClientLink:
     """
     heard_at: float = -inf
     """When the last frame of the node arrived."""
+    heard_count: int = 0
+    """How many messages have arrived."""
     reading: int = 0
     """The clock reading in that frame; 0: there was none."""
     request_tag_max: int = 0
@@ -193,6 +195,10 @@ class ClientLink:
         """Whether the node was not asked, and was silent, since the late ones were asked."""
         since = min(link.unanswered_since for link in late)
         return self.unanswered_since == inf and self.heard_at <= since
+
+    def has_missed_messages(self, sent_count: int) -> bool:
+        """Whether messages were lost, if the node has sent so many; 0: it does not tell."""
+        return sent_count not in (0, self.heard_count)
 
     def is_steady(self, now: float) -> bool:
         """Whether the node is not silent, and avoided at most because it was late."""

@@ -486,6 +486,9 @@ class Refused:
     retry_after_ms: int = 0
     detail: int = 0
     """A `FailureDetail`, or 0. Nodes up to release 0.2.0 send none."""
+    message_count: int = 0
+    """In the last message of a connection: how many the node has sent on it after the handshake,
+    with this one. Otherwise 0, and from nodes up to release 0.5.0."""
 
 
 ClientReply: TypeAlias = WriteReply | ReadReply | TouchReply | AtomicReply | InquiryReply | Refused

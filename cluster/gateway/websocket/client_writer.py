@@ -414,7 +414,8 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             for each in self._asked
         ]
         if reason:
-            refused.append(Refused(NO_REQUEST, FailureCode.DRAINING, reason))
+            count = self._outbox.put_count + len(refused) + 1
+            refused.append(Refused(NO_REQUEST, FailureCode.DRAINING, reason, message_count=count))
         self._outbox.put(_NO_HEADER, refused, ctx.now())
         await self._outbox.write(self._connection)
         ctx.stop()

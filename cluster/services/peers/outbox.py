@@ -48,6 +48,8 @@ class Outbox:
         self._earlier: list[tuple[FrameHeader, list[bytes]]] = []
         """Messages that were sent under earlier rings than the header's; they must not leave under
         a later one."""
+        self.put_count = 0
+        """How many messages were put in so far."""
         self._put_at = 0.0
         self._wrote_at = -math.inf
         self._has_data = False
@@ -78,6 +80,7 @@ class Outbox:
         else:
             self._name(header)
         self._put_at = now
+        self.put_count += len(messages)
         self._has_data = self._has_data or not heartbeat
         lane, encode = self._urgent if urgent else self._parts, self._encode
         for message in messages:

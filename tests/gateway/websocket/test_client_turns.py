@@ -2,6 +2,7 @@
 
 from contextlib import AsyncExitStack
 from functools import partial
+from unittest.mock import ANY
 
 import pytest
 import trio
@@ -159,7 +160,8 @@ async def test_a_client_whose_token_ends_learns_that_its_waiting_requests_were_n
         answers = [Refused(each.request_id, FailureCode.TIMEOUT, "") for each in batch.requests]
         batch.reply_to.tell(Replies(NOBODY, answers))
         assert await caller.receive() == answers
-        assert await caller.receive() == [Refused(0, FailureCode.DRAINING, "the token has expired")]
+        goodbye = Refused(0, FailureCode.DRAINING, "the token has expired", message_count=ANY)
+        assert await caller.receive() == [goodbye]
 
 
 @virtual()

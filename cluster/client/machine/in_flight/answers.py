@@ -81,7 +81,7 @@ class Answers:
         *,
         on_close: Callable[[ClientLink, str], None],
         on_refused: Callable[[ClientLink, list[RefusedKey], float], None],
-        on_goodbye: Callable[[ClientLink, str, float], None],
+        on_goodbye: Callable[[ClientLink, Refused, float], None],
         on_contended: Callable[[Sequence[bytes], float], None],
     ) -> None:
         self.late = 0
@@ -101,7 +101,7 @@ class Answers:
         bundle = self._requests.bundles.find(request_id)
         if type(reply) is Refused:
             if request_id == GOODBYE_ID:
-                self._on_goodbye(link, reply.message, now)
+                self._on_goodbye(link, reply, now)
                 return
             if reply.code in BEFORE_A_LOOK:
                 parts = self._requests.parts_of(request_id)

@@ -8,6 +8,7 @@ import pytest
 from chaos.history.violation import LINEARIZABLE, LIVENESS
 from chaos.swarm.trials import fresh_clients
 from cluster.client.machine.in_flight.inquiries import Inquiries
+from cluster.client.machine.links import ClientLink
 from cluster.client.machine.silence import SilenceJudge
 from cluster.core.replicator.requests.reply_cache import ReplyCache
 from tests.chaos.scripted.kit import lose, shows, under_way
@@ -24,6 +25,11 @@ def resends_are_executed_again():
             cache._drop(session, [request_id])
 
     return patch.object(ReplyCache, "end", forget)
+
+
+def a_goodbye_is_always_believed():
+    """A client takes a write for unread although its answer was lost, and sends it elsewhere."""
+    return patch.object(ClientLink, "has_missed_messages", lambda *_: False)
 
 
 def clients_never_inquire():
@@ -56,4 +62,16 @@ async def test_fresh_clients_lose_frames(world):
 @shows({quiet_nodes_get_writes_at_once: LIVENESS})
 async def test_fresh_clients_call_beside_a_frozen_node(world):
     await fresh_clients.demand_calls_beside_frozen_node(world, random.Random(world.seed))
+    world.check_all()
+
+
+@shows({a_goodbye_is_always_believed: LINEARIZABLE})
+async def test_a_node_stops_after_the_answer_to_an_increment_was_lost(world):
+    async with world.client() as client:
+        await client.incr("n")
+        coordinator = (await world.ask("n1", "ring", key="n"))["owners"][0]
+        lose(world, "AtomicReply", coordinator, "c*")
+        async with under_way(client.incr, "n", for_s=0.02):
+            await world.stop_node(coordinator)
+        await client.get("n", level="LINEARIZABLE")
     world.check_all()
