@@ -128,6 +128,18 @@ def for_late_answers(situation: Situation) -> str:
     return joined(named(steps) or f"if these numbers grow, {general}", "restart no node")
 
 
+def for_late_disks(situation: Situation, late: Sequence[str]) -> str:
+    """Return the advice about some of the `late_disks`."""
+    failing = named((each for each in late if each in situation.failing_disks), ", ")
+    hanging = named((each for each in late if each not in situation.failing_disks), ", ")
+    steps = joined(
+        failing and f"free space on the disk of {failing}, or replace it if it is broken",
+        hanging and f"find out what holds up the disk of {hanging}, or replace it",
+    )
+    page = "docs/alerts/HyperCacheDiskBehind.md"
+    return f"{steps} ({page}); the running node then saves everything"
+
+
 def for_disks_in_change(disks: Sequence[str]) -> str:
     """Return the advice about a ring change that waits for the disks of these nodes."""
     return (

@@ -15,6 +15,7 @@ from cluster.core.telemetry.history import percentile
 from cluster.core.telemetry.load import RECENT
 from cluster.management.diagnosis.advice import (
     as_consequence,
+    for_late_disks,
     for_replacing,
     joined,
     when_settled,
@@ -29,7 +30,7 @@ from cluster.management.diagnosis.findings import (
     share_text,
 )
 from cluster.management.diagnosis.node_answers import DAY_S, NodeAnswers, age_text
-from cluster.management.diagnosis.situation import Situation
+from cluster.management.diagnosis.situation import BEHIND_S, Situation
 from cluster.parsing.values import size_text
 
 LOSS_TOLD_S: Final = DAY_S
@@ -45,8 +46,6 @@ EXPIRY_LOOK_S: Final = 7 * DAY_S
 """Time before a certificate expires at which there is a warning."""
 EXPIRY_WRONG_S: Final = 2 * DAY_S
 """Time before it expires at which it counts as wrong: afterwards, others refuse the node."""
-BEHIND_S: Final = 30.0
-"""Age of changes that are not on the disk from which on that is wrong."""
 SYNC_S_MAX: Final = 0.1
 """How long a usual sync may take. A hard disk needs a tenth of that."""
 GONE_SHARE_MAX: Final = 0.1
@@ -216,8 +215,8 @@ def _void(situation: Situation) -> Iterator[Finding]:
     if not void:
         return
     advice = (
-        "a void member that runs gets its copies back by itself, with or without its disk; until "
-        "then, stop no other node"
+        "a void member gets its copies back by itself once it keeps running, reaches all others "
+        "and can save, which may take ten minutes; until then, stop no other node"
     )
     headline = nodes_that(void, "has no copies that count", "have no copies that count")
     wrong = named(map(void_text, void))
@@ -243,7 +242,7 @@ def _disks(situation: Situation) -> Finding:
     nodes = situation.nodes
     behind = {each.id: each.metric("journal_behind_seconds") for each in nodes}
     failures = {each.id: (each.status.get("disk") or {}).get("failure") for each in nodes}
-    late = [node for node, seconds in behind.items() if seconds > BEHIND_S or failures[node]]
+    late = situation.late_disks
     seen = [
         f"{node} has not saved its changes for {age_text(behind[node])}"
         + (f": {failures[node]}" if failures[node] else ", as its disk is too slow")
@@ -252,15 +251,7 @@ def _disks(situation: Situation) -> Finding:
     advice, headlines = [], []
     if late:
         headlines.append(nodes_that(late, "is not saving to disk", "are not saving to disk"))
-        failing = named((node for node in late if failures[node]), ", ")
-        hanging = named((node for node in late if not failures[node]), ", ")
-        steps = joined(
-            failing and f"free space on the disk of {failing}, or replace it if it is broken",
-            hanging and f"find out what holds up the disk of {hanging}, or replace it",
-        )
-        advice.append(
-            f"{steps} (docs/alerts/HyperCacheDiskBehind.md); the running node then saves everything"
-        )
+        advice.append(for_late_disks(situation, late))
     if slow := {each.id: took_s for each in nodes if (took_s := _sync_s(each)) > SYNC_S_MAX}:
         seen += [f"a sync takes about {took_s:.1f} s on {node}" for node, took_s in slow.items()]
         headlines.append(nodes_that(slow, "has a slow disk", "have slow disks"))

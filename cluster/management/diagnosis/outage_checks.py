@@ -247,6 +247,10 @@ def _for_waiting(situation: Situation) -> str:
             if situation.failed_seeds
             else advice.for_founding(situation)
         )
+    if stuck := [each for each in situation.void if each in situation.late_disks]:
+        return advice.joined(
+            advice.for_late_disks(situation, stuck), advice.keep_running(situation)
+        )
     if recovering := situation.recovering:
         waiting = f"wait until the copies of {named(recovering, ', ')} are complete again"
         return advice.joined(waiting, advice.keep_running(situation))

@@ -22,6 +22,8 @@ from cluster.net.dial_causes import DialCause
 
 SUSPECT: Final = "suspect"
 DEAD: Final = "dead"
+BEHIND_S: Final = 30.0
+"""Age of changes that are not on the disk from which on that is wrong."""
 CRASHES_MIN: Final = 2
 """With this many recent crashes, a member is taken to crash again."""
 
@@ -210,6 +212,16 @@ class Situation:
     def failing_disks(self) -> list[str]:
         """The ids of the nodes whose disks take no changes: a ring change would wait for them."""
         return [each.id for each in self.nodes if (each.status.get("disk") or {}).get("failure")]
+
+    @property
+    def late_disks(self) -> list[str]:
+        """The ids of the nodes whose disks fail, or have not saved their changes for long."""
+        failing = self.failing_disks
+        return [
+            each.id
+            for each in self.nodes
+            if each.id in failing or each.metric("journal_behind_seconds") > BEHIND_S
+        ]
 
     @property
     def is_broken(self) -> bool:

@@ -90,6 +90,15 @@ def test_a_lower_memory_limit_is_raised_or_made_up_for_by_a_weight(size):
     ]
 
 
+def test_a_void_member_is_not_waited_for_while_its_disk_fails():
+    asked = outage()
+    asked.rings[0].body["nodes"][2]["void"] = True
+    stuck = {"ready": False, "reason": "void", "disk": {"failure": "full"}}
+    first, *_ = troubles(with_fields(asked, n3=stuck))
+    assert first.headline == "Node n3 is not ready"
+    assert first.advice.startswith("free space on the disk of n3")
+
+
 @pytest.mark.slow
 @virtual()
 async def test_crashes_are_counted_and_clean_restarts_are_not():

@@ -8,11 +8,12 @@ import json
 import re
 import shlex
 
+from chaos.table.play import WHOLE_S
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.management.diagnosis.kit.clauses import follow, names_in
 
-ROUNDS_MAX = 12
 ROUND_S = 20
+ROUNDS_MAX = int(WHOLE_S / ROUND_S)
 OF_THE_SETUP = "nobody else gets in"
 """The check that fails in every cluster of the table, since these admit any client."""
 OF_LINKS = "every member reaches every other"
