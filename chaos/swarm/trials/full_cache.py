@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import trio
 
-from chaos.checkers.usefulness import popular_keys
+from chaos.checkers.usefulness import popular_keys, refused_registers
 from chaos.checkers.usefulness.popular_keys import WantedKeys
 from chaos.clients.redis.link import ErrorReply, RedisLink
 from chaos.swarm.trials.absence import TIMEOUT_S, WAYS, absent, spare_node
@@ -22,7 +22,7 @@ from chaos.swarm.trials.weaker_levels import compare_levels
 from chaos.world import World
 from cluster.client import Cache, Consistency
 from cluster.client.caching import cached
-from cluster.errors import ClusterError, Contended, LockLost, Unavailable
+from cluster.errors import ClusterError, Contended, LockLost, StoreFull, Unavailable
 
 FULL_CACHE: Final = "full_cache"
 
@@ -63,15 +63,21 @@ FLOOD_VALUES: Final = (
     ("v" * 128, 14 * 24 * 3600),
     ("v" * 128, LOCK_TTL_S // 4),
     ("1", LOCK_TTL_S),
+    ("0" * 36, LOCK_TTL_S),
 )
 """What the flood stores by `add`, in turn, with its ttl: sessions of anonymous visitors, and keys
-of deduplication that end before the held locks, or with them."""
+of deduplication that end before the held locks, or with them. The last are of their kind."""
 FLOOD_KEY_DIGITS: Final = 1_000
 """Its keys are long, so that few calls fill the memory."""
 FLOOD_OF_A_NODE: Final = LIMIT_BYTES // FLOOD_KEY_DIGITS
 """So many of its values take more than the memory of a node."""
 FLOOD_BATCH: Final = 10
 """Values that are stored at a time."""
+FLOOD_REFUSALS: Final = 2
+"""It ends when so many of its batches were refused."""
+PURGED_S: Final = 600.0
+PURGE_LOOK_S: Final = 20.0
+"""After it, new registers have room again within the first time. They are tried at the second."""
 
 
 def full_options(rng: random.Random) -> dict[str, Any]:
@@ -87,8 +93,9 @@ def full_options(rng: random.Random) -> dict[str, Any]:
 class FullCache:
     """The clients of such a plan."""
 
-    def __init__(self, world: World, rng: random.Random) -> None:
+    def __init__(self, world: World, rng: random.Random, tombstone_max_bytes: int) -> None:
         self._world: Final = world
+        self._tombstone_max_bytes: Final = tombstone_max_bytes
         self._rng: Final = rng
         self._pages: Final = (f"page:{number}" for number in itertools.count())
         self._jobs: Final = (f"job:{number}" for number in itertools.count())
@@ -104,19 +111,14 @@ class FullCache:
                     await client.cache.set_many(pages, PAGE_TTL_S)
                 await trio.sleep(BATCH_PAUSE_S)
 
-    async def judge(self, *, has_marker_memory: bool) -> None:
-        """Play the trial on a healthy cluster.
-
-        Args:
-            has_marker_memory: whether markers have memory beside the limit. Only then is there a
-                flood: evicting its short values leaves markers that take nearly as much as they.
-        """
+    async def judge(self) -> None:
+        """Play the trial on a healthy cluster."""
         world, rng = self._world, self._rng
         async with world.cache(timeout=TIMEOUT_S) as reader:
             await reader.set_many(dict.fromkeys(OLD_PAGES, PAGE))
             await self.demand_popular_keys(rng.choice(LEVELS), self.push_out_pages)
-            if has_marker_memory:
-                await self.demand_popular_keys(rng.choice(LEVELS), self.flood)
+            await self.demand_popular_keys(rng.choice(LEVELS), self.flood)
+            await self._demand_room(reader)
             if node := await spare_node(world, rng):
                 async with absent(world, node, rng.choice(WAYS)):
                     await compare_levels(world, reader, OLD_PAGES)
@@ -176,12 +178,46 @@ class FullCache:
         """Read the sessions while values that pass for locks fill the whole memory."""
         count = round(FLOOD_OF_A_NODE * await self._nodes_for_each_copy())
         keys = (f"{FLOOD}{number:0{FLOOD_KEY_DIGITS}}" for number in itertools.count())
+        refusals = 0
         for value, ttl_s in itertools.islice(itertools.cycle(FLOOD_VALUES), count // FLOOD_BATCH):
-            async with trio.open_nursery() as nursery:
-                for key in itertools.islice(keys, FLOOD_BATCH):
-                    nursery.start_soon(cache.add, key, value, ttl_s)
+            try:
+                async with trio.open_nursery() as nursery:
+                    for key in itertools.islice(keys, FLOOD_BATCH):
+                        nursery.start_soon(cache.add, key, value, ttl_s)
+            except* StoreFull:
+                refusals += 1
+                await self._judge_refusal(cache)
+            if refusals == FLOOD_REFUSALS:
+                return
             await cache.get_many(SESSIONS, consistency=level)
             await self._world.sleep(PAGE_PAUSE_S)
+
+    async def _judge_refusal(self, cache: Cache) -> None:
+        """Demand that markers have used up their room, and that ordinary writes go on."""
+        world = self._world
+        marker_bytes = [(await world.ask(node, "status"))["tombstone_bytes"] for node in world.up()]
+        counted_bytes = max(marker_bytes) - self._tombstone_max_bytes
+        world.found(refused_registers.check(counted_bytes, LIMIT_BYTES, world.now_s()))
+        await cache.set(next(self._pages), PAGE, PAGE_TTL_S)
+
+    async def _demand_room(self, cache: Cache) -> None:
+        """Wait until the markers of the flood are purged far enough for a batch of registers.
+
+        Raises:
+            StoreFull: that takes too long.
+        """
+        world = self._world
+        until_s = world.now_s() + PURGED_S
+        while True:
+            try:
+                for name in self._names(FLOOD_BATCH):
+                    await cache.add(name, PAGE, PAGE_TTL_S)
+            except StoreFull:
+                if world.now_s() >= until_s:
+                    raise
+                await world.sleep(PURGE_LOOK_S)
+            else:
+                return
 
     async def _nodes_for_each_copy(self) -> float:
         """How many times as much as one node the cluster holds."""

@@ -26,7 +26,8 @@ class Trials:
         self._world: Final = world
         self._plan: Final = plan
         self._rng: Final = random_stream(plan.seed, "trials")
-        self._full_cache: Final = FullCache(world, self._rng)
+        tombstone_max_bytes = plan.options.get("tombstone_max_bytes", 0)
+        self._full_cache: Final = FullCache(world, self._rng, tombstone_max_bytes)
         if SPARE in plan.kinds:
             world.may_evict = False
 
@@ -57,7 +58,7 @@ class Trials:
             await demand_calls_with_lost_frames(world)
             await demand_calls_beside_frozen_node(world, rng)
         if FULL_CACHE in plan.kinds:
-            await self._full_cache.judge(has_marker_memory=plan.options["tombstone_max_bytes"] > 0)
+            await self._full_cache.judge()
         if ABSENCE in plan.kinds:
             await LongAbsence(world, rng).judge(has_limit="memory_max_bytes" in plan.options)
 

@@ -181,6 +181,7 @@ class RecordTable:
         "dropped",
         "expiring",
         "gone",
+        "gone_register_bytes",
         "gone_registers",
         "locks",
         "overwritten",
@@ -234,6 +235,8 @@ class RecordTable:
         """Number of expiry markers: expired records whose value was dropped."""
         self.gone_registers = 0
         """Number of expiry markers of level LINEARIZABLE."""
+        self.gone_register_bytes = 0
+        """Their memory."""
         self.reserved = 0
         """Number of reserved keys that have a value."""
 
@@ -573,11 +576,6 @@ class RecordTable:
         """Number of values in a partition, without the locks."""
         return len(self._partitions[partition]) - self._spared[partition]
 
-    @property
-    def evictable_values(self) -> int:
-        """Number of values that are neither locks nor reserved."""
-        return len(self) - sum(self._spared[:_DROPPED]) - self.reserved
-
     def longest_value_bytes(self, above: int) -> int:
         """Bytes of the longest value if it has more than `above`, else 0. Looks at every record."""
         longest = above
@@ -663,7 +661,9 @@ class RecordTable:
             self._marker_bytes += _size_of(key, record)
         elif flags & EXPIRES:
             self.gone += 1
-            self.gone_registers += is_ballot(record)
+            if is_ballot(record):
+                self.gone_registers += 1
+                self.gone_register_bytes += _size_of(key, record)
             self._spared[partition] += 1
             self._marker_bytes += _size_of(key, record)
 
@@ -681,7 +681,9 @@ class RecordTable:
             self._marker_bytes -= _size_of(key, record)
         elif flags & EXPIRES:
             self.gone -= 1
-            self.gone_registers -= is_ballot(record)
+            if is_ballot(record):
+                self.gone_registers -= 1
+                self.gone_register_bytes -= _size_of(key, record)
             self._spared[partition] -= 1
             self._marker_bytes -= _size_of(key, record)
 
@@ -710,7 +712,9 @@ class RecordTable:
             records[key] = rest = expiry_marker(record)
             self._bytes += len(rest) - len(record)
             self._marker_bytes += _size_of(key, rest)
-            self.gone_registers += is_ballot(record)
+            if is_ballot(record):
+                self.gone_registers += 1
+                self.gone_register_bytes += _size_of(key, rest)
             if record >= LOWEST_BALLOT and is_held_lock(key, record):
                 self.locks.count(partition, key, record, -1)
             else:

@@ -407,7 +407,9 @@ class Evictor:
         groups, shift = self._routes.groups, self._shift
         victims: dict[int, list[tuple[bytes, bytes]]] = {}
         count = freed = 0
-        for key, record in self._draw.victims(partitions, most, self._time.wall_ms):
+        popular_bytes_max = self._memory_limit.urgent_bytes if self._registers.are_blocked else None
+        chosen = self._draw.victims(partitions, most, self._time.wall_ms, popular_bytes_max)
+        for key, record in chosen:
             if freed >= need:
                 break
             freed += RECORD_OVERHEAD_BYTES + len(key) + len(record)

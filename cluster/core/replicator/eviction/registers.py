@@ -15,6 +15,7 @@ only as many registers are evicted as fit into it. Otherwise a single write that
 would evict all registers, and still wait. Larger registers, such as most results of cached
 functions, free more than their markers take, and need no such room. The memory that the table does
 not count (`RecordTable.uncounted_bytes_max`) is used first, and replaces as much of the reserve.
+While there is no room, small registers are **blocked**; `victims` says what goes in their place.
 """
 
 from collections.abc import Callable
@@ -82,6 +83,8 @@ class RegisterEvictions:
         self.bytes_max = bytes_max
         self._end: Final = end
         self.under_way: Final[dict[bytes, float]] = {}
+        self._under_way_bytes = 0
+        """Memory that their markers will take."""
         self._share = 0.0
         """The share of registers among the records that have a value."""
         self._next_partition = 0
@@ -91,9 +94,7 @@ class RegisterEvictions:
     def _marker_bytes(self) -> int:
         """Memory that evicted registers still take, including those whose eviction is under way."""
         table = self._table
-        return (
-            table.gone_registers + len(self.under_way)
-        ) * MARKER_BYTES + table.retired_registers.bytes
+        return table.gone_register_bytes + self._under_way_bytes + table.retired_registers.bytes
 
     @property
     def _reserve_bytes(self) -> int:
@@ -103,8 +104,19 @@ class RegisterEvictions:
     def _uncounted_room_bytes(self) -> int:
         """Memory that further markers can take without counting for the limit."""
         table = self._table
-        taken = table.marker_bytes + len(self.under_way) * MARKER_BYTES
+        taken = table.marker_bytes + self._under_way_bytes
         return max(0, table.uncounted_bytes_max - taken)
+
+    @property
+    def _has_room(self) -> bool:
+        """Whether there is room for the marker of another small register."""
+        return self._uncounted_room_bytes > 0 or self._marker_bytes < self._reserve_bytes
+
+    @property
+    def are_blocked(self) -> bool:
+        """Whether the table has registers or their markers, and no room for more such markers."""
+        has_registers = self._share or self._marker_bytes or self._table.deleted_registers
+        return bool(has_registers) and not self._has_room
 
     @property
     def to_keep_free(self) -> int:
@@ -132,8 +144,7 @@ class RegisterEvictions:
 
     def may_evict(self, partition: int, record: bytes) -> bool:
         """Whether a register of a partition may be evicted, once fewer evictions are under way."""
-        has_room = self._uncounted_room_bytes or self._marker_bytes < self._reserve_bytes
-        if len(record) < 2 * MARKER_BYTES and not has_room:
+        if len(record) < 2 * MARKER_BYTES and not self._has_room:
             return False
         routes = self._routes
         return routes.route(routes.groups[partition]).serves[Level.LINEARIZABLE]
@@ -142,10 +153,16 @@ class RegisterEvictions:
         """Begin to evict a register, provided that it still has this record."""
         looked_at = rec.stamp_of(record)
         self.under_way[key] = self._time.now
+        self._under_way_bytes += MARKER_BYTES + len(key)
         if not self._end(key, looked_at, partial(self._on_evicted, key, looked_at)):
-            del self.under_way[key]
+            self._finish(key)
+
+    def _finish(self, key: bytes) -> float:
+        """Note that an eviction is no longer under way; returns when it began."""
+        self._under_way_bytes -= MARKER_BYTES + len(key)
+        return self.under_way.pop(key)
 
     def _on_evicted(self, key: bytes, looked_at: Stamp, ended: Stamp | None) -> None:
-        began = self.under_way.pop(key)
+        began = self._finish(key)
         if ended != b"":
             self._table.evictions.note(key, ended or above(looked_at), began)

@@ -8,8 +8,10 @@ So are reserved keys (`reserved_keys`). **Locks** (`paxos.locks`) are spared, si
 gets a second holder, but only in a share of the memory (`locks.held`). The leases of our own client
 are never drawn.
 
-Only so many registers are evicted at a time. Meanwhile they are still drawn and compared, so that
-the popular values of a table that is full of unread registers do not go in their place.
+Registers may have to wait: only so many are evicted at a time, and small ones only while their
+markers have room (`eviction.registers`). Meanwhile **the more popular half of the memory stays**,
+so that a flood of unread registers does not push out the values that clients read. New registers
+wait instead. Only other writes, which must not wait for markers, still displace such values.
 
 **An eviction marker** is a record without a value that expires now. For an ordinary record, the
 marker's stamp has the same clock reading, and a boot id that is `EVICTED_ABOVE` higher. So a write
@@ -21,9 +23,10 @@ is evicted by a step of its own (`eviction.registers`).
 """
 
 import random
-from collections.abc import Callable, Collection, Container, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from functools import partial
-from itertools import chain, islice
+from itertools import accumulate, chain, islice
 from typing import Final
 
 from cluster.core.replicator.eviction.registers import UNDER_WAY_MAX
@@ -36,7 +39,7 @@ from cluster.core.storage.clock import (
     above,
     reading_of,
 )
-from cluster.core.storage.locks.kinds import LockKind, kind_of
+from cluster.core.storage.locks.kinds import LockGroup, group_of
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable, is_held_lock
 from cluster.core.values import COUNTER_BITS
@@ -45,7 +48,8 @@ DRAWN_PER_VICTIM: Final = 8
 """Records that are drawn for each victim."""
 
 DRAWN_FOR_SIZE: Final = 64
-"""Records that are drawn to estimate the size of values."""
+DRAWN_FOR_MEDIAN: Final = 128
+"""Records that are drawn to estimate the size of values, and the median of their popularity."""
 
 FRESH_MS: Final = 1_000
 FRESH_USES: Final = 3
@@ -64,13 +68,13 @@ def eviction_marker(record: bytes, wall_ms: int) -> bytes:
     return rec.absent(above(record, EVICTED_ABOVE), wall_ms)
 
 
-def _may_go(unspared: Container[LockKind], key: bytes, record: bytes) -> bool:
-    """Whether a record has a value that may be evicted: no lock, or one of these kinds."""
+def _may_go(unspared: Container[LockGroup], key: bytes, record: bytes) -> bool:
+    """Whether a record has a value that may be evicted: no lock, or one of these groups."""
     if not record[rec.FLAGS_AT] & rec.ENCODING_MASK or key.startswith(PREFIX):
         return False
     if record < LOWEST_BALLOT or not is_held_lock(key, record):
         return True
-    return kind_of(key, record) in unspared
+    return group_of(key, record) in unspared
 
 
 class VictimSampler:
@@ -108,7 +112,11 @@ class VictimSampler:
         self._choices = 0
 
     def victims(
-        self, partitions: Sequence[int], most: int, wall_ms: int
+        self,
+        partitions: Sequence[int],
+        most: int,
+        wall_ms: int,
+        popular_bytes_max: int | None = None,
     ) -> list[tuple[bytes, bytes]]:
         """Choose the records to evict, the least popular first.
 
@@ -116,6 +124,8 @@ class VictimSampler:
             partitions: to draw from.
             most: how many at most; there are fewer if few records are found.
             wall_ms: the wall clock.
+            popular_bytes_max: about how much may go of the more popular half of the memory; None:
+                any amount.
 
         Returns:
             Keys and their records.
@@ -127,21 +137,65 @@ class VictimSampler:
         self._popularity.count_noted()
         fresh = (max(wall_ms - FRESH_MS, 0) << COUNTER_BITS).to_bytes(READING_BYTES, "big")
         found = self.some(partitions, most * DRAWN_PER_VICTIM)
-        rank = {
-            key: self._popularity.of(key) + (FRESH_USES if reading_of(record) >= fresh else 0)
-            for key, record in found.items()
-        }
+        rank_of = partial(self._rank_of, fresh)
         worst = sorted(
-            found.items(), key=lambda each: (rank[each[0]], reading_of(each[1]), each[1])
+            found.items(), key=lambda each: (rank_of(*each), reading_of(each[1]), each[1])
         )
-        if worst and len(self._under_way) >= UNDER_WAY_MAX:
-            median = rank[worst[len(worst) // 2][0]]
-            worst = [
-                (key, record)
-                for key, record in worst
-                if record < LOWEST_BALLOT and rank[key] <= median
-            ]
-        return worst[: min(most, -(-len(found) // DRAWN_PER_VICTIM))]
+        if len(self._under_way) >= UNDER_WAY_MAX:
+            worst = [(key, record) for key, record in worst if record < LOWEST_BALLOT]
+            popular_bytes_max = 0
+        del worst[min(most, -(-len(found) // DRAWN_PER_VICTIM)) :]
+        if popular_bytes_max is None or not worst:
+            return worst
+        median = self._median_rank(partitions, rank_of)
+        for position, (key, record) in enumerate(worst):
+            if popular_bytes_max <= 0 and rank_of(key, record) > median:
+                return worst[:position]
+            popular_bytes_max -= RECORD_OVERHEAD_BYTES + len(key) + len(record)
+        return worst
+
+    def _rank_of(self, fresh: bytes, key: bytes, record: bytes) -> int:
+        """The popularity of a record, with a bonus if its clock reading is `fresh` or later."""
+        return self._popularity.of(key) + (FRESH_USES if reading_of(record) >= fresh else 0)
+
+    def _median_rank(
+        self, partitions: Sequence[int], rank_of: Callable[[bytes, bytes], int]
+    ) -> int:
+        """Estimate the rank that divides the memory of these partitions into halves.
+
+        Some of them must hold a value.
+        """
+        drawn: list[tuple[int, float]] = []
+        for partition in filter(self._table.size_of, self._rotated(partitions)):
+            drawn += [(rank_of(key, record), size) for key, record, size in self._weigh(partition)]
+            if len(drawn) >= DRAWN_FOR_MEDIAN:
+                break
+        drawn.sort()
+        sums = list(accumulate(size for _, size in drawn))
+        rank, _ = drawn[bisect_left(sums, sums[-1] / 2)]
+        return rank
+
+    def _weigh(self, partition: int) -> Iterable[tuple[bytes, bytes, float]]:
+        """Draw records of a partition, each with the memory that it stands for.
+
+        The markers and ballots of registers weigh as far as they count for the limit. Other markers
+        and reserved keys weigh nothing.
+        """
+        table = self._table
+        ballots = dict(table.retired_registers.in_partition(partition))
+        held = table.partition(partition)
+        keys = self._sample([*held, *ballots])
+        scale = table.size_of(partition) / len(keys)
+        marker_share = table.counted_marker_bytes / max(table.marker_bytes, 1)
+        for key in keys:
+            record = held.get(key) or rec.tombstone(ballots[key])
+            if key.startswith(PREFIX):
+                share = 0.0
+            elif record[rec.FLAGS_AT] & rec.ENCODING_MASK:
+                share = 1.0
+            else:
+                share = marker_share if record >= LOWEST_BALLOT else 0.0
+            yield key, record, scale * share * (RECORD_OVERHEAD_BYTES + len(key) + len(record))
 
     def value_bytes(self, partitions: Sequence[int]) -> float:
         """Estimate the memory of the values that may be evicted from these partitions."""
@@ -159,8 +213,7 @@ class VictimSampler:
             partitions: to draw from, each once at most.
             wanted: about how many; there are fewer if most of the drawn partitions hold few.
         """
-        first = self._rng.randrange(len(partitions) or 1)
-        rotated = chain(partitions[first:], partitions[:first])
+        rotated = self._rotated(partitions)
         unspared = self._unspared()
         may_go = partial(_may_go, unspared)
         found: dict[bytes, bytes] = {}
@@ -175,12 +228,15 @@ class VictimSampler:
                 break
         return found
 
-    def _unspared(self) -> set[LockKind]:
-        """The kinds of locks that compete like other values now."""
-        table = self._table
-        return table.locks.unspared(self.bytes_max, has_other_values=table.evictable_values > 0)
+    def _rotated(self, partitions: Sequence[int]) -> Iterable[int]:
+        first = self._rng.randrange(len(partitions) or 1)
+        return chain(partitions[first:], partitions[:first])
 
-    def _counter(self, unspared: Collection[LockKind]) -> Callable[[int], int]:
+    def _unspared(self) -> set[LockGroup]:
+        """The groups of locks that compete like other values now."""
+        return self._table.locks.unspared(self.bytes_max)
+
+    def _counter(self, unspared: Collection[LockGroup]) -> Callable[[int], int]:
         """A function that counts the values of a partition, with its locks if some may go."""
         table = self._table
         if not unspared:

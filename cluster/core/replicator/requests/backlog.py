@@ -160,6 +160,8 @@ class Backlog:
         heapq.heappush(self._ends, (request.deadline - lead_s, number))
         self._bytes += write.size
         memory_limit.wanted += write.grows
+        if is_linearizable:
+            memory_limit.wanted_by_registers += write.grows
         self.delayed += 1
 
     def take_fitting(self) -> Iterator[WaitingWrite]:
@@ -239,6 +241,8 @@ class Backlog:
         each = self.waiting.pop(number)
         self._bytes -= each.size
         memory_limit.wanted -= each.grows
+        if each.request.level == Level.LINEARIZABLE:
+            memory_limit.wanted_by_registers -= each.grows
         return each
 
     def _growth(self, request: Write | Atomic) -> int:

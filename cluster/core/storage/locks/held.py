@@ -1,15 +1,19 @@
-"""Counts the memory of a table's locks by kind (`kinds`), and says which kinds eviction spares.
+"""Counts the memory of a table's locks by kind (`kinds`), and says which eviction spares.
 
-**The rule:** locks are spared in a tenth of the memory. If they take more, the kinds that take the
-most drop out, until the others fit. What has dropped out competes like any other value.
+**The rule:** locks are spared in a tenth of the memory, the smallest masses first. Half of it
+goes to whole kinds, and the rest to groups of the other kinds. So neither a flood of many lengths
+nor one of the same kind displaces a few locks. What does not fit competes like any other value.
 """
 
-from typing import Final
+from collections.abc import Mapping
+from typing import Final, TypeVar
 
-from cluster.core.storage.locks.kinds import LockKind, kind_of
+from cluster.core.storage.locks.kinds import LockGroup, LockKind, group_of
 
 SPARED_SHARE: Final = 10
 """The part of the limit in which locks are spared: one tenth."""
+
+Part = TypeVar("Part", LockKind, LockGroup)
 
 
 class HeldLocks:
@@ -30,38 +34,43 @@ class HeldLocks:
         """
         self.counts: Final = [0] * (partitions + 1)
         self._overhead_bytes: Final = overhead_bytes
-        self._bytes: Final[dict[LockKind, int]] = {}
+        self._bytes: Final[dict[LockKind, dict[LockGroup, int]]] = {}
+        """The memory of each group that has locks, by kind."""
 
     def count(self, partition: int, key: bytes, lock: bytes, change: int) -> None:
         """Count a lock that comes, with a change of 1, or one that goes, with -1."""
-        kind = kind_of(key, lock)
-        if kind is None:
+        group = group_of(key, lock)
+        if group is None:
             return
         self.counts[partition] += change
         size = self._overhead_bytes + len(key) + len(lock)
-        self._bytes[kind] = self._bytes.get(kind, 0) + change * size
+        kind, _ = group
+        groups = self._bytes.setdefault(kind, {})
+        groups[group] = groups.get(group, 0) + change * size
+        if not groups[group]:
+            del groups[group]
 
     def drop(self, partition: int) -> None:
         """Count the locks of a partition as dropped records."""
         self.counts[-1] += self.counts[partition]
         self.counts[partition] = 0
 
-    def unspared(self, bytes_max: int, *, has_other_values: bool) -> set[LockKind]:
-        """The kinds that may be evicted under a limit.
+    def unspared(self, bytes_max: int) -> set[LockGroup]:
+        """The groups that may be evicted under this limit of the memory for records."""
+        kinds = {kind: sum(groups.values()) for kind, groups in self._bytes.items()}
+        half_bytes = bytes_max // SPARED_SHARE // 2
+        large_kinds, left_bytes = _beyond(kinds, half_bytes)
+        groups = {group: size for kind in large_kinds for group, size in self._bytes[kind].items()}
+        large_groups, _ = _beyond(groups, half_bytes + left_bytes)
+        return large_groups
 
-        Args:
-            bytes_max: limit of the memory for records.
-            has_other_values: whether the table has anything else to evict. If not, the kind that
-                takes the most memory drops out however small it is.
-        """
-        taken = sum(self._bytes.values())
-        room = bytes_max // SPARED_SHARE
-        if not has_other_values:
-            room = min(room, max(taken - 1, 0))
-        kinds: set[LockKind] = set()
-        for size, kind in sorted(zip(self._bytes.values(), self._bytes, strict=True), reverse=True):
-            if taken <= room:
-                break
-            kinds.add(kind)
-            taken -= size
-        return kinds
+
+def _beyond(sizes: Mapping[Part, int], room_bytes: int) -> tuple[set[Part], int]:
+    """Fill a room with the smallest parts; returns the other parts, and the bytes that are left."""
+    others = set(sizes)
+    for size, part in sorted(zip(sizes.values(), sizes, strict=True)):
+        if size > room_bytes:
+            break
+        others.remove(part)
+        room_bytes -= size
+    return others, room_bytes

@@ -72,6 +72,7 @@ class MemoryLimit:
         "missing",
         "refusals",
         "wanted",
+        "wanted_by_registers",
         "wasted",
     )
 
@@ -92,6 +93,8 @@ class MemoryLimit:
         """Number of writes that were refused for lack of memory."""
         self.wanted = 0
         """Bytes that waiting writes need."""
+        self.wanted_by_registers = 0
+        """The part of these that writes at level LINEARIZABLE need."""
         self.missing = 0
         """Bytes kept free for a write that was refused and will be sent again."""
         self.wasted = 0
@@ -116,6 +119,11 @@ class MemoryLimit:
     def taken_bytes(self) -> int:
         """Bytes that the records take now, and those kept free for another node's write."""
         return self.held_bytes + self.missing
+
+    @property
+    def urgent_bytes(self) -> int:
+        """Bytes that have to be freed for writes at other levels than LINEARIZABLE to go on."""
+        return max(self.taken_bytes + self.wanted - self.wanted_by_registers - self.begins_max, 0)
 
     def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
         """Whether these records may be merged into the table: all of them, or none."""

@@ -12,11 +12,13 @@ from chaos.swarm.trials.lock_line import demand_end_of_line
 from chaos.swarm.trials.spare_memory import LIMIT_BYTES, miss_sessions_and_pages
 from chaos.swarm.trials.weaker_levels import compare_levels
 from cluster.client import Consistency
+from cluster.config import Config
 from tests.chaos.planted.usefulness import usefulness_bugs as bugs
 from tests.chaos.scripted.kit import REDIS, shows
 
 pytestmark = pytest.mark.swarm
 
+TOMBSTONE_MAX_BYTES = Config().tombstone_max_bytes
 ABSENCE_OPTIONS = long_absence.COMMON_OPTIONS | long_absence.MEMORY_OPTIONS["none"]
 
 
@@ -43,7 +45,7 @@ async def test_a_node_misses_sessions_between_pages_that_expire(world):
     **REDIS,
 )
 async def test_cached_pages_fill_the_memory_beside_sessions_and_locks(world):
-    trial = full_cache.FullCache(world, random.Random(world.seed))
+    trial = full_cache.FullCache(world, random.Random(world.seed), TOMBSTONE_MAX_BYTES)
     await trial.demand_popular_keys(Consistency.QUORUM, trial.push_out_pages)
 
 
@@ -58,7 +60,21 @@ async def test_cached_pages_fill_the_memory_beside_sessions_and_locks(world):
     **REDIS,
 )
 async def test_values_that_pass_for_locks_flood_the_memory_beside_sessions_and_locks(world):
-    trial = full_cache.FullCache(world, random.Random(world.seed))
+    trial = full_cache.FullCache(world, random.Random(world.seed), TOMBSTONE_MAX_BYTES)
+    await trial.demand_popular_keys(Consistency.QUORUM, trial.flood)
+
+
+@shows(
+    {
+        bugs.popular_values_make_room_for_blocked_registers: violation.POPULAR_KEYS,
+        bugs.small_registers_are_never_evicted: violation.SPARE_MEMORY,
+    },
+    memory_max_bytes=full_cache.LIMIT_BYTES,
+    value_max_bytes=full_cache.VALUE_MAX_BYTES,
+    tombstone_max_bytes=0,
+)
+async def test_the_markers_of_a_flood_fill_their_room(world):
+    trial = full_cache.FullCache(world, random.Random(world.seed), 0)
     await trial.demand_popular_keys(Consistency.QUORUM, trial.flood)
 
 

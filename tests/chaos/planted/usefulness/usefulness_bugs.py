@@ -4,6 +4,7 @@ from unittest.mock import patch
 
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.methods import lock_line
+from cluster.core.replicator.eviction.registers import RegisterEvictions
 from cluster.core.ring_tenders.absence import AbsenceWatch
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import is_ballot
@@ -55,7 +56,17 @@ def locks_are_spared_in_the_whole_memory():
 
 def all_locks_are_of_one_kind():
     """Held locks lose their privilege together with a flood."""
-    return patch.object(kinds, "_ttl_and_length", lambda *_: (0, 0))
+    return patch.object(kinds, "_ttl_and_lengths", lambda *_: ((0, 0), 0))
+
+
+def popular_values_make_room_for_blocked_registers():
+    """While markers have no room, whatever else can go is evicted for a flood, as in 0.5.0."""
+    return patch.object(RegisterEvictions, "are_blocked", False)
+
+
+def small_registers_are_never_evicted():
+    """Markers of registers never have room."""
+    return patch.object(RegisterEvictions, "_has_room", False)
 
 
 def stale_reads_ask_all_owners():

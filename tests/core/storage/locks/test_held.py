@@ -1,4 +1,4 @@
-"""Locks are spared in a tenth of the memory, from which the largest kinds drop out first."""
+"""Locks are spared in a tenth of the memory, the smallest kinds and groups first."""
 
 import random
 
@@ -44,6 +44,10 @@ def drawn(table):
     return sampler(table).some(range(table.partitions), 10_000).keys()
 
 
+def kinds_in(table):
+    return {kind for kind, _ in table.locks.unspared(0)}
+
+
 @pytest.fixture
 def table():
     return make_table(64, LIMIT, evicts=True)
@@ -61,14 +65,46 @@ def table():
 def test_a_flood_competes_with_other_values_and_held_locks_do_not(table, ttl_s, body):
     pages = pages_in(table)
     store(table, b"job %d", 20, 60)
-    store(table, b"seen %d", 20, ttl_s, body)
+    store(table, b"seen %03d", 20, ttl_s, body)
     assert drawn(table) == pages
-    flood = store(table, b"seen %d", 100, ttl_s, body)
+    flood = store(table, b"seen %03d", 100, ttl_s, body)
     assert drawn(table) == pages | flood
 
 
-def test_locks_compete_like_a_flood_that_is_of_their_kind(table):
-    everything = pages_in(table) | store(table, b"job %d", 5, 60) | store(table, b"%d", 100, 60)
+@pytest.mark.parametrize(
+    ("lock", "flood"),
+    [
+        pytest.param((b":1:lock:job %d", 300, b"\x011"), (300, b"\x011"), id="Django"),
+        pytest.param((b"lock:job %d", 60, TOKEN), (60, TOKEN + b"----"), id="redis-py"),
+        pytest.param((b"lock:job %d", 600, TOKEN), (900, TOKEN), id="ten minutes beside fifteen"),
+    ],
+)
+def test_locks_of_another_length_outlive_a_flood_of_their_kind(table, lock, flood):
+    name, ttl_s, body = lock
+    others = pages_in(table) | store(table, b"seen:%036d", 100, *flood)
+    others |= store(table, b"session:%032d", 80, 14 * DAY_S)
+    store(table, name, 20, ttl_s, body)
+    assert drawn(table) == others
+
+
+def test_a_kind_that_fits_is_spared_before_the_smaller_groups_of_a_flood(table):
+    locks = store(table, b"job %03d", 20, 60)
+    for digits in range(1, 100):
+        store(table, b"%%0%dd" % digits, 3, DAY_S)
+    assert drawn(table).isdisjoint(locks)
+
+
+def test_a_second_flood_that_just_fits_leaves_room_for_locks_in_the_kind_of_the_first(table):
+    store(table, b"seen:%036d", 100, 60)
+    locks = store(table, b"job %d", 10, 60)
+    for count in range(60):
+        store(table, b"session %02d", count, DAY_S)
+        assert drawn(table).isdisjoint(locks)
+
+
+def test_locks_compete_like_a_flood_that_is_of_their_group(table):
+    locks, flood = store(table, b"lock %03d", 5, 60), store(table, b"seen %03d", 100, 60)
+    everything = pages_in(table) | locks | flood
     assert drawn(table) == everything
 
 
@@ -86,12 +122,10 @@ def test_leases_are_never_drawn_and_take_nothing_of_the_share(table):
     assert drawn(table) == pages
 
 
-def test_without_other_values_the_largest_kind_goes_however_small_it_is(table):
+def test_locks_are_spared_also_if_nothing_else_can_go(table):
     store(table, b"%d:lock", 100, 60, rec.lease_body(7))
-    assert not drawn(table)
     store(table, b"job %d", 2, 60)
-    sessions = store(table, b"session %d", 5, DAY_S)
-    assert drawn(table) == sessions
+    assert not drawn(table)
 
 
 def test_locks_count_no_more_however_they_end(table):
@@ -99,17 +133,17 @@ def test_locks_count_no_more_however_they_end(table):
     for ttl_s in (1, 10, 100, 1_000, 10_000):
         store(loaded, b"%d %%d" % ttl_s, 20, ttl_s)
     table.take_over(loaded)
-    assert len(table.locks.unspared(0, has_other_values=True)) == 5
+    assert len(kinds_in(table)) == 5
     table.expire(NOW_MS + 1_000, 1_000)
     for key in store(table, b"10 %d", 20, DAY_S, at_ms=NOW_MS + 1):
         table.remove(key)
     deleted = [b"100 %d" % number for number in range(20)]
     table.apply_many(deleted, [rec.tombstone(ballot(NOW_MS + 1 << COUNTER_BITS, 1))] * 20)
-    assert len(table.locks.unspared(0, has_other_values=True)) == 2
+    assert len(kinds_in(table)) == 2
     for partition in range(table.partitions):
         table.drop(partition)
     table.free_dropped(1_000)
-    assert not table.locks.unspared(0, has_other_values=False)
+    assert not kinds_in(table)
     assert not any(table.locks.counts)
 
 

@@ -149,15 +149,15 @@ def test_a_table_counts_the_values_that_may_go_before_locks():
     keys = [b"%d" % number for number in range(40)]
     table.apply_many(keys, [value] * 40)
     table.apply_many([b"lock", keys[0]], [lock, lock])
-    assert table.evictable_values == table.values_in(0) == 39
+    assert table.values_in(0) == 39
     table.apply_many(keys[1:21], [rec.tombstone(stamp(2 << 16, 1))] * 20)
     table.remove(keys[1])
     table.apply(b"lock", after(lock, step(Act.SET, b"\x01value")))
-    assert table.evictable_values == 20
+    assert table.values_in(0) == 20
     table.expire(END_MS, 100)
-    assert table.evictable_values == 1
+    assert table.values_in(0) == 1
     table.drop(0)
     table.apply(b"new", value)
-    assert table.evictable_values == 1
+    assert table.values_in(0) == 1
     table.free_dropped(100)
-    assert table.evictable_values == 1
+    assert table.values_in(0) == 1
