@@ -175,6 +175,7 @@ class RecordTable:
         "_spared",
         "_sweep_at",
         "_sweep_next",
+        "aside_bytes",
         "changes",
         "deleted_registers",
         "digests",
@@ -223,6 +224,8 @@ class RecordTable:
         """Number of markers and locks, by partition; the last one is for dropped records."""
         self.locks: Final = HeldLocks(partitions, RECORD_OVERHEAD_BYTES)
         """The memory of the locks, by kind."""
+        self.aside_bytes = 0
+        """Memory of dropped records that are kept elsewhere (`recovery.stray_writes`)."""
         self.uncounted_bytes_max = 0
         """Most memory of markers that is left out of `held_bytes`."""
         self.tombstones = 0

@@ -28,8 +28,11 @@ class CopyReader:
         self._strict = journal if journal is not None and journal.is_strict else None
 
     def held_bytes(self) -> int:
-        """Return the memory of the records, as it counts for `--memory-max`."""
-        return self._coordinator.copies.table.held_bytes if self._is_attached else 0
+        """Return the memory of the records, as it counts for a limit, and of those set aside."""
+        if not self._is_attached:
+            return 0
+        table = self._coordinator.copies.table
+        return table.held_bytes + table.aside_bytes
 
     def may_fill(self) -> bool:
         """Whether this node refuses writes when its memory is full."""

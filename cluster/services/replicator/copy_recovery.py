@@ -173,6 +173,10 @@ class CopyRecovery:
             "Partitions that this node will hold after the ring change, and has not pulled yet.",
         ).follow(lambda: self.voting.unsynced_count)
         registry.gauge(
+            "hypercache_dist_stray_write_bytes",
+            "Memory of the records that this node has set aside as a founder, or still passes on.",
+        ).follow(lambda: self._table.aside_bytes)
+        registry.gauge(
             "hypercache_dist_partitions_without_quorum",
             "Partitions whose keys cannot be read or written at QUORUM now, as this node sees it.",
         ).follow(self._without_quorum)

@@ -1,6 +1,6 @@
 """Founders that restart empty behind a cut take writes alone, and pass them on afterwards."""
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 import trio
@@ -9,6 +9,9 @@ from actors.testing import virtual
 from chaos.runner.scenario import Scenario, run_simulated
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.replicator.recovery import stray_writes
+from cluster.core.storage.memory import sizing
+from cluster.core.telemetry.prometheus_text import render_prometheus
+from cluster.errors import Unavailable
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import empty_cluster
 
@@ -20,7 +23,8 @@ STRAY = {f"stray:{number}": "paid" for number in range(40)}
 class Split:
     """A cluster that has grown from its founders. Only the other members have disks."""
 
-    def __init__(self, cluster, count):
+    def __init__(self, cluster, count, options):
+        self.options = options
         self.cluster = cluster
         self.founders = tuple(f"n{number}" for number in range(1, count + 1))
         self.cuts = {}
@@ -28,6 +32,7 @@ class Split:
     async def start(self, name):
         is_founder = name in self.founders
         own = {"bootstrap_expect": len(self.founders)} if is_founder else {"data_dir": "disk"}
+        own |= self.options
         await self.cluster.start(name, seeds=self.founders, virtual_nodes=256, **own)
 
     async def grow(self):
@@ -67,6 +72,12 @@ class Split:
             return await cache.get_many(STRAY)
 
 
+def aside_bytes(registry):
+    name = "hypercache_dist_stray_write_bytes "
+    (line,) = (each for each in render_prometheus(registry).splitlines() if each.startswith(name))
+    return float(line.removeprefix(name))
+
+
 def save_no_founding(monkeypatch):
     """Up to 0.4.0, the journal has no such row."""
     as_rows = SavedState.as_rows
@@ -74,9 +85,9 @@ def save_no_founding(monkeypatch):
 
 
 @asynccontextmanager
-async def with_stray_writes(seed, founders, *, have_others_restarted=False):
+async def with_stray_writes(seed, founders, *, have_others_restarted=False, **options):
     async with empty_cluster(seed, boots_max=3) as cluster:
-        split = Split(cluster, founders)
+        split = Split(cluster, founders, options)
         await split.grow()
         if have_others_restarted:
             await split.restart(*OTHERS)
@@ -160,6 +171,40 @@ async def test_the_log_says_how_many_were_never_proven(any_seed, monkeypatch):
         split.cluster.kill("n3")
         await split.mend(*OTHERS)
         assert split.cluster.logged("40 records that were set aside are not passed on")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_full", [False, True])
+@virtual()
+async def test_unproven_ones_yield_only_to_a_full_cache(any_seed, is_full, monkeypatch):
+    save_no_founding(monkeypatch)
+    monkeypatch.setattr(sizing, "ASIDE_BYTES_MIN", 0)
+    limit = 128 << 10
+    options = {"memory_max_bytes": limit, "value_max_bytes": 4096}
+    async with with_stray_writes(any_seed, 3, have_others_restarted=True, **options) as split:
+        await split.write("n1", {f"own:{number}": "p" * 2000 for number in range(30)})
+        split.cluster.network.faults.partition(("n2", "n3"), ("n1", *OTHERS))
+        await split.mend(*OTHERS)
+        registry = split.cluster["n1"].node.registry
+        assert aside_bytes(registry) > 30 * 2000
+        async with split.cluster.only("m1", direct=False) as cache:
+            for number in range(200 if is_full else 10):
+                with suppress(Unavailable):  # two of its owners may be cut off
+                    await cache.set(f"page:{number}", "p" * 2000)
+        await trio.sleep(1)
+        assert split.cluster.logged("n1", "set aside are not passed on") is is_full
+        assert (0 < aside_bytes(registry) <= limit // sizing.ASIDE_SHARE) is is_full
+
+
+@pytest.mark.slow
+@virtual()
+async def test_they_take_no_memory_once_they_are_passed_on(any_seed):
+    async with with_stray_writes(any_seed, 1) as split:
+        registry = split.cluster["n1"].node.registry
+        await split.mend("m1")
+        assert aside_bytes(registry) > 0
+        await split.mend("m2", "m3")
+        assert aside_bytes(registry) == 0
 
 
 @virtual()

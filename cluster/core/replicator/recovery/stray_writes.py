@@ -9,7 +9,9 @@ A founder that was only away drops its copies in the same way. Its records are o
 bring deleted keys back. So the records are *set aside* until the ring keeper has proven that the
 cluster is older than this boot; see `earlier_cluster`. Without that proof they are never written.
 
-The records wait in memory, outside the table. There are at most as many as the table has held.
+The records wait in memory, outside the table. There are at most as many as the table has held, and
+clients get that much less memory (`RecordTable.aside_bytes`). The table fills again meanwhile. Once
+both no longer fit, the unproven records are cut down to what has room beside a full table.
 """
 
 from collections import deque
@@ -21,6 +23,8 @@ from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import is_ballot
+from cluster.core.storage.memory.sizing import left_for_aside
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 
 BATCH_KEYS_MAX: Final = 1_000
 BATCH_S: Final = 5.0
@@ -29,7 +33,10 @@ BATCH_S: Final = 5.0
 PAUSE_S: Final = 0.1
 RETRY_S: Final = 2.0
 """Seconds until the next call of `StrayWrites.advance`: usually, and after a batch that failed as a
-whole or while the records are set aside."""
+whole."""
+
+PAIR_BYTES: Final = 64
+"""Memory of the tuple that holds a key and its record."""
 
 GIVE_UP_S: Final = 3_600.0
 """Seconds after which the records are dropped that are set aside, or that no majority has taken."""
@@ -63,6 +70,7 @@ class StrayWrites:
         for key, record in items:
             if not is_ballot(record) and not key.startswith(PREFIX):
                 self.aside.append((key, record))
+                self._count([(key, record)], 1)
                 self._give_up_at = self._coordinator.time.now + GIVE_UP_S
 
     def release(self) -> None:
@@ -77,7 +85,7 @@ class StrayWrites:
 
     def advance(self) -> int:
         """Begin the next batch once the last one has ended; returns how many were given up now."""
-        self.pause_s = RETRY_S if self.aside else PAUSE_S
+        self.pause_s = PAUSE_S
         if self._request is not None:
             if self._request.stage is not RequestStage.DONE:
                 return 0
@@ -88,7 +96,28 @@ class StrayWrites:
             return self._give_up()
         if self._waiting:
             self._begin_batch()
-        return 0
+        return self._cut_down()
+
+    def _count(self, items: Iterable[tuple[bytes, bytes]], change: int) -> None:
+        """Count the memory of records that come, with a change of 1, or that go, with -1."""
+        overhead_bytes = RECORD_OVERHEAD_BYTES + PAIR_BYTES
+        size = sum(overhead_bytes + len(key) + len(record) for key, record in items)
+        self._coordinator.copies.table.aside_bytes += change * size
+
+    def _cut_down(self) -> int:
+        """Give up unproven records if the table needs their memory; returns how many."""
+        table, limit = self._coordinator.copies.table, self._coordinator.copies.memory_limit
+        if limit is None or table.dropped.count:  # until it frees them, the table counts them, too
+            return 0
+        room_bytes = left_for_aside(limit.bytes_max)
+        if table.held_bytes + table.aside_bytes <= limit.bytes_max + room_bytes:
+            return 0
+        before = len(self.aside)
+        while self.aside and table.aside_bytes > room_bytes:
+            self._count([self.aside.pop()], -1)
+        count = before - len(self.aside)
+        self._counters.stray_writes_given_up += count
+        return count
 
     def _begin_batch(self) -> None:
         coordinator = self._coordinator
@@ -106,6 +135,8 @@ class StrayWrites:
         """Queue the keys again that have failed; returns the number of the others."""
         failed = sorted(request.failures or ())
         self._waiting.extend(self._batch[index] for index in failed)
+        self._count(self._batch, -1)
+        self._count((self._batch[index] for index in failed), 1)
         passed_on = len(self._batch) - len(failed)
         self._counters.stray_writes_passed_on += passed_on
         self._batch = []
@@ -116,5 +147,6 @@ class StrayWrites:
         count = len(self)
         self.aside.clear()
         self._waiting.clear()
+        self._coordinator.copies.table.aside_bytes = 0
         self._counters.stray_writes_given_up += count
         return count

@@ -28,6 +28,10 @@ HINTS_SHARE: Final = 8
 HINTS_BYTES_MIN: Final = 16 * MIB
 """Hints get this part of `--memory-max`, and this many bytes more."""
 
+ASIDE_SHARE: Final = 32
+ASIDE_BYTES_MIN: Final = 16 * MIB
+"""Records that are set aside get this part of `--memory-max` beyond it, and so many bytes more."""
+
 WORKERS_SHARE: Final = 20
 """Workers of full ordered databases may use this part of `--memory-max` beyond it."""
 ORDERED_DATABASES: Final = 16
@@ -126,6 +130,11 @@ def spared_for_clients(spare: Spare, kept_bytes: int) -> int:
 def left_for_hints(memory_max: int) -> int:
     """The bytes that the hints of a node with this `--memory-max` may take."""
     return memory_max // HINTS_SHARE + HINTS_BYTES_MIN
+
+
+def left_for_aside(memory_max: int) -> int:
+    """The bytes that records which are set aside may take beside a full table."""
+    return memory_max // ASIDE_SHARE + ASIDE_BYTES_MIN
 
 
 def left_for_workers(memory_max: int, held_bytes: int) -> int:
