@@ -48,6 +48,7 @@ from chaos.swarm.loads.ordered import (
 )
 from chaos.swarm.loads.saturation import SATURATION, saturation_steps
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, SMALL_NODES_MAX, Load, Outcast, Plan, PlanStep
+from chaos.swarm.trials.founders import FOUNDERS
 from chaos.swarm.trials.fresh_clients import FRESH_CLIENTS
 from chaos.swarm.trials.full_cache import FULL_CACHE, PAGE_MOVES_FACTOR, full_options
 from chaos.swarm.trials.lock_line import LOCK_LINE
@@ -118,6 +119,7 @@ LIKELY: Final = {
     LOCK_LINE: 0.12,
     ABSENCE: 0.06,
     FRESH_CLIENTS: 0.2,
+    FOUNDERS: 0.1,
     "ordered_small_pages": 0.8,
 }
 """Probabilities of kinds and sites that differ from the others; see also `LARGE_LIKELY`.

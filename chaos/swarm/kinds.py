@@ -21,6 +21,7 @@ from chaos.swarm.loads.ordered import FULL_MEMORY, ONLY_ORDERED, ORDERED
 from chaos.swarm.loads.saturation import SATURATION
 from chaos.swarm.outage import EMPTY, LATE, NEVER, OLD
 from chaos.swarm.plan import ENDS_A_NODE, PlanStep
+from chaos.swarm.trials.founders import FOUNDERS
 from chaos.swarm.trials.fresh_clients import FRESH_CLIENTS
 from chaos.swarm.trials.full_cache import FULL_CACHE
 from chaos.swarm.trials.lock_line import LOCK_LINE
@@ -461,6 +462,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     LOCK_LINE: lambda _: [],
     ABSENCE: lambda _: [],
     FRESH_CLIENTS: lambda _: [],
+    FOUNDERS: lambda _: [],
 }
 """Functions that draw a fault, by kind, in the order in which they are called."""
 

@@ -5,6 +5,7 @@ from typing import Final
 from chaos.checkers.usefulness import spare_memory
 from chaos.history.violation import LIVENESS, Violation
 from chaos.swarm.plan import Plan
+from chaos.swarm.trials.founders import FOUNDERS, judge_founders
 from chaos.swarm.trials.fresh_clients import (
     FRESH_CLIENTS,
     demand_calls_beside_frozen_node,
@@ -61,6 +62,8 @@ class Trials:
             await self._full_cache.judge()
         if ABSENCE in plan.kinds:
             await LongAbsence(world, rng).judge(has_limit="memory_max_bytes" in plan.options)
+        if FOUNDERS in plan.kinds:
+            await judge_founders(world, rng)
 
 
 def _first(error: BaseException) -> BaseException:

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.swarm
 
 def quiet(seed, **options):
     options = {"virtual_nodes": 256, "replication_factor": 3, **options}
-    trials = "-spare_memory,-full_cache,-lock_line,-long_absence"
+    trials = "-spare_memory,-full_cache,-lock_line,-long_absence,-founders"
     plan = draw(seed, chosen_kinds(f"-redis,-ordered,-full_memory,-burst,-uneven,{trials}"))
     return attrs.evolve(plan, steps=(), sites=(), outcast=None, nodes=3, options=options)
 
