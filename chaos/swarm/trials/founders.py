@@ -30,7 +30,11 @@ PURGED_S: Final = 240.0
 """Seconds in which an absent member becomes void, and the others purge their deletes."""
 AWAY_SHARE: Final = 0.3
 """Part of the trials in which a founder is only away."""
-OPTIONS: Final = {"virtual_nodes": 256, "memory_max_bytes": 16 << 20, "tombstone_max_bytes": 4_000}
+OPTIONS: Final[dict[str, Any]] = {
+    "virtual_nodes": 256,
+    "memory_max_bytes": 16 << 20,
+    "tombstone_max_bytes": 4_000,
+}
 
 
 async def judge_founders(world: World, rng: random.Random) -> None:
