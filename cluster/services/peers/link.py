@@ -7,7 +7,7 @@ overtake data in the next frame.
 
 The connection carries only frames of this node; a reader waits on it only to notice its end. While
 there is no connection, messages are dropped and counted: their senders resend them, or give up at
-their deadlines.
+their deadlines. The same holds for data while the outbox is full, as the peer reads too slowly.
 
 The link dials for ever, with backoff; `peers` decides when it is no longer wanted. A node that
 refuses this one does so for a lasting reason, so it is dialled more and more rarely. `peers` gets
@@ -191,6 +191,9 @@ class Link(Behaviour[LinkMessage]):
             case Outgoing():
                 if self._connection is None:
                     self._options.traffic.dropped.value += len(message.messages)
+                    return
+                if self._outbox.is_full and not message.urgent:
+                    self._options.traffic.overflowed.value += len(message.messages)
                     return
                 self._outbox.put(
                     message.header,

@@ -22,9 +22,16 @@ SLICE_BYTES: Final = 256 * 1024
 """Bytes that are written before new urgent messages are considered; a larger message leaves
 alone."""
 
+BACKLOG_BYTES_MAX: Final = 64 << 20
+"""An outbox is full if this much is left after a slice."""
+
 
 class Outbox:
-    """Encoded messages for one connection; one task writes them."""
+    """Encoded messages for one connection; one task writes them.
+
+    Attributes:
+        is_full: whether the last slice has left so much that only urgent messages should be added.
+    """
 
     def __init__(
         self, codec: Codec, traffic: Traffic, instead: Callable[[Any, ValueError], Any]
@@ -38,6 +45,7 @@ class Outbox:
                 message to send in its place, or None. Such a message must not take the connection
                 down with it.
         """
+        self.is_full = False
         self._instead: Final = instead
         self._codec: Final = codec
         self._encode: Final = codec.encode_message
@@ -118,6 +126,7 @@ class Outbox:
         earlier = sum(len(parts) for _, parts in self._earlier)
         self._traffic.dropped.value += len(self._urgent) + len(self._parts) + earlier
         self._urgent, self._parts, self._earlier, self._has_data = [], [], [], False
+        self.is_full = False
 
     def write_now(self, connection: Connection, *, gathers: bool = True) -> bool:
         """Send all waiting messages in one frame, if none of them has to wait.
@@ -130,7 +139,7 @@ class Outbox:
         Returns:
             False if something is left for `write`, which the owner of the connection then awaits.
         """
-        if self._earlier:
+        if self._earlier or self.is_full:
             return False
         parts = self._urgent + self._parts if self._urgent else self._parts
         if not parts:
@@ -166,6 +175,7 @@ class Outbox:
         finally:
             self._parts = rest + self._parts
             self._has_data = has_data and bool(self)
+            self.is_full = sum(map(len, rest)) >= BACKLOG_BYTES_MAX
 
     async def write(self, connection: Connection, *, one_by_one: bool = False) -> None:
         """Send all waiting messages; those that the end of the connection cuts off are counted.
@@ -177,6 +187,7 @@ class Outbox:
         runs = [*self._earlier, (self._header, self._urgent + self._parts)]
         heartbeat = not self._has_data
         self._urgent, self._parts, self._earlier, self._has_data = [], [], [], False
+        self.is_full = False
         codec, left = self._codec, sum(len(parts) for _, parts in runs)
         try:
             if connection.has_unsent:

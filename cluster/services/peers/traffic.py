@@ -25,6 +25,10 @@ class Traffic:
             "Messages dropped because there was no connection. Those that need an answer are "
             "sent again."
         )
+        overflowed = (
+            "Messages dropped because too many bytes were waiting for a slow peer. Those that need "
+            "an answer are sent again."
+        )
         series = registry.counters(
             {
                 "frames_out": (*frames, "out"),
@@ -33,6 +37,7 @@ class Traffic:
                 "bytes_in": (*size, "in"),
                 "heartbeats": ("heartbeat_frames", heartbeats, "kind", kind),
                 "dropped": ("messages_dropped", dropped, "kind", kind),
+                "overflowed": ("messages_overflowed", overflowed, "kind", kind),
                 "errors": (
                     "protocol_errors",
                     "Connections closed because of a malformed frame.",
@@ -47,6 +52,7 @@ class Traffic:
         self.bytes_in: Final = series["bytes_in"]
         self.heartbeats: Final = series["heartbeats"]
         self.dropped: Final = series["dropped"]
+        self.overflowed: Final = series["overflowed"]
         self.protocol_errors: Final = series["errors"]
         self.batch: Final = registry.histogram(
             "hypercache_dist_frame_messages", "Messages per frame sent.", ("kind",)

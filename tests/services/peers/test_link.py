@@ -26,6 +26,7 @@ from cluster.services.messages.link import (
     LinkUp,
     Outgoing,
 )
+from cluster.services.peers import outbox
 from cluster.services.peers.link import (
     REDIAL_MAX_S,
     REDIAL_REFUSED_MAX_S,
@@ -185,6 +186,36 @@ async def test_a_large_ordered_message_waits_only_once():
         await trio.sleep(0.1)
         sent = [each.checksum for frame in world.frames for each in frame.messages]
         assert sent == [1, 1, 2, 2, 1, 1]
+
+
+@virtual()
+async def test_data_for_a_slow_peer_is_dropped_while_the_outbox_is_full(monkeypatch):
+    monkeypatch.setattr(outbox, "SLICE_BYTES", 1000)
+    monkeypatch.setattr(outbox, "BACKLOG_BYTES_MAX", 10_000)
+    send = MemoryConnection.send
+
+    async def send_slowly(connection, frame):
+        await trio.sleep(1)
+        await send(connection, frame)
+
+    async with linked() as (world, _):
+        await world.peers.wait_count(1)
+        monkeypatch.setattr(MemoryConnection, "send", send_slowly)
+        monkeypatch.setattr(MemoryConnection, "send_now", lambda *_: False)
+        for number in range(200):  # four times as many as the peer takes
+            world.send(write(number, 900))
+            await trio.sleep(0.25)
+        world.send(*[write(number, 900) for number in range(200, 205)])
+        await trio.sleep(1)
+        world.send(RingRequest(), urgent=True)
+        await trio.sleep(25)
+        world.send(write(999, 900))
+        await trio.sleep(2)
+        arrived = [each for frame in world.frames for each in frame.messages]
+        assert RingRequest() in arrived
+        assert arrived[-1].round_id == 999
+        assert len(arrived) + world.traffic.overflowed.value == 207
+        assert len(arrived) < 80
 
 
 @virtual()
