@@ -50,6 +50,9 @@ class FirstBytes(enum.Enum):
 class NewStream(Protocol):
     """A connection of which nothing was read yet; see `TcpStream`."""
 
+    @property
+    def remote(self) -> str: ...  # noqa: D102
+
     def receive_now(self, bytes_max: int, /) -> bytes | None: ...  # noqa: D102
 
     def send_now(self, data: bytes, /) -> bool: ...  # noqa: D102
@@ -74,6 +77,7 @@ class Arrivals:
         given_up: counts the connections that are dropped.
         classify: returns what the bytes of a connection are.
         refusal: the answer to commands that are dropped.
+        on_refused: called with the address and the bytes of a client whose commands are dropped.
     """
 
     def __init__(
@@ -83,7 +87,9 @@ class Arrivals:
         given_up: Counter,
         classify: Callable[[bytes], FirstBytes],
         refusal: bytes,
+        on_refused: Callable[[str, bytes], None],
     ) -> None:
+        self._on_refused: Final = on_refused
         self._classify: Final = classify
         self._refusal: Final = refusal
         self._turns: Final = turns
@@ -160,15 +166,16 @@ class Arrivals:
             return False
         try:
             received, is_closed = _first_bytes(arrival.stream)
-            if is_closed and self._dismiss(arrival, self._classify(received), now):
+            if is_closed and self._dismiss(arrival, received, now):
                 return True
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             return True
         arrival.stream.put_back(received)
         return False
 
-    def _dismiss(self, arrival: _Arrival, sent: FirstBytes, now: float) -> bool:
+    def _dismiss(self, arrival: _Arrival, received: bytes, now: float) -> bool:
         """Refuse the commands of a closed connection if that is due; returns whether to drop it."""
+        sent = self._classify(received)
         if sent is FirstBytes.GREETING:
             return True
         is_due = now - arrival.since >= REFUSED_AFTER_S
@@ -176,6 +183,7 @@ class Arrivals:
             deadline = arrival.since + 2 * LEFT_AFTER_S
             is_due = is_due or self._turns.line.is_overdue(arrival.since, deadline, now)
         if is_due:
+            self._on_refused(arrival.stream.remote, received)
             arrival.stream.send_now(self._refusal)
         return is_due
 

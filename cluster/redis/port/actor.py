@@ -282,6 +282,7 @@ class RedisActor(Behaviour[ToRedisPort]):
             self._ended.labels("given_up"),
             self._classify,
             WAITED_TOO_LONG,
+            self._note_unopened,
         )
         failures = self._ended.labels("not_accepted")
         async with trio.open_nursery() as nursery:
@@ -294,13 +295,23 @@ class RedisActor(Behaviour[ToRedisPort]):
         """Return what the first bytes of a connection are."""
         if data.startswith(_TLS_BEGINS):
             return FirstBytes.GREETING
-        parser = RequestParser(self._services.value_max, self._services.request_max)
-        parser.is_known = True
-        parsed = parser.feed(data)
+        parsed = _parser_of_first_bytes(self._services).feed(data)
         commands = sum(each[0].lower() not in _GREETINGS for each in parsed.commands)
         if parsed.has_more or commands > 1:
             return FirstBytes.PIPELINE
         return FirstBytes.COMMAND if commands else FirstBytes.GREETING
+
+    def _note_unopened(self, remote: str, data: bytes) -> None:
+        """Count the writes of a connection that is dropped unopened, if it needs no credentials."""
+        if not self._services.access_control.authority.accepts_anonymous():
+            return
+        parser = _parser_of_first_bytes(self._services)
+        parsed = parser.feed(data)
+        commands = [*parsed.commands]
+        while parsed.has_more and not parsed.problem:
+            parsed = parser.feed(b"")
+            commands += parsed.commands
+        self._services.reports.refusals.note_unopened(remote, commands)
 
     async def _accept(self, kind: PortKind, tcp: RespStream) -> None:
         """Serve one connection from its first byte to its last. Raises no `Exception`."""
@@ -681,3 +692,10 @@ async def _end(stream: RespStream, last_words: bytes = b"") -> None:
         await stream.send_all(last_words)
         await stream.linger()
     stream.close()
+
+
+def _parser_of_first_bytes(services: Services) -> RequestParser:
+    """Return a parser with the limits of a client that has authenticated."""
+    parser = RequestParser(services.value_max, services.request_max)
+    parser.is_known = True
+    return parser

@@ -22,6 +22,8 @@ AT_ONCE = CYCLE_WORK // OPENING_WORK
 
 
 class Stream:
+    remote = "web:1"
+
     def __init__(self, *pieces):
         self.pieces, self.sent = [*pieces], []
         self.send_now = self.sent.append
@@ -45,12 +47,14 @@ def port_of(free_places=1000):
 
     turns, _, _ = turns_of(wait_until_idle)
     port = SimpleNamespace(served=[], dropped=[], given_up=Counter(), next_cycle=may_go_on.unpark)
+    port.refused = []
     port.arrivals = Arrivals(
         turns,
         lambda: free_places,
         port.given_up,
         lambda data: [*FirstBytes][data.count(b"SET")],
         b"no",
+        lambda *client: port.refused.append(client),
     )
     port.add = lambda name, stream: port.arrivals.add(
         stream, partial(port.served.append, name), partial(port.dropped.append, name)
@@ -134,3 +138,4 @@ async def test_commands_before_the_end_of_a_stream_are_executed_or_refused(
     assert ("last" in port.served) == is_served
     expected = ([sent, b""], []) if is_served else ([b""], [b"no"])
     assert (stream.pieces, stream.sent) == expected
+    assert port.refused == ([] if is_served else [("web:1", sent)])

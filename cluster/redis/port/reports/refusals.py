@@ -58,11 +58,17 @@ class RefusalLog:
 
     def note_dropped(self, client: RespClient, commands: Iterable[Sequence[bytes]]) -> None:
         """Count the writes among commands that are not executed, since their client has left."""
-        if client.principal is None:
-            return
+        if client.principal is not None:
+            self._record_lost(commands, _sender_of(client), client.remote)
+
+    def note_unopened(self, remote: str, commands: Iterable[Sequence[bytes]]) -> None:
+        """Do the same for a connection that its client has closed before the node opened it."""
+        self._record_lost(commands, remote, remote)
+
+    def _record_lost(self, commands: Iterable[Sequence[bytes]], sender: str, peer: str) -> None:
         for name, count in Counter(lost_writes(commands)).items():
             refusal = RefusedCommand(RefusalReason.CLIENT_LEFT, name)
-            self._record(refusal, "", _sender_of(client), client.remote, count)
+            self._record(refusal, "", sender, peer, count)
 
     def note_written(
         self, client: RespClient, commands: Iterable[Sequence[bytes]], answers: Iterable[bytes]

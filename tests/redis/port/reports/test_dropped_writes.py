@@ -11,7 +11,7 @@ from cluster.redis.port.lone_commands import LoneCommands
 from cluster.redis.port.pipelines import PipelineStream
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.redis.port.reports.test_refusals import taken_counts
-from tests.redis.port.talk import redis_cluster, talker
+from tests.redis.port.talk import redis_cluster, services_of, talker
 
 
 @pytest.mark.parametrize(
@@ -64,3 +64,16 @@ async def test_writes_count_whose_client_has_left_while_the_node_stood_still():
             await client.stream.send_all(b"GET k\r\nSET k v\r\nSET k w\r\n")
             await trio.sleep(1)
         assert taken_counts(cluster) == {("set", "client_left"): 2}
+
+
+@pytest.mark.parametrize("needs_credentials", [False, True])
+@virtual()
+async def test_writes_count_whose_connection_was_never_opened(needs_credentials):
+    async with redis_cluster(1) as cluster:
+        port = cluster["n1"].node.system.cell("resp").current._behaviour
+        authority = type(services_of(cluster).access_control.authority)
+        with patch.object(authority, "accepts_anonymous", return_value=not needs_credentials):
+            port._note_unopened("web:1", b"SELECT 1\r\nGET k\r\n" + b"SET k v\r\n" * 1500)
+        assert taken_counts(cluster) == (
+            {} if needs_credentials else {("set", "client_left"): 1500}
+        )
