@@ -18,9 +18,9 @@ from cluster.core.messages.operations import FailureCode, Refused, Settled
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.ring.ring import RingView
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
-from cluster.errors import ClusterError, Draining, InvalidValue, Timeout, Unavailable
+from cluster.errors import ClusterError, Draining, InvalidValue, Overloaded, Timeout, Unavailable
 from cluster.redis.core.event_setting import OFF, EventSetting
-from cluster.redis.core.ordered.budget import BudgetAccess
+from cluster.redis.core.ordered.budget import BudgetAccess, LeaderBacklog
 from cluster.redis.core.ordered.confirmations import WARY_S, PopConfirmations
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.head import VALUE_BYTES_MIN, head_of
@@ -182,6 +182,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         """By node that has come or left cleanly; "" stands for all that were lost otherwise."""
         self._open = 0
         """Transactions without an outcome."""
+        self._backlog: Final = LeaderBacklog()
         self._ended: Final[list[EndedTransaction]] = []
         self._is_port_stopped = False
         self._is_draining = False
@@ -362,15 +363,27 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         for each in sent.messages:
             if isinstance(each, ConfirmPop):
                 self._confirmations(each.database).moves_on(each.ticket)
-            elif error := self._refusal_by_peers(each) or self._own_refusal():
+            elif error := self._refusal_by_peers(each) or self._own_refusal() or self._enter(each):
                 self._ended.append(EndedTransaction(each.chain, error))
             else:
                 self._submit(each, partial(self._end_for_port, each))
+
+    def _enter(self, run: RunTransaction) -> Overloaded | None:
+        """Add a transaction to the backlog; returns its error if there is no room."""
+        backlog = self._backlog
+        if backlog.enter(run.chain, run.transaction.size_bytes, self._budget.size_bytes()):
+            return None
+        self._counts.refused_backlog += 1
+        return Overloaded(
+            f"ordered database {run.database}: {backlog.size_bytes} bytes of commands wait for "
+            "leaders: nothing was done; send fewer at a time, or raise --client-memory-max"
+        )
 
     def _end_for_port(
         self, run: RunTransaction, outcome: TransactionOutcome, blocked_s: float
     ) -> None:
         """Gather an outcome for the port. It gets a copy, since the sender keeps its last one."""
+        self._backlog.leave(run.chain)
         result = _error_of(run.database, outcome) or TransactionOutcome(
             outcome.ending, tuple(outcome.answers), tuple(outcome.messages), outcome.expected
         )

@@ -66,6 +66,10 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
         "ordered_refused_full",
         "Commands of ordered databases that this node has refused for lack of memory.",
     ),
+    "refused_backlog": (
+        "ordered_refused_backlog",
+        "Transactions that this node has refused, since too many bytes were waiting for leaders.",
+    ),
     "memory_waits": (
         "ordered_memory_waits",
         "Times that large commands and pages waited for memory that other databases were using.",

@@ -4,6 +4,9 @@
 * **Large work** waits in a `CopyLine`, which has a quarter: the large transactions that the leaders
   execute, and the large pages that they load.
 * **One transaction** has at most as many bytes as the whole budget has room for with their copies.
+
+Beside that, the transactions of the node's own clients that wait for a leader have at most as many
+bytes as the budget (`LeaderBacklog`).
 """
 
 from collections.abc import Callable
@@ -23,6 +26,8 @@ CACHE_BYTES_MIN: Final = 256 * 1024
 """Each database may cache so much, however small the budget is."""
 TRANSACTION_VALUES: Final = 4
 """A transaction may always have so many values of the largest size."""
+SMALL_BYTES: Final = 16 * 1024
+"""Transactions up to this size always wait for their leader. A connection has one at a time."""
 
 TOO_LARGE: Final = "nothing was done: a command, script or transaction has at most"
 
@@ -55,6 +60,35 @@ def why_beyond_budget(bytes_max: int) -> str:
         f"OOM {TOO_LARGE} {bytes_max} bytes with the memory that is left: use smaller ones, give "
         "the node more memory, or raise --client-memory-max"
     )
+
+
+class LeaderBacklog:
+    """The transactions of one node's clients that have no outcome yet, except for small ones.
+
+    Workers pop and acknowledge by small ones, so they go on while producers are refused.
+
+    Attributes:
+        size_bytes: of these transactions together.
+    """
+
+    def __init__(self) -> None:
+        self._sizes: Final[dict[int, int]] = {}
+        self.size_bytes = 0
+
+    def enter(self, chain: int, size_bytes: int, budget_bytes: int) -> bool:
+        """Add a transaction if it is the only one, or fits; returns whether it may wait."""
+        if size_bytes <= SMALL_BYTES:
+            return True
+        if self._sizes and self.size_bytes + size_bytes > budget_bytes:
+            return False
+        assert chain not in self._sizes, "each transaction has a chain of its own"
+        self._sizes[chain] = size_bytes
+        self.size_bytes += size_bytes
+        return True
+
+    def leave(self, chain: int) -> None:
+        """Remove a transaction that has its outcome."""
+        self.size_bytes -= self._sizes.pop(chain, 0)
 
 
 class CopyLine:

@@ -26,6 +26,7 @@ class OrderedCounts:
     pages_written: int = 0
     pages_removed: int = 0
     refused_full: int = 0
+    refused_backlog: int = 0
     memory_waits: int = 0
     redelivered: int = 0
     unprotected_pops: int = 0
