@@ -6,6 +6,7 @@ finishes begun work and serves its peers. So it never begins more than it can en
 * In its turn, a connection passes on what has arrived as one batch, up to `TURN_WORK`.
 * While the cycle has room, a connection gets its first turn at once.
 * If the cycle is full, or the turn was too short, the connection waits in the fair line.
+* A connection that has waited for a second is called out of order, so that it is answered in time.
 * A node that is slow to finish a cycle makes the next one smaller.
 * A request that has waited for half of its time is refused (`FairLine.is_overdue`).
 
@@ -42,6 +43,13 @@ SLOW_PASS_S: Final = 0.05
 LONG_WAIT_S: Final = 0.25
 """Once connections wait this long for a turn, the node has to get more done rather than react
 quickly. So they share cycles, and their turns grow with the wait: large batches cost less."""
+
+OUT_OF_ORDER_S: Final = 1.0
+"""A connection that has waited this long for its first turn goes before those that have had less.
+With hundreds of connections, it would else wait until each has had a turn. Its client would get no
+refusal before its timeout, and would take the node for dead."""
+OUT_OF_ORDER_SHARE: Final = 0.75
+"""The part of a cycle that such connections may take. The rest keeps quiet clients quick."""
 
 
 @attrs.define(eq=False)
@@ -88,6 +96,8 @@ class FairLine(Generic[T]):
         self._finished_in_s = 0.0
         """How long the node took to finish the last cycle."""
         self._waiting: Final[list[tuple[int, int, int, int, float, FairAccount, T]]] = []
+        self._first_waits: Final[dict[int, float]] = {}
+        """When the connections that wait for their first turn have entered, by their numbers."""
         self._entered = 0
         self._clock = 0
         """The start of the last turn that was given."""
@@ -104,7 +114,9 @@ class FairLine(Generic[T]):
 
     def drop_first(self) -> None:
         """Remove the waiter that is next, without a turn."""
-        heapq.heappop(self._waiting)[-2].in_line -= 1
+        _, _, number, _, _, account, _ = heapq.heappop(self._waiting)
+        self._first_waits.pop(number, None)
+        account.in_line -= 1
 
     def enter(
         self, account: FairAccount, place: LinePlace, waiter: T, now: float, *, is_again: bool
@@ -122,6 +134,8 @@ class FairLine(Generic[T]):
             self._busy_since = now
         account.in_line += 1
         self._entered += 1
+        if not is_again:
+            self._first_waits[self._entered] = now
         was_due = place.next_start
         start = max(self._clock, was_due)
         place.next_start = start + place.last_work * account.in_line
@@ -145,16 +159,36 @@ class FairLine(Generic[T]):
         else:
             self._cycle_work = min(self._cycle_work + TURN_WORK // 4, CYCLE_WORK)
         self.room = self._cycle_work
-        called: list[T] = []
-        expected_work = 0
+        called, expected_work = self._call_out_of_order(now)
+        expected_work = min(expected_work, self.room - 1)  # the first in the line is always called
         while self._waiting and expected_work < self.room:
-            self._clock, _, _, work, entered_at, account, waiter = heapq.heappop(self._waiting)
+            self._clock, _, number, work, entered_at, account, waiter = heapq.heappop(self._waiting)
+            self._first_waits.pop(number, None)
             account.in_line -= 1
             called.append(waiter)
             expected_work += work
             if work >= TURN_WORK and now - entered_at < LONG_WAIT_S:
                 break
         return called
+
+    def _call_out_of_order(self, now: float) -> tuple[list[T], int]:
+        """Remove the waiters that have waited too long; returns them with their expected work."""
+        called: list[T] = []
+        expected_work = 0
+        if now - next(iter(self._first_waits.values()), now) < OUT_OF_ORDER_S:
+            return called, expected_work
+        entries = {entry[2]: entry for entry in self._waiting}
+        for number, entered_at in [*self._first_waits.items()]:
+            if now - entered_at < OUT_OF_ORDER_S or expected_work >= OUT_OF_ORDER_SHARE * self.room:
+                break
+            del self._first_waits[number]
+            _, _, _, work, _, account, waiter = entries.pop(number)
+            account.in_line -= 1
+            called.append(waiter)
+            expected_work += work
+        self._waiting[:] = entries.values()
+        heapq.heapify(self._waiting)
+        return called, expected_work
 
     def note_pass(self) -> None:
         """Note that the event loop has made a pass. If no connection waits, a new cycle begins."""

@@ -10,6 +10,8 @@ from cluster.core.identity.fair_line import (
     CYCLE_WORK,
     FINISHING_S,
     LONG_WAIT_S,
+    OUT_OF_ORDER_S,
+    OUT_OF_ORDER_SHARE,
     SLOW_PASS_S,
     TURN_WORK,
     FairAccount,
@@ -85,6 +87,34 @@ def test_a_quiet_connection_passes_those_that_flood(floods):
     quiet = Connection(SMALL_WORK)
     quiet.enter(line)
     assert line.next_cycle(0.0, 0.0)[0] is quiet
+
+
+def crowded_line(*, is_again):
+    """A line of more connections than a cycle takes, each of which has had its share."""
+    line = FairLine()
+    crowd = [Connection(SMALL_WORK, place=LinePlace(next_start=1000 - at)) for at in range(500)]
+    for each in crowd:
+        each.enter(line, now=0.0, is_again=is_again)
+    return line, crowd
+
+
+def test_after_a_long_wait_connections_go_in_their_order_and_leave_room_for_a_quiet_one():
+    line, crowd = crowded_line(is_again=False)
+    quiet = Connection(SMALL_WORK)
+    quiet.enter(line, now=OUT_OF_ORDER_S, is_again=False)
+    called = line.next_cycle(0.0, OUT_OF_ORDER_S)
+    count = int(OUT_OF_ORDER_SHARE * CYCLE_WORK / SMALL_WORK) + 1
+    assert called[: count + 2] == [*crowd[:count], quiet, crowd[-1]]
+    while line:
+        called += line.next_cycle(0.0, OUT_OF_ORDER_S)
+    assert Counter(called) == Counter([*crowd, quiet])
+    assert not any(each.account.in_line for each in called)
+
+
+@pytest.mark.parametrize(("is_again", "waited_s"), [(True, 60.0), (False, OUT_OF_ORDER_S - 0.01)])
+def test_neither_a_flood_nor_a_short_wait_goes_out_of_order(is_again, waited_s):
+    line, crowd = crowded_line(is_again=is_again)
+    assert line.next_cycle(0.0, waited_s)[0] is crowd[-1]
 
 
 def test_a_waiter_that_is_dropped_leaves_its_account():
