@@ -431,7 +431,7 @@ class ClientCore:
 
         A report is sent once. So it waits for a node that was heard since its call began: the
         silence that has failed the call would swallow the report, too. If no node is heard
-        otherwise, `tick` probes one.
+        otherwise, `tick` probes one. Reports also wait while the whole cluster is overloaded.
 
         Args:
             now: seconds on the client's clock.
@@ -445,6 +445,9 @@ class ClientCore:
         if not takers:
             if connected:  # all nodes run an earlier release
                 self.calls.pending.clear()
+            self.calls.put_off_reports(now)
+            return None
+        if not is_last and self._links.was_overloaded(now) and self._links.shared_lag_s(now):
             self.calls.put_off_reports(now)
             return None
         link = max(takers, key=lambda each: each.heard_at)
@@ -542,7 +545,7 @@ class ClientCore:
         self.actions.wake_at = inf
         self.calls.ticked(planned_at, now)
         if now >= self.calls.due_at and self.calls.pending:
-            self._silence.probe_unless_heard_after(self.calls.pending[-1].started)
+            self._silence.probe_unless_heard_after(self.calls.pending[-1].started, now)
         self._act_on_silence(now, planned_at)
         if now >= self._routes_until:
             self._reroute(now)
@@ -554,7 +557,8 @@ class ClientCore:
         operations_at = self._operations.tick(now)
         if self._operations.awaits_signs:
             self._operations.awaits_signs = False
-            self._silence.probe(self._silence.awaited())
+            if not self._links.was_overloaded(now):  # else their answers are on the way
+                self._silence.probe(self._silence.awaited())
         if now >= self._links.dial_at:
             self._connector.dial(now)
         self.actions.wake_by(
@@ -568,7 +572,7 @@ class ClientCore:
             self._reroute(now)
         if verdict.late:
             self._hedge(verdict.late, now)
-            self._silence.probe_others(verdict.late)
+            self._silence.probe_others(now)
         for link in verdict.lagging:
             self._operations.move_unsent(link)
 
@@ -624,7 +628,7 @@ class ClientCore:
             self._routes_until = min(self._routes_until, coordinators.together_until)
         self.actions.wake_by(self._routes_until)
         self._silence.plan_heartbeat(now)
-        self._silence.tell_unreached()
+        self._silence.tell_unreached(now)
         if was_expecting:  # requests may have waited for their coordinator to connect
             self._operations.place_waiting()
 

@@ -56,6 +56,9 @@ EXPECTED_S: Final = 0.25
 moment.
 """
 
+OVERLOAD_S: Final = 10.0
+"""Seconds for which a refusal as overloaded, or a late answer, explains why nodes are silent."""
+
 FIRST_DIAL: Final = "no answer yet"
 """The reason for a missing connection until the first attempt to connect has ended."""
 
@@ -133,6 +136,8 @@ class ClientLink:
     """The members that the last such request has named; see `Links.unreached`."""
     failed_at: float = -inf
     """When a request last timed out at the node, or the node reached too few owners for one."""
+    overloaded_at: float = -inf
+    """When the node last refused a request as overloaded, even if that came too late."""
     unanswered_since: float = inf
     """Since when a request is unanswered without any other answer; inf: no answer is pending."""
     silent: bool = False
@@ -269,6 +274,18 @@ class Links:
         elif up:
             self._silent_since = inf
         return self._silent_since
+
+    def was_overloaded(self, now: float) -> bool:
+        """Whether any connected node has lately refused a request as overloaded."""
+        return any(now < link.overloaded_at + OVERLOAD_S for link in self.up.values())
+
+    def shared_lag_s(self, now: float) -> float:
+        """Return by how many seconds at least two nodes lag, or the only one."""
+        lagging = [link for link in self.up.values() if link.lag_at(now)]
+        if not lagging or len(lagging) < min(2, len(self.up)):
+            return 0.0
+        lags_s = sorted(max(link.lag_s, now - link.unanswered_since) for link in lagging)
+        return min(lags_s[-2:])
 
     def lacking_since(self, owners: Sequence[str], level: Level) -> float:
         """Return since when fewer of these owners answer than a level needs; inf: enough do."""

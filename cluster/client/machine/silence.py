@@ -13,6 +13,10 @@ it tells `core` when that is needed.
 
 A write that a node has got can go to no other one, so it fails if that node has frozen. A write
 that is *held* until a quiet node has answered a probe can still move when the node becomes late.
+
+A busy node is silent, too, and a probe costs it nearly as much as a request. If each slow answer
+caused probes, a hundred clients could keep a cluster busy with these alone. So late answers and
+refusals as overloaded spare the nodes most probes for a while.
 """
 
 import random
@@ -22,7 +26,7 @@ from typing import Final, NamedTuple
 
 from cluster.client.machine.heartbeat import ASLEEP_S, Heartbeat, is_forgotten
 from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S, SlowNodes, WaitDecision
-from cluster.client.machine.links import ClientLink, Links
+from cluster.client.machine.links import OVERLOAD_S, ClientLink, Links
 from cluster.client.machine.output import Actions
 
 FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stood still"
@@ -71,6 +75,8 @@ class SilenceJudge:
         self._heartbeat: Final = Heartbeat(rng)
         self._judge_at = inf
         """When to judge the nodes that owe an answer."""
+        self._heard_late_at = -inf
+        """When a node has last answered that was late or silent."""
 
     @property
     def due_at(self) -> float:
@@ -100,6 +106,7 @@ class SilenceJudge:
         link.silent = False
         link.unanswered_since = now if link.outstanding else inf
         if was_awaited:
+            self._heard_late_at = now
             self._slow_nodes.notice_slowdown(self._links.up.values(), now)
         return was_awaited
 
@@ -180,16 +187,25 @@ class SilenceJudge:
                 self._actions.flushes.append(link.address)
                 self._actions.dirty = True
 
-    def probe_others(self, late: Sequence[ClientLink]) -> None:
+    def probe_others(self, now: float) -> None:
         """Probe the idle nodes that were not heard since the late ones were asked.
 
         Their answers show whether the client is cut off from all nodes, or only from the late ones.
+        Nodes may just be busy if one has answered late before, or is late even with a mere probe.
+        Then this waits until several are late, and a request has timed out.
         """
+        late = self.awaited()
         assert late, "the silence of the others is measured from that of a late node"
-        self.probe([link for link in self._links.up.values() if link.is_unheard(late)])
+        was_late = now < self._heard_late_at + OVERLOAD_S
+        seems_busy = was_late or not all(link.outstanding for link in late)
+        has_failed = len(late) > 1 and any(x.failed_at >= x.unanswered_since for x in late)
+        if (has_failed or not seems_busy) and not self._links.was_overloaded(now):
+            self.probe([link for link in self._links.up.values() if link.is_unheard(late)])
 
-    def probe_unless_heard_after(self, since: float) -> None:
-        """Probe an idle node, unless any node was heard after a time."""
+    def probe_unless_heard_after(self, since: float, now: float) -> None:
+        """Probe an idle node, unless any node was heard after a time, or nodes seem to be busy."""
+        if self._links.was_overloaded(now) or self._links.shared_lag_s(now):
+            return
         links = self._links.up.values()
         if all(link.heard_at <= since for link in links):
             self.probe([link for link in links if link.unanswered_since == inf][:1])
@@ -198,14 +214,24 @@ class SilenceJudge:
         """Decide whether writes wait for a sign of life of a quiet node, and plan a probe if so."""
         if len(self._links.up) == 1 or not link.tells_ring:  # They could not move, or it is mute.
             return False
+        others_lag = any(x.lag_at(now) for x in self._links.up.values() if x is not link)
+        if others_lag or self._links.was_overloaded(now):
+            return False
         if link.probed_at + self._slow_nodes.late_after_s <= now:  # An earlier one may be lost.
             link.is_to_tell = True
         return True
 
-    def tell_unreached(self) -> None:
-        """Probe the nodes that answer, if their last probe has named other unreached members."""
+    def tell_unreached(self, now: float) -> None:
+        """Probe the nodes that answer, if their last probe has named other unreached members.
+
+        A node that was not heard since the silent ones were asked may be just as busy as they are.
+        """
+        if self._links.was_overloaded(now):
+            return
         unreached = self._links.unreached()
-        answering = (link for link in self._links.up.values() if not link.is_awaited)
+        links = self._links.up.values()
+        asked_at = max((link.unanswered_since for link in links if link.silent), default=-inf)
+        answering = (link for link in links if not link.is_awaited and link.heard_at > asked_at)
         self.probe([link for link in answering if link.told_unreached != unreached])
 
     def probe_sent(self, link: ClientLink, now: float) -> None:

@@ -34,6 +34,7 @@ class Judged:
 
     def ask_first(self):
         self.first.unanswered_since = 0.0
+        self.first.outstanding = 1
         self.silence.sent(self.first)
 
 
@@ -47,7 +48,7 @@ def test_a_node_is_late_until_it_is_heard_and_the_others_are_probed(judged):
     judged.ask_first()
     assert judged.actions.wake_at == silence.due_at == LATE_MIN_S
     assert silence.judge(LATE_MIN_S, LATE_MIN_S) == (True, [judged.first], [])
-    silence.probe_others(silence.awaited())
+    silence.probe_others(LATE_MIN_S)
     assert judged.actions.flushes == [judged.second.address]
     assert silence.heard(judged.first, 0.1)
     assert silence.awaited() == []

@@ -7,7 +7,7 @@ sent again (`resends`). So on a connection that loses nothing, no request is sen
 
 The pause between the inquiries about a request doubles each time. Inquiries have a budget of their
 own, which each loss that they find fills up. Those that find nothing soon become rarer than
-heartbeats.
+heartbeats. After a refusal as overloaded there are none for a while.
 """
 
 from math import inf
@@ -17,7 +17,7 @@ from cluster.client.machine.in_flight.budget import RetryBudget
 from cluster.client.machine.in_flight.requests import Requests
 from cluster.client.machine.in_flight.resends import WriteResends
 from cluster.client.machine.in_flight.slow_nodes import SlowNodes
-from cluster.client.machine.links import ClientLink
+from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import ControlOperation, NodePart
 from cluster.core.messages.operations import INQUIRY_IDS_MAX, Inquiry, InquiryReply
 
@@ -49,6 +49,7 @@ class Inquiries:
     """Asks nodes about requests that wait long, and has the lost ones sent again.
 
     Args:
+        links: knows whether an overload explains the waits.
         requests: the requests in flight.
         resends: sends requests again under their ids.
         slow_nodes: knows how long answers usually take.
@@ -58,6 +59,7 @@ class Inquiries:
 
     def __init__(
         self,
+        links: Links,
         requests: Requests,
         resends: WriteResends,
         slow_nodes: SlowNodes,
@@ -69,6 +71,7 @@ class Inquiries:
         self.budget: Final = RetryBudget(now, INQUIRIES_PER_S, INQUIRIES_SAVED_MAX)
         self.lost = 0
         """Requests that were found to be lost, or whose answers were."""
+        self._links: Final = links
         self._requests: Final = requests
         self._resends: Final = resends
         self._slow_nodes: Final = slow_nodes
@@ -133,7 +136,7 @@ class Inquiries:
     def _inquire(self, link: ClientLink, request_ids: list[int], now: float) -> None:
         """Make an inquiry the next frame to a node, if the budget allows it."""
         self.budget.successes = self._retry_budget.successes
-        if not link.to_inquire and self.budget.take(now):
+        if not link.to_inquire and not self._links.was_overloaded(now) and self.budget.take(now):
             link.to_inquire = request_ids[:INQUIRY_IDS_MAX]
             self._requests.send_now(link)
 

@@ -85,8 +85,8 @@ def test_probes_are_repeated_if_those_to_all_nodes_are_lost():
 def test_a_write_that_no_node_has_got_fails_without_effect():
     world, key = start(QUIET_S)
     world.hold_replies = set(map(address_of, NAMES))
-    write = world.set(key)
+    write = world.set(key, timeout=0.25)  # later, its node would lag, and the next one get it
     world.advance(2.0)
     assert isinstance(write.error, Unavailable)
-    assert "n1, n2, n3 gave no sign of life; nothing was done" in str(write.error)
+    assert "gave no sign of life; nothing was done" in str(write.error)
     assert asked(world) == []

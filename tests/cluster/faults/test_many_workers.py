@@ -1,0 +1,80 @@
+"""Slow nodes go on serving beside hundreds of workers, each with its own client and one call."""
+
+import random
+from collections import Counter
+from contextlib import AsyncExitStack
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.client.machine.heartbeat import HEARTBEAT_S
+from cluster.errors import ClusterError
+from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
+
+CORE_SHARE = 0.04
+"""Three such nodes serve about 110 increments a second to a few workers."""
+KEYS = [f"c{number}" for number in range(5000)]
+AFTER_ERROR_S = 0.1
+
+
+class Workers:
+    def __init__(self, caches):
+        self.caches = caches
+        self.rng = random.Random(1)
+        self.outcomes = Counter()
+
+    async def run(self, count, seconds, ramp_s=0.0):
+        """Return the outcomes a second, in the last two thirds of the time after the ramp."""
+        until = trio.current_time() + ramp_s + seconds
+        async with trio.open_nursery() as nursery:
+            for cache in self.caches[:count]:
+                nursery.start_soon(self.work, cache, until)
+                await trio.sleep(ramp_s / count)
+            await trio.sleep(seconds / 3)
+            before = self.outcomes.copy()
+            await trio.sleep_until(until)
+            counted = self.outcomes - before
+        return Counter({name: each / (seconds * 2 / 3) for name, each in counted.items()})
+
+    async def work(self, cache, until):
+        while trio.current_time() < until:
+            try:
+                await cache.incr(self.rng.choice(KEYS))
+                self.outcomes["ok"] += 1
+            except ClusterError as error:
+                self.outcomes[type(error).__name__] += 1
+                await trio.sleep(AFTER_ERROR_S)
+
+
+@pytest.mark.parametrize(
+    ("count", "ramp_s"),
+    [
+        pytest.param(128, 0, marks=pytest.mark.nightly),
+        pytest.param(256, 0, marks=pytest.mark.nightly),
+        pytest.param(512, 10, marks=pytest.mark.nightly),
+    ],
+)
+@virtual()
+async def test_the_excess_is_refused_without_effect_and_the_rest_is_served(count, ramp_s):
+    async with memory_cluster(**QUIET) as cluster, AsyncExitStack() as stack:
+        caches = []
+        for _ in range(count):  # one after the other, so that their heartbeats do not coincide
+            caches.append(await stack.enter_async_context(cluster.client(timeout=2)))
+            await trio.sleep(HEARTBEAT_S / count)
+        processors = [cluster.network.processor(name) for name in cluster.names]
+        for processor in processors:
+            processor.share = CORE_SHARE
+        workers = Workers(caches)
+
+        capacity = (await workers.run(16, 1.5))["ok"]
+        crowded = await workers.run(count, 7, ramp_s)
+        assert crowded["ok"] >= 0.7 * capacity
+        assert crowded["ok"] + crowded["Overloaded"] >= 0.95 * crowded.total()
+
+        await trio.sleep(4)
+        assert (await workers.run(16, 1.5)).keys() == {"ok"}
+        for processor in processors:
+            processor.share = None
+        increments = sum((await caches[0].get_many(KEYS)).values())
+        assert 0 <= increments - workers.outcomes["ok"] <= workers.outcomes["Timeout"]
