@@ -129,7 +129,9 @@ async def play_cell(case: Case, cell: Cell, operator: Operator = mend_named_node
 async def _demand_purges(case: Case, load: Load) -> None:
     """Memory levels off if each marker is purged in time. So follow some through the nodes."""
     world = case.world
-    await world.sleep(RECOVERY_S if len(case.unhealthy()) > 1 else UPSET_S)
+    if len(case.unhealthy()) > 1:
+        await world.sleep(RECOVERY_S)
+    await world.sleep(UPSET_S)
     keys, since_s = await load.leave_markers("followed"), world.now_s()
     while holders := [node for node in case.healthy() if holds_any(world.cluster[node], keys)]:
         if world.now_s() >= since_s + PURGED_S:
