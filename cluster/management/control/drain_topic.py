@@ -3,6 +3,7 @@
 In a cluster of three, each node finds that the other two are enough. All three would stop if they
 were asked at the same moment. Therefore a node first shows in its status that it is `ending`, and
 then asks all other owners for their status: of two nodes, at least one sees the other, and stays.
+It also asks them whom they reach, since two owners without a link are no majority.
 """
 
 from collections.abc import Awaitable, Callable, Mapping
@@ -79,13 +80,13 @@ class DrainTopic:
         status = await self._status(timeout_s)
         reason = status["unsafe_reason"]
         if not reason and status["role"] == "owner":
-            reason = await self._who_is_ending(timeout_s)
+            reason = await self._who_cannot_take_over(timeout_s)
         if reason:
             error = Unavailable(f"{self._node.node_id} is needed: {reason}")
             raise error.with_detail(FailureDetail.LASTING) if status["unsafe_lasts"] else error
 
-    async def _who_is_ending(self, timeout_s: float) -> str:
-        """Name another owner that is ending or does not answer; empty if there is none."""
+    async def _who_cannot_take_over(self, timeout_s: float) -> str:
+        """Name another owner that is ending, silent or cut from a third; empty if there is none."""
         members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
         others = {
             each.id: each.address
@@ -104,6 +105,10 @@ class DrainTopic:
                     status = await cache.control("status", node=each)
                     if status.get("ending"):  # nodes of the first release do not have this field
                         return f"{each} is shutting down, too"
+                    seen = (await cache.control("members", node=each))["members"]
+                    reached = {one["id"] for one in seen if one["state"] == STATE_ALIVE}
+                    if missed := sorted(others.keys() - reached):
+                        return f"{each} cannot reach {', '.join(missed)}"
         except ClusterError as error:
             return str(error)
         return ""

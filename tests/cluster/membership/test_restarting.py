@@ -107,6 +107,21 @@ async def test_a_node_ends_on_request_unless_it_is_needed():
 
 @pytest.mark.slow
 @virtual()
+async def test_a_node_stays_while_the_others_cannot_reach_each_other():
+    async with memory_cluster(3) as cluster:
+        await until_unsafe_reason(cluster, "n1", "")
+        cuts = cluster.network.faults.partition("n2", "n3")
+        await cluster.wait_reachable("n2", "n1")
+        assert await drained(cluster, "n1") == "n1 is needed: n2 cannot reach n3"
+        for cut in cuts:
+            cut.stop()
+        await cluster.wait_reachable("n2", "n1", "n3")
+        await cluster.wait_reachable("n3", "n1", "n2")
+        assert await drained(cluster, "n1") == ""
+
+
+@pytest.mark.slow
+@virtual()
 async def test_of_nodes_that_are_asked_at_the_same_moment_one_ends_at_most():
     async with memory_cluster(3) as cluster:
         await until_unsafe_reason(cluster, "n1", "")
