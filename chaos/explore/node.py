@@ -227,7 +227,8 @@ class NodeHost:
         lacking, moves, _ = (
             [p for p in each if p in partitions] for each in self.recovery.wanted()
         )
-        self._complete(pulls, pulls.set_wanted(self.view, lacking, moves))
+        returns = bool(self.voting.returning)
+        self._complete(pulls, pulls.set_wanted(self.view, lacking, moves, is_returning=returns))
         pulls.learn_roots(self.recovery.receiver.roots([*lacking, *moves]))
         for name, peer in self.links.items():
             if name in sources:

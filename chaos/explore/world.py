@@ -374,7 +374,8 @@ class World:
         """Decide the next ring: `finish`, `cancel`, or begin a change to members, by digits.
 
         Killed members that leave are removed as dead. `void` with digits, or with none, begins the
-        change after which exactly these members are void.
+        change after which exactly these members are void; nodes of 0.5.0 end an absence that way.
+        `return` lets the driver return, if it is void.
         """
         view, node = self.view, self.awake(driver)
         ready = {
@@ -390,7 +391,10 @@ class World:
         is_reported = all((view.epoch, name) in self._reports for name in unsynced)
         is_minority = len(unsynced) < quorum(min(len(target) or 1, self.setup.copies))
         if decision != "finish" or (is_reported and is_minority):
-            self.view = _next_view(view, decision, frozenset(self._killed))
+            if decision != "return":
+                self.view = _next_view(view, decision, frozenset(self._killed))
+            elif driver in view.void:
+                self.view = RingView.of(decisions.reinstate(view.spec, driver, EPOCH_MS))
             for peer in node.links.values():
                 node.send(peer, [self.view])
             node.adopt(self.view, confirmed=True)

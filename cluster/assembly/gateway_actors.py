@@ -123,8 +123,12 @@ def _lag_injector(wiring: Wiring, faults: NodeFaults | None) -> LagInjector:
 def _absence_tender(wiring: Wiring) -> AbsenceTender:
     config = wiring.config
     # Without comparisons nothing is purged, with or without an absent member.
-    marker_bytes_max = inf if config.no_anti_entropy else config.tombstone_max_bytes
-    watch = AbsenceWatch(marker_bytes_max, has_memory_limit=bool(config.memory_max_bytes))
+    # Without a failure detector a void member could not tell a dead owner from a broken link.
+    voids = not config.no_anti_entropy and config.membership != "static"
+    marker_bytes_max = config.tombstone_max_bytes if voids else inf
+    watch = AbsenceWatch(
+        wiring.node.node_id, marker_bytes_max, has_memory_limit=bool(config.memory_max_bytes)
+    )
     return AbsenceTender(wiring.node, watch)
 
 

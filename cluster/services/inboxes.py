@@ -81,7 +81,7 @@ from cluster.services.messages.replicator import (
     FindLargeKeys,
     GetDigests,
     GetEvictions,
-    GetMarkerBytes,
+    GetPurging,
     GetRecord,
     GetRecovery,
     GetReplicatorStatistics,
@@ -101,6 +101,7 @@ from cluster.services.messages.ring_keeper import (
     FrameObserved,
     GetRing,
     MemberMet,
+    ReturnToRing,
     RingAsked,
     RingChanged,
     RingHeard,
@@ -129,6 +130,7 @@ ToRingKeeper: TypeAlias = (
     # Requests.
     | GetRing
     | ChangeRing
+    | ReturnToRing
     | CancelChange
     | WaitRingHeard
 )
@@ -146,7 +148,6 @@ ToReplicator: TypeAlias = (
     | Republish[RingHeard]
     # From the hint queue and anti-entropy.
     | Deliver
-    | HintsHeld
     | DigestQuestion
     | GetRootSums
     | MergeRecords
@@ -170,7 +171,7 @@ ToReplicator: TypeAlias = (
     | FindLargeKeys
     | GetDigests
     | GetEvictions
-    | GetMarkerBytes
+    | GetPurging
     | GetRecovery
     | GetReplicatorStatistics
     | AcknowledgeLoss

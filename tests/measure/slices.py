@@ -182,9 +182,7 @@ def measure_purge(count):
         keys = [key_of(number) for number in range(start, start + 500)]
         table.apply_many(keys, [deleted] * 500)
     fold(table)
-    purge = TombstoneGc(
-        "n1", table, tombstone_ttl_ms=TTL_MS, offset_ms=500, is_hinted=lambda _: False
-    )
+    purge = TombstoneGc("n1", table, tombstone_ttl_ms=TTL_MS, offset_ms=500)
     purge.set_view(view_of(3))
     clock.time("look", purge.note_new_markers, WALL_MS + 1000)
     wall_ms = WALL_MS + TTL_MS + 10_000

@@ -1,7 +1,8 @@
 """Members that become void while they are away, and get their copies back.
 
-The step `ring n1 void3` stands in for `AbsenceWatch`, at any moment: the member may well be
-running, and hear of some rings only. Users must notice nothing, so the judge knows nothing of it.
+The steps `ring n1 void3` and `ring n3 return` stand in for `AbsenceWatch`, at any moment: the
+member may well be running, and hear of some rings only. Users must notice nothing, so the judge
+knows nothing of it.
 """
 
 import random
@@ -24,6 +25,8 @@ class Absence(WorldPart):
             yield from self._end_change(rng)
         elif not view.void:
             yield from self._leave(rng, rng.choice(view.holders[PARTITION_OF["x"]]))
+        elif not rng.randrange(5):
+            yield from self._return_unnoticed(rng, min(view.void))
         elif rng.randrange(3):
             yield from self._purge(rng)
         else:
@@ -66,7 +69,10 @@ class Absence(WorldPart):
         if not rng.randrange(6):
             name = rng.choice(target)
             yield from (("kill", name), ("start", name), ("pull", name))
-        yield "ring", rng.choice(target), "finish" if rng.randrange(8) else "cancel"
+        driver = rng.choice(target)
+        if not rng.randrange(4):  # its messages are made for this ring, and leave in the next one
+            yield from (("gather",), ("set", driver, "x", "O"))
+        yield "ring", driver, "finish" if rng.randrange(8) else "cancel"
 
     def _purge(self, rng: random.Random) -> Iterator[Step]:
         """Let the remaining owners purge a delete, or restart one of them."""
@@ -85,7 +91,7 @@ class Absence(WorldPart):
             yield from self._return(rng, min(self.world.view.void, default=holders[0]))
 
     def _return(self, rng: random.Random, absent: str) -> Iterator[Step]:
-        """Let the void member return and take its place, or that of another absent owner."""
+        """Let the void member return and take its place, perhaps while another owner is away."""
         others = self._others(absent)
         yield "start", absent
         if not rng.randrange(3):
@@ -93,16 +99,49 @@ class Absence(WorldPart):
         yield from self._cut_off("trust", absent)
         yield from self._call(rng, [absent], "get")
         driver, second = rng.sample(others, 2)
-        if rng.randrange(4):
-            yield "ring", driver, "void"
-        else:
+        is_second_away = not rng.randrange(3)
+        if is_second_away:
             yield from self._call(rng, others, "set")
             yield from self._cut_off("suspect", second)
-            yield "ring", driver, "void" + second[1]
-        yield from self._end_change(rng)
+        if rng.randrange(4):
+            yield from self._take_place(rng, absent)
+        else:  # as nodes of 0.5.0 do
+            yield "ring", driver, "void" + second[1] * is_second_away
+            yield from self._end_change(rng)
         if not rng.randrange(3):
             yield from (("kill", driver), ("start", driver), ("pull", driver))
         yield from (("repair", absent, name, "x") for name in others if not rng.randrange(3))
+        yield from self._call(rng, [absent], "get")
+
+    def _take_place(self, rng: random.Random, absent: str) -> Iterator[Step]:
+        """Decide the return, and recover. The member may forget a write in between."""
+        others = self._others(absent)
+        yield "ring", absent, "return"
+        if not rng.randrange(3):
+            partner, missing = rng.sample(others, 2)
+            yield from (("pull", absent), ("suspect", partner, missing))
+            yield from self._call(rng, [partner], "set")
+            yield from (("kill", absent), ("start", absent, *[missing] * rng.randrange(2)))
+            yield from (("suspect", absent, partner), ("pull", absent))
+        else:
+            yield from self._call(rng, [absent, *others])
+            yield "pull", absent
+
+    def _return_unnoticed(self, rng: random.Random, absent: str) -> Iterator[Step]:
+        """Let a write span the return, and the others purge its delete before they hear of that."""
+        others = self._others(absent)
+        yield "start", absent
+        yield from self._cut_off("trust", absent)
+        yield from (("hold", name, absent, "1") for name in others)  # the stamps are read first
+        yield "set", absent, "x", "Q"
+        yield from (("hold", absent, name) for name in others)
+        yield "ring", absent, "return"
+        yield from self._cut_off("suspect", absent)
+        holders = [name for name in self.world.owners_of("x") if name != absent]
+        digits = "".join(name[1] for name in holders)
+        yield from (("get", holders[0], "x", "Q"), ("delete", holders[0], "x", "Q"))
+        yield from [("age",), ("compare", digits)] * 2
+        yield from (("purge", digits), ("heal",), ("pull", absent))
         yield from self._call(rng, [absent], "get")
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:

@@ -211,7 +211,7 @@ class Comparison:
 
         Returns:
             The partitions that differ, marked ones first; and all partitions that can be reported
-            as equal, since neither node is recovering them or queues hints for them.
+            as equal, since neither node is recovering them or names them as `hinted`.
         """
         shared = self._geometry.shared
         (mine,) = yield [self._question(DigestRequest(self._new_id(), 0, []), peer=False)]

@@ -11,7 +11,7 @@ if the store is lost.
 from collections import Counter
 from collections.abc import Iterator
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
 import attrs
 
@@ -57,31 +57,24 @@ class HintLedger:
 
     Attributes:
         buckets: by peer, how many partitions it has hints for.
-        partitions: by partition, how many peers have hints for it.
-        bitmap: of these partitions.
         held: number of hints.
         in_hand: the peer whose hints are being added at the moment; None if there is none.
     """
 
     buckets: Counter[NodeId] = attrs.field(factory=Counter)
-    partitions: Counter[int] = attrs.field(factory=Counter)
-    bitmap: int = 0
     held: int = 0
     in_hand: NodeId | None = None
     _token: int = 0
 
-    def opened(self, node: NodeId, partition: int) -> None:
+    def opened(self, node: NodeId) -> None:
         """Count the first hint of a partition for a peer."""
         self.buckets[node] += 1
-        self.partitions[partition] += 1
-        self.bitmap |= 1 << partition
 
-    def closed(self, node: NodeId, partition: int) -> None:
+    def closed(self, node: NodeId) -> None:
         """Count that a peer has no more hints of a partition."""
-        _less(self.buckets, node)
-        _less(self.partitions, partition)
-        if partition not in self.partitions:
-            self.bitmap ^= 1 << partition
+        self.buckets[node] -= 1
+        if not self.buckets[node]:
+            del self.buckets[node]
 
     def lost(self) -> tuple[list[NodeId], int]:
         """Reset the counts, since the store was lost.
@@ -93,8 +86,7 @@ class HintLedger:
         if self.in_hand is not None:
             nodes[self.in_hand] = None
         self.buckets.clear()
-        self.partitions.clear()
-        held, self.held, self.bitmap, self.in_hand = self.held, 0, 0, None
+        held, self.held, self.in_hand = self.held, 0, None
         return list(nodes), held
 
     def new_token(self) -> int:
@@ -181,7 +173,7 @@ class HintStore:
             target = self._targets[node] = _Target()
         if bucket is None:
             bucket = target.buckets[partition] = _Bucket(now)
-            self._ledger.opened(node, partition)
+            self._ledger.opened(node)
         if held is None:
             target.count += 1
             self._ledger.held += 1
@@ -255,7 +247,7 @@ class HintStore:
 
     def _close(self, node: NodeId, target: _Target, partition: int) -> None:
         del target.buckets[partition]
-        self._ledger.closed(node, partition)
+        self._ledger.closed(node)
         if not target.buckets:
             del self._targets[node]
 
@@ -314,9 +306,3 @@ class HintStore:
 def _stamp_and_size(key: bytes, record: bytes) -> bytes:
     size = len(key) + len(record) + ITEM_BYTES
     return record[:STAMP_BYTES] + size.to_bytes(_SIZE_BYTES, "big")
-
-
-def _less(counts: Counter[Any], key: Any) -> None:
-    counts[key] -= 1
-    if not counts[key]:
-        del counts[key]

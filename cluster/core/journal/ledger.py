@@ -18,6 +18,7 @@ from cluster.core.journal.turns import (
     ChangesToSave,
     JournalQuestion,
     TurnStart,
+    VoidJournal,
 )
 from cluster.core.journal.upkeep import is_due, next_partitions, saved_at_once
 from cluster.core.owners.known_boots import KnownBoots
@@ -67,6 +68,8 @@ class JournalLedger:
         has_dropped: whether copies were dropped since the last turn began.
         sets_aside: whether the present segments are to be kept, since they have records that the
             node has discarded.
+        void_turn: the first turn since the node last dropped its copies as void; 0: it has not.
+        void_journal: returns what becomes of the journal from before that turn.
         turn: number of the last turn in which the journal began to save what has changed.
         awaited_turn: the last one that replies wait for.
         has_urgent_state: whether a vote or a report waits for the state that the next turn takes.
@@ -90,6 +93,8 @@ class JournalLedger:
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
     has_dropped: bool = False
     sets_aside: bool = False
+    void_turn: int = 0
+    void_journal: Callable[[], VoidJournal] = lambda: VoidJournal.KEEP
     complete_at: float = 0.0
     turn: int = 0
     awaited_turn: int = 0
@@ -145,7 +150,8 @@ class JournalLedger:
         held, retired = table.statistics(), table.retired_registers
         sizes = held.records + retired.count, held.bytes + retired.saved_bytes, len(unsaved)
         sets_aside = self.sets_aside and not asked.has_set_aside
-        if sets_aside or asked.is_incomplete:
+        void = VoidJournal.SET_ASIDE if self.saved.turn < self.void_turn else self.void_journal()
+        if sets_aside or void is VoidJournal.SET_ASIDE or asked.is_incomplete:
             unsaved.note_partitions(range(table.partitions))
         again_from, begins_again = asked.again_from, False
         is_busy = bool(held.reserved) and self.turn < self.awaited_turn + BUSY_TURNS
@@ -166,7 +172,7 @@ class JournalLedger:
         state = SavedState(
             self.ring, self.copies(), self.vote, boots.changes, fences, self.roots, self.founding
         )
-        return TurnStart(self.turn, now, wall_ms, state, begins_again, again_from, sets_aside)
+        return TurnStart(self.turn, now, wall_ms, state, begins_again, again_from, sets_aside, void)
 
     def note_saved(self, report: ChangesSaved) -> None:
         """Take a report of the journal."""

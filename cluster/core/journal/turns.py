@@ -7,6 +7,7 @@ The journal asks as soon as it is ready, and the replicator keeps that question 
 wanted or due. So changes for which a reply waits reach an idle journal in one message.
 """
 
+import enum
 from collections.abc import Sequence
 from typing import Any, TypeAlias
 
@@ -47,6 +48,19 @@ class ContinueTurn:
 JournalQuestion: TypeAlias = BeginTurn | ContinueTurn
 
 
+class VoidJournal(enum.Enum):
+    """What becomes of the journal that a node had when its copies became void."""
+
+    SET_ASIDE = "set aside"
+    """The earlier segments are that journal."""
+    KEEP = "keep"
+    """The node has not been refilled yet."""
+    DELETE = "delete"
+    """It has all its copies again."""
+    HAND_OVER = "hand over"
+    """The cluster may have lost writes, so the operator decides."""
+
+
 @attrs.frozen
 class TurnStart:
     """The beginning of a turn.
@@ -59,6 +73,7 @@ class TurnStart:
         begins_again: whether it begins to save all partitions again, in a new segment.
         again_from: `BeginTurn.again_from` of the next turn.
         sets_aside: whether the earlier segments are to be kept.
+        void_journal: what to do with the journal of void copies, if there is one.
     """
 
     turn: int
@@ -68,6 +83,7 @@ class TurnStart:
     begins_again: bool
     again_from: int | None
     sets_aside: bool
+    void_journal: VoidJournal
 
 
 @attrs.frozen

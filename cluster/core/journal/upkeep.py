@@ -113,6 +113,7 @@ class Upkeep:
         has_set_aside: see `BeginTurn`.
         aside: segments that are renamed in place of being deleted, with their endings.
         set_aside_bytes: size of the files with records that were set aside.
+        has_void_journal: whether the journal of void copies is set aside.
         saved: the last report.
     """
 
@@ -125,6 +126,7 @@ class Upkeep:
     has_set_aside: bool = False
     aside: dict[int, str] = attrs.field(factory=dict)
     set_aside_bytes: int = 0
+    has_void_journal: bool = False
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
 
     @property

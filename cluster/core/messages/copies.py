@@ -71,7 +71,7 @@ class DiskNews:
         supersedes: nodes and fences, each with the partitions whose saved copies supersede that
             node.
         lacking: partitions whose copies have never been complete.
-        lost: partitions that got their votes with a possible loss, during the current ring change.
+        lost: partitions that got their votes with a possible loss, in the current ring.
         lost_before: a clock reading that the writes stay below which may be lost in them.
         is_saving: whether it supersedes more than that, which is not on its disk yet.
         has_saved: whether its journal has a complete turn of this boot.

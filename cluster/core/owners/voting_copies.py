@@ -28,6 +28,8 @@ owners, W = quorum(n) and R = n - W + 1:
 * A node that had saved all its records before a clean shutdown, and has loaded them from its disk,
   has forgotten nothing either (`remembered`). Owners with disks have a third rule, by which a
   majority of them is enough: see `replicator.recovery.majority`.
+* A void member that **returns** has forgotten nothing, too, if it was confirmed in the ring before:
+  all writes so far have a majority without it. So it is in no Q, and one voting owner is enough.
 
 Sources: Michael et al., "Recovering Shared Objects Without Stable Storage" (DISC 2017), whose crash
 vectors are the boots that travel with pulls and answers here.
@@ -50,6 +52,9 @@ votes is synced. Elsewhere:
 A **new owner takes writes only after a message of a current owner at this epoch**. Otherwise it
 could take a write that is older than a delete which the current owners, still at the epoch before,
 have yet to receive and to purge. From then on nothing is purged, since a purge needs all owners.
+A returning member is such a new owner, and after a restart it cannot tell that it is. So in all but
+the first table, every recovering copy waits, for messages of n - W other owners: no more than
+n - W - 1 of them can be returning themselves.
 
 This module keeps the states of the copies as bitmaps, and decides whether a pull is enough. `pulls`
 decides what to request from which owner, `source` sends the records, and `local_copies` decides
@@ -57,6 +62,7 @@ which copies are kept when the ring changes.
 """
 
 import enum
+import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final
 
@@ -66,6 +72,7 @@ from cluster.core.messages.copies import CopyState, DiskReport
 from cluster.core.messages.operations import Uncounted
 from cluster.core.owners.local_copies import Copies, begin, bitmap, carry_over
 from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import FIRST_EPOCH
 from cluster.core.values import BootId, NodeId, hash_of, partition_shift, quorum
 
 _BITS_OF_BYTE: Final = [tuple(bit for bit in range(8) if byte >> bit & 1) for byte in range(256)]
@@ -150,9 +157,13 @@ class VotingCopies:
         votes."""
         self.remembered = 0
         """The copies from a disk that lack no write that they have acknowledged, as a bitmap."""
+        self.returning = 0
+        """The recovering copies that have acknowledged nothing, since this node was void."""
         self.lost = 0
         """How many copies were completed although some of their records may be lost."""
         self._view: RingView | None = None
+        self._heard: Final[set[NodeId]] = set()
+        """The nodes that have sent a message at this epoch."""
         self._boot: BootId = 0
         self._founding: Mapping[NodeId, BootId] = {}
 
@@ -191,7 +202,8 @@ class VotingCopies:
         Returns:
             The partitions whose copies have to be dropped.
         """
-        before, self._view, self.confirmed = self._view, view, confirmed
+        before, was_confirmed = self._view, self.confirmed
+        self._view, self.confirmed = view, confirmed
         dropped = 0
         if before is None:
             self._boot, self._founding = boot, dict(founding)
@@ -200,26 +212,44 @@ class VotingCopies:
             return []
         else:
             copies, dropped = carry_over(self._node_id, view, before, self._copies)
+            # Within one table only a return adds copies.
+            if was_confirmed and view.table_number == before.table_number:
+                self.returning |= copies.current & ~self._copies.current
+        self.returning &= ~dropped
+        self.remembered = self.remembered & ~dropped | self.returning
         self._set(copies)
-        self.remembered &= ~dropped
-        self.refusing_bits = copies.target & ~copies.current
-        if view.removed:
-            alone = (each for each in bits_of(self.refusing_bits) if not self._sources(each))
-            self.refusing_bits &= ~bitmap(alone, len(view.rows))
+        self._heard.clear()
+        may_be_new = copies.warming if view.table_number > FIRST_EPOCH else 0
+        self.refusing_bits = self._still_closed(copies.target & ~copies.current | may_be_new)
         return list(bits_of(dropped))
 
     def accept_writes(self, node: NodeId) -> bool:
-        """Accept writes for partitions of a current owner that has sent a message at this epoch.
+        """Note that a node has sent a message at this epoch, for which closed copies wait.
 
         Returns:
             Whether this opened any partition.
         """
-        if not self.refusing_bits or self._view is None:
+        if not self.refusing_bits or node in self._heard:
             return False
-        rows = self._view.holders
-        opened = sum(1 << each for each in bits_of(self.refusing_bits) if node in rows[each])
-        self.refusing_bits &= ~opened
-        return opened != 0
+        self._heard.add(node)
+        closed = self.refusing_bits
+        self.refusing_bits = self._still_closed(closed)
+        return self.refusing_bits != closed
+
+    def _still_closed(self, partitions: int) -> int:
+        """Return those of some partitions of which too few current owners were heard."""
+        view = self._view
+        assert view is not None, "only then there are owners"
+        minority = len(view.table.rows[0]) - view.quorum_size
+
+        @functools.cache
+        def is_closed(row: tuple[NodeId, ...]) -> bool:
+            sources = set(row).difference((self._node_id, *view.removed))
+            wanted = minority if self._node_id in row else 1
+            return len(self._heard.intersection(row)) < min(wanted, len(sources))
+
+        closed = (each for each in bits_of(partitions) if is_closed(view.holders[each]))
+        return bitmap(closed, len(view.rows))
 
     def is_own(self, partition: int) -> bool:
         """Whether this node owns the partition, now or in the target."""
@@ -286,6 +316,7 @@ class VotingCopies:
         """Note that records of these copies, which do not vote, were removed."""
         copies = self._copies
         self.remembered &= ~partitions
+        self.returning &= ~partitions
         self._set(attrs.evolve(copies, unpulled=copies.unpulled | partitions & copies.moving))
 
     def _complete_copy(
@@ -294,10 +325,12 @@ class VotingCopies:
         if not self._copies.warming >> partition & 1:
             return None
         gone = self.lost_sources.intersection(others) - valid.keys()
-        if not is_enough(len(others), valid.values(), len(gone)):
+        needed = 1 if self.returning >> partition & 1 else sources_needed(len(others) + 1)
+        has_voters = sum(not each.warming for each in valid.values()) >= needed
+        if not has_voters and not is_enough(len(others), valid.values(), len(gone)):
             return None
         self.set_votes(1 << partition, votes=True)
-        if sum(not each.warming for each in valid.values()) >= sources_needed(len(others) + 1):
+        if has_voters:
             return VotingRule.QUORUM
         forgetful = {
             node: said.boot for node, said in valid.items() if said.warming and not said.remembers
@@ -337,6 +370,7 @@ class VotingCopies:
 
     def _set(self, copies: Copies) -> None:
         self._copies = copies
+        self.returning &= copies.warming
         self.recovering_bits, self.recovering_count = copies.warming, copies.warming.bit_count()
         self.unsynced, self.incomplete = copies.unsynced, copies.incomplete
         self.non_voting_bits = copies.held & ~(copies.current & ~copies.warming)

@@ -103,6 +103,7 @@ class Pulls:
             has_journal: whether a majority of the owners may be enough; see `majority`.
         """
         self._has_journal: Final = has_journal
+        self._is_returning = False
         self._node_id: Final = node_id
         self._new_id: Final = new_id
         self._page_bytes: Final = page_bytes
@@ -129,6 +130,7 @@ class Pulls:
         now: float = 0.0,
         *,
         from_start: bool = False,
+        is_returning: bool = False,
     ) -> list[Pulled]:
         """Set the partitions to pull from their other owners; all others are dropped.
 
@@ -139,10 +141,12 @@ class Pulls:
             held: those of both that are mostly here already. Their digests are looked up first.
             now: seconds on the node's clock.
             from_start: whether nothing counts that was pulled so far, as in a new ring.
+            is_returning: whether this node was void, so that one voting owner may be enough.
 
         Returns:
             The partitions that have no other owner to be pulled from.
         """
+        self._is_returning = is_returning
         starts_over = from_start or view.epoch != self._wanted.epoch
         if starts_over:
             self._wanted.start_over(view)
@@ -223,7 +227,7 @@ class Pulls:
 
     def _absent(self) -> AbstractSet[NodeId]:
         """Return the unreachable or fenced sources, if copies may get their votes without them."""
-        if not self._has_journal:
+        if not (self._has_journal or self._is_returning):
             return frozenset()
         return {
             node for node, each in self._sources.items() if not each.is_up or is_fence(each.boot)

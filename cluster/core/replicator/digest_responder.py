@@ -9,7 +9,7 @@ of records looked at, but at least one.
 This module does not know what follows from a comparison.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 from typing import Any, Final
 
@@ -88,7 +88,7 @@ class DigestResponder:
         *,
         reply_bytes_max: int = 1 << 21,
         warming: Callable[[], int] = lambda: 0,
-        hinted: Callable[[], Iterable[int]] = lambda: (),
+        is_disk_behind: Callable[[], bool] = bool,
         interval_ms: int = 0,
         purges_early: bool = False,
     ) -> None:
@@ -100,7 +100,7 @@ class DigestResponder:
             table: its records.
             reply_bytes_max: most bytes of one answer, at most half a frame.
             warming: returns the partitions whose local copy is not complete yet, as a bitmap.
-            hinted: returns the partitions for which this node queues hints.
+            is_disk_behind: whether the journal of this node is too far behind for purging.
             interval_ms: the interval of this node's own comparisons; 0: it begins none.
             purges_early: whether this node purges tombstones early if all owners do.
         """
@@ -109,7 +109,7 @@ class DigestResponder:
         self._table: Final = table
         self._bytes_max: Final = reply_bytes_max
         self._which_are_warming: Final = warming
-        self._hinted: Final = hinted
+        self._is_disk_behind: Final = is_disk_behind
         self._interval_ms: Final = interval_ms
         self._purges_early: Final = purges_early
         self._shared: dict[NodeId, list[int]] = {}
@@ -224,15 +224,13 @@ class DigestResponder:
         self.work += len(shared) * _ITEM_WORK[0]
         roots = self._table.digests.roots(shared)
         warming = self._warming(shared)
-        of_both = frozenset(shared)
-        hinted = sorted(each for each in self._hinted() if each in of_both)
         is_equal = question.root and not warming and root_sum(roots) == question.root
         sums = b"" if is_equal else packed(roots)
         return self._reply(
             question,
             sums=sums,
             warming=warming,
-            hinted=hinted,
+            hinted=list(shared) if self._is_disk_behind() else [],
             interval_ms=self._interval_ms,
             purges_early=self._purges_early,
         )

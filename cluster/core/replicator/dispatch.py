@@ -132,13 +132,13 @@ class Dispatcher:
         same_ring: bool,
     ) -> list[TransferReply | WarmBitsHeard]:
         """Handle a peer's message about the recovery of copies. Returns the answers."""
-        recovery, view = self.recovery, self.coordinator.view
+        recovery = self.recovery
         if isinstance(message, TransferRead):
             return [recovery.giver.answer(message, same_ring=same_ring)]
         if isinstance(message, WarmBitsHeard):
             self._announcer.on_heard(sender, boot, message)
             return []
-        if view is not None and message.epoch == view.epoch:
+        if same_ring:
             recovery.accept_writes(sender)
         return [*recovery.on_bits(sender, boot, message)]
 

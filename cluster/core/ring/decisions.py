@@ -1,4 +1,4 @@
-"""The three decisions that lead from one ring to the next: begin a change, finish it, cancel it.
+"""The decisions about the next ring: begin a change, finish it, cancel it; let a member return.
 
 Each raises the epoch by one. Between begin and finish there are two tables of owners, the current
 one and the target. An operation that needs a majority then needs one in both. A table is numbered
@@ -76,6 +76,24 @@ def cancel(ring: RingSpec) -> RingSpec:
     """
     _check_changing(ring)
     return attrs.evolve(ring, epoch=ring.epoch + 1, target=(), removed=(), loss=False)
+
+
+def reinstate(ring: RingSpec, node: NodeId, wall_ms: int) -> RingSpec:
+    """Let a void member return: the ring in which it has the place of its placeholder.
+
+    The table keeps its number, so the other owners keep their copies and their votes. The member
+    has none of that table, and recovers them.
+
+    Raises:
+        InvalidRingError: the member is not void, or a change is under way.
+    """
+    if ring.is_changing or node not in ring.void:
+        raise InvalidRingError(f"{node} cannot return to the ring of epoch {ring.epoch}")
+    members = [
+        attrs.evolve(each, is_void=False, returned_ms=wall_ms) if each.id == node else each
+        for each in ring.members
+    ]
+    return attrs.evolve(ring, epoch=ring.epoch + 1, members=members)
 
 
 def _check_changing(ring: RingSpec) -> None:

@@ -217,8 +217,9 @@ def _check_target(
             )
         if each.is_void:
             raise NotNowError(
-                f"{each.id} has returned, and has no copies yet: wait for them; if other members "
-                "are away, start those under their names, empty if their disks are lost"
+                f"{each.id} is void, and returns within ten minutes once its disk works and it "
+                f"reaches all running members: wait for that, or let it leave: hypercache plan "
+                f"leave {each.id} --commit"
             )
         if unfit := reports[each.id].unfit:
             raise ChangeRefusedError(f"{each.id} cannot own a part of this ring: {unfit}")

@@ -8,7 +8,8 @@ does not act, since a restarted node has forgotten that it was the driver.
 
 The driver finishes the change when every target member has reported, in its current boot, that it
 has all its copies, also on its disk if it has one. It cancels the change when a joining node has
-been unreachable for `AWAY_S`.
+been unreachable for `AWAY_S`. If the change makes a member void, that holds for every other member,
+too: writes need all remaining owners of their key, though the one to be void may be back.
 """
 
 from math import inf
@@ -136,8 +137,8 @@ class ChangeDriver:
         return self._deputy(ring) if self._is_gone(self.proposer, now) else self.proposer
 
     def _deputy(self, ring: RingSpec) -> NodeId:
-        # A void member of an earlier release does not know that it is a member.
-        holders = (each.id for each in ring.members if not each.is_void)
+        # A member that is or becomes void may run, and be the only one that misses the driver.
+        holders = (each.id for each in ring.members if each.owner_id not in ring.removed)
         return min(filter(self._is_there, holders), default="")
 
     def next_ring(self, now: float) -> RingSpec | None:
@@ -152,7 +153,9 @@ class ChangeDriver:
         return ending if driver == self._own or now - self._due_since >= AWAY_S else None
 
     def _ending(self, ring: RingSpec, now: float) -> RingSpec | None:
-        members = {member.id for member in ring.members}
-        if any(each.id not in members and self._is_gone(each.id, now) for each in ring.target):
+        watched = {each.id for each in ring.target if not each.is_void}
+        if len(watched) == len(ring.target):
+            watched.difference_update(each.id for each in ring.members)
+        if any(self._is_gone(node, now) for node in watched):
             return cancel(ring)
         return None if any(self.unsynced().values()) else finish(ring)

@@ -1,38 +1,44 @@
-"""Decides when the ring goes on without the copies of an absent member, and when it returns.
+"""Decides when the ring goes on without the copies of a member, and when that member returns.
 
-Nothing is purged while an owner is away, since its old records would come back with it. So when the
-markers that wait for it take too much memory, the other members make it **void**: they replace it
-by a placeholder, which no process runs. That is an ordinary ring change away from a dead member, so
-no rule of safety is new:
+Nothing is purged unless it was compared with every owner. So when markers take too much memory
+while one member is not compared, for whatever reason, the others make it **void**: they replace it
+by a placeholder, which no process runs, in an ordinary ring change away from a dead member.
 
-* The remaining owners pull from each other, so each has every acknowledged write before the change
-  is finished. The placeholder acknowledges nothing, so later writes are at a majority without it.
-* The member owns nothing in the new ring. It drops its copies when it adopts that ring, and until
-  then no other owner shares a ring with it.
-* When it is reachable again, another ring change puts it back in the place of its placeholder.
+A void member asks for its own **return** once it could be compared again. That is one decision,
+which only puts its name back. It then recovers its copies.
 
-Times and sizes decide only when a change is requested. Any member may request one; the consensus on
-the ring lets one request win. docs/protocol/absence.md describes the whole course.
+Times and sizes decide only when a request is made; the consensus on the ring lets one request win.
+docs/protocol/absence.md has the rules, and says why they are safe at any moment.
 """
 
-from collections.abc import Collection
-from typing import Final
+from collections.abc import Collection, Mapping
+from collections.abc import Set as AbstractSet
+from typing import Final, TypeAlias
 
 import attrs
 
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import VOID_ID_CHARS_MAX, RingMember
 from cluster.core.ring_keeper.change_driver import AWAY_S
-from cluster.core.values import NodeId, quorum
+from cluster.core.values import BootId, NodeId, quorum
 
 LONG_AWAY_S: Final = 60.0
-"""Least absence for which a member becomes void. Markers wait longer than that for their purge
-anyway, and a restart is shorter."""
+"""How long markers press before a member becomes void. A purge takes longer than that anyway, and
+a restart is shorter."""
 
-RETURN_AGAIN_S: Final = 15.0
-RETURN_AGAIN_S_MAX: Final = 600.0
-"""How long a void member has to stay reachable after a return that failed. The time doubles with
-each failure: every ring change makes purging begin again, which takes minutes."""
+COMPARED_MIN: Final = 0.5
+"""So much of a whole comparison shows that purging does not wait for a member."""
+
+OTHERS_COMPARED_MIN: Final = 2.0
+"""Whole comparisons with each other member in that time. The margin keeps a member from being
+blamed when all comparisons are slow, or when the fault lies with this node."""
+
+STEADY_S: Final = 120.0
+"""How long a boot has to run with all its copies until retired registers can have been purged."""
+
+RETURN_PAUSE_S: Final = 600.0
+"""Least time between two returns of a member. Each ring makes purging begin again, which takes
+minutes, so a member that keeps failing has to stay void for long enough."""
 
 
 @attrs.frozen
@@ -50,125 +56,188 @@ class EndChange:
     reason: str
 
 
+@attrs.frozen
+class Return:
+    """A request to give this node, which is void, the place of its placeholder."""
+
+
+Due: TypeAlias = BeginChange | EndChange | Return | None
+
+
 @attrs.frozen(kw_only=True)
 class Observation:
     """The state of the cluster as one node sees it now.
 
     Attributes:
         now_s: the time on the node's clock.
+        wall_ms: its wall clock.
+        boots: the latest known boot of each node.
         reachable: the nodes that it reaches, and itself.
         lost: the nodes that no other member reaches either, as far as it knows.
-        recovering: the nodes that lack copies after a restart.
+        lacking: by node, how many copies it has yet to pull; none if it is not named.
+        is_recovering: whether some of its own copies have no vote.
+        compared: by node that shares partitions with it, the sum of their comparisons so far. Each
+            counts with the share of the leaves that it has found equal.
         marker_bytes: memory of its tombstones, expiry markers and retired registers.
+        is_disk_behind: whether its journal lacks so much that comparisons with it would not count.
         is_hasty: whether to act at once, as if memory were short; only simulations set it.
     """
 
     now_s: float
-    reachable: Collection[NodeId]
-    lost: Collection[NodeId]
-    recovering: Collection[NodeId]
+    wall_ms: int
+    boots: Mapping[NodeId, BootId]
+    reachable: AbstractSet[NodeId]
+    lost: AbstractSet[NodeId]
+    lacking: Mapping[NodeId, int]
+    is_recovering: bool = False
+    compared: Mapping[NodeId, float]
     marker_bytes: int
+    is_disk_behind: bool = False
     is_hasty: bool = False
+
+    def is_whole(self, node: NodeId) -> bool:
+        """Whether a node is reachable, and has all its copies."""
+        return node in self.reachable and not self.lacking.get(node)
+
+
+@attrs.define
+class _Peer:
+    """Another owner, as far as purging waits for it.
+
+    Attributes:
+        usual_bytes: the least memory of the markers since it was last compared.
+        compared: its `Observation.compared` then.
+        pressed: the observation since which the markers press; None if they do not.
+        boot: its last known boot; 0: none.
+        restarts: how often it has restarted since a boot was steady.
+        whole_since_s: since when that boot is reachable with all its copies.
+        lacking: how many copies it had yet to pull at the last observation.
+    """
+
+    usual_bytes: int
+    compared: float = 0.0
+    pressed: Observation | None = None
+    boot: BootId = 0
+    restarts: int = 0
+    whole_since_s: float = 0.0
+    lacking: int = 0
+
+    @property
+    def is_looping(self) -> bool:
+        """Whether it restarts so often that its comparisons and pulls lead to nothing."""
+        return self.restarts > 1
+
+    def follow(self, node: NodeId, seen: Observation) -> None:
+        """Take an observation: note a restart, and a comparison that counts."""
+        boot = seen.boots.get(node, 0)
+        if boot != self.boot or not seen.is_whole(node):
+            self.restarts += 0 < self.boot < boot
+            self.whole_since_s = seen.now_s
+        elif seen.now_s - self.whole_since_s >= STEADY_S:
+            self.restarts = 0
+        self.boot, self.lacking = boot, seen.lacking.get(node, 0)
+        compared = seen.compared.get(node, 0.0)
+        if compared >= self.compared + COMPARED_MIN and not self.is_looping:
+            self.usual_bytes, self.compared, self.pressed = seen.marker_bytes, compared, None
+        self.usual_bytes = min(self.usual_bytes, seen.marker_bytes)
+        self.compared = min(self.compared, compared)  # the sum begins again after a return
 
 
 class AbsenceWatch:
-    """Follows the absences of members, and finds the ring change that is due for them."""
+    """Follows the comparisons of one node, and finds the request that is due."""
 
-    def __init__(self, marker_bytes_max: float, *, has_memory_limit: bool) -> None:
-        """Start without any absence.
+    def __init__(self, own: NodeId, marker_bytes_max: float, *, has_memory_limit: bool) -> None:
+        """Start without any observation.
 
         Args:
+            own: this node.
             marker_bytes_max: the option `--tombstone-bytes-max`; infinite: request no voiding.
             has_memory_limit: whether markers beyond that size take the room of values.
         """
+        self._own: Final = own
         self._marker_bytes_max: Final = marker_bytes_max
         self._has_memory_limit: Final = has_memory_limit
         self._epoch = 0
-        self._lost_since: dict[NodeId, float] = {}
-        """By lost member: since when it is lost in the current ring."""
-        self._back_since: dict[NodeId, float] = {}
-        """By reachable void member: since when it is reachable in the current ring."""
-        self._usual_bytes: dict[NodeId, int] = {}
-        """By member: the memory of the markers when it was last reachable."""
+        self._peers: dict[NodeId, _Peer] = {}
+        self._needed_since_s: float | None = None
+        """While this node is void: since when an owner is lost; None if none is."""
 
-    def due(self, view: RingView, seen: Observation) -> BeginChange | EndChange | None:
+    def due(self, view: RingView, seen: Observation) -> Due:
         """Take an observation, and return the request that follows from it, if any."""
-        self._note(view, seen)
-        away_s = {node: seen.now_s - since for node, since in self._lost_since.items()}
-        away = {node for node, seconds in away_s.items() if seconds >= AWAY_S or seen.is_hasty}
-        is_pressing = any(
-            seen.is_hasty or self._presses(node, away_s[node], seen) for node in away - view.void
+        self._follow(view, seen)
+        if self._own in view.void:
+            return Return() if self._may_return(view, seen) else None
+        self._needed_since_s = None
+        if self._own in view.removed:
+            return None  # of the two ends of a broken link, the other one was quicker
+        awaited = self._awaited(view, seen).difference(view.removed)
+        change = change_without(view, view.void | awaited) if awaited else None
+        if change is not None and view.is_changing:
+            return EndChange(f"it cannot end without {', '.join(sorted(awaited))}")
+        holders = {each.id for each in view.members} - view.void - awaited
+        return change if all(map(seen.is_whole, holders)) else None
+
+    # ------------------------------------------------------------------ becoming void
+
+    def _follow(self, view: RingView, seen: Observation) -> None:
+        """Note for each other owner whether the markers press, and since when."""
+        # Each ring gets its time, and so do copies that are being pulled.
+        starts_over = view.epoch != self._epoch or any(
+            seen.lacking.get(node, 0) < peer.lacking and not peer.is_looping
+            for node, peer in self._peers.items()
         )
-        if view.is_changing:
-            return _why_cancel(view, seen, away, is_pressing=is_pressing)
-        is_needed = not away.issubset(view.void)
-        patience_s = 0.0 if is_needed or seen.is_hasty else _return_patience_s(view)
-        has_returned = any(seen.now_s - since >= patience_s for since in self._back_since.values())
-        if (is_pressing or has_returned) and _are_others_ready(view, seen, away):
-            return change_without(view, away)
-        return None
+        self._epoch = view.epoch
+        # Markers that this node loads or pulls are no growth.
+        nodes = (*seen.compared, *view.void) if not seen.is_recovering else ()
+        self._peers = {node: self._peers.get(node) or _Peer(seen.marker_bytes) for node in nodes}
+        for node, peer in self._peers.items():
+            if node not in seen.compared:  # it is void, and may return before anything is purged
+                self._peers[node] = _Peer(min(peer.usual_bytes, seen.marker_bytes))
+                continue
+            peer.follow(node, seen)
+            if not self._presses(peer.usual_bytes, seen.marker_bytes):
+                peer.pressed = None
+            elif peer.pressed is None or starts_over:
+                peer.pressed = seen
 
-    def _note(self, view: RingView, seen: Observation) -> None:
-        """Note which members are lost or back, and the usual memory of the markers."""
-        if view.epoch != self._epoch:
-            # Each ring gets its time: a change that was cancelled does not begin again at once.
-            self._epoch = view.epoch
-            self._lost_since.clear()
-            self._back_since.clear()
-        members = [each.id for each in view.members]
-        self._lost_since = {
-            node: self._lost_since.get(node, seen.now_s) for node in members if node in seen.lost
+    def _presses(self, usual_bytes: int, marker_bytes: int) -> bool:
+        """Whether the markers have grown so much that purging has to go on."""
+        takes_room = self._has_memory_limit and marker_bytes > self._marker_bytes_max
+        return marker_bytes - usual_bytes > (0 if takes_room else self._marker_bytes_max / 2)
+
+    def _awaited(self, view: RingView, seen: Observation) -> set[NodeId]:
+        """Return the owners for which purging waits; none unless all others are compared."""
+        if seen.is_hasty:
+            return {each.id for each in view.members if each.id in seen.lost} - view.void
+        pressed = {
+            node: peer.pressed
+            for node, peer in self._peers.items()
+            if peer.pressed is not None and seen.now_s - peer.pressed.now_s >= LONG_AWAY_S
         }
-        self._back_since = {
-            node: self._back_since.get(node, seen.now_s)
-            for node in view.void.intersection(seen.reachable)
-        }
-        self._usual_bytes = {
-            node: seen.marker_bytes if node in seen.reachable else self._usual_bytes.get(node, 0)
-            for node in members
-        }
+        for node in seen.compared.keys() - pressed.keys():
+            compared = (seen.compared[node] - at.compared.get(node, 0) for at in pressed.values())
+            if any(each < OTHERS_COMPARED_MIN for each in compared):
+                return set()
+        return set(pressed) if len(pressed) < len(seen.compared) else set()
 
-    def _presses(self, node: NodeId, away_s: float, seen: Observation) -> bool:
-        """Whether the markers have grown so much in a member's absence that purging must go on."""
-        allowed_bytes = self._usual_bytes[node] + self._marker_bytes_max / 2
-        if self._has_memory_limit:
-            allowed_bytes = min(allowed_bytes, self._marker_bytes_max)
-        return away_s >= LONG_AWAY_S and seen.marker_bytes > allowed_bytes
+    # ------------------------------------------------------------------ the return
 
-
-def _return_patience_s(view: RingView) -> float:
-    """Return how long a void member has to be reachable before its return begins."""
-    # The table has taken effect one epoch after its number. Each cancelled change has added two.
-    failures = (view.epoch - view.table_number - 1) // 2
-    if not failures:
-        return 0.0
-    return min(RETURN_AGAIN_S * 2.0 ** min(failures - 1, 10), RETURN_AGAIN_S_MAX)
-
-
-def _why_cancel(
-    view: RingView, seen: Observation, away: set[NodeId], *, is_pressing: bool
-) -> EndChange | None:
-    """Cancel a change that is needless, or that waits for an absent member and stops purging."""
-    void_after = {each.id for each in view.target if each.is_void}
-    if returned := (void_after - view.void).intersection(seen.reachable):
-        return EndChange(f"{', '.join(sorted(returned))} has returned in time")
-    staying = {each.id for each in view.target} - void_after
-    sources = {each.id for each in view.members if each.owner_id not in view.removed}
-    awaited = away & (staying | sources)
-    keeps_members = [each.id for each in view.target] == [each.id for each in view.members]
-    is_automatic = keeps_members and void_after != view.void
-    could_go_on = _are_others_ready(view, seen, away) and change_without(view, away) is not None
-    if awaited and (is_automatic or (is_pressing and could_go_on)):
-        return EndChange(f"it cannot end without {', '.join(sorted(awaited))}")
-    return None
-
-
-def _are_others_ready(view: RingView, seen: Observation, away: set[NodeId]) -> bool:
-    """Whether all other members are reachable, and have their copies if one is to become void."""
-    others = {each.id for each in view.members} - away
-    if not others.issubset(seen.reachable):
-        return False
-    return away <= view.void or others.isdisjoint(seen.recovering)
+    def _may_return(self, view: RingView, seen: Observation) -> bool:
+        """Whether this node could be compared again, and has had its pause or is needed."""
+        members = {each.id for each in view.members}
+        holders = members - view.void
+        # A node that is cut off takes all others for lost.
+        has_majority = len(members & seen.reachable) >= quorum(len(members))
+        if not has_majority or holders.isdisjoint(seen.lost):
+            self._needed_since_s = None
+        elif self._needed_since_s is None:
+            self._needed_since_s = seen.now_s
+        is_needed = self._needed_since_s is not None and seen.now_s - self._needed_since_s >= AWAY_S
+        own = view.member(self._own)
+        assert own is not None, "it is a void member"
+        has_paused = abs(seen.wall_ms - own.returned_ms) >= RETURN_PAUSE_S * 1000 or seen.is_hasty
+        is_fit = holders <= seen.reachable | seen.lost and not seen.is_disk_behind
+        return is_fit and (has_paused or is_needed) and not view.is_changing
 
 
 def change_without(view: RingView, away: Collection[NodeId]) -> BeginChange | None:
@@ -176,9 +245,9 @@ def change_without(view: RingView, away: Collection[NodeId]) -> BeginChange | No
 
     None if the others are no majority of the ring, or of the owners of some partition.
     """
-    if len(view.members) - len(away) < quorum(len(view.members)):
-        return None
     absent_owners = {each.owner_id for each in view.members if each.id in away}
+    if len(view.members) - len(absent_owners) < quorum(len(view.members)):
+        return None
     for owners in view.table.group_sets:
         if len(owners) - len(absent_owners.intersection(owners)) < view.quorum_size:
             return None

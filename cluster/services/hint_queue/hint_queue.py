@@ -212,13 +212,12 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 self._node.refs.peers.tell(SendTo(keeper, missed))
 
     def _tell_held(self) -> None:
-        """Publish for which peers and partitions hints wait, if that has changed."""
-        held = HintsHeld(frozenset(self._ledger.buckets), self._ledger.bitmap)
+        """Publish for which peers hints wait, if that has changed."""
+        held = HintsHeld(frozenset(self._ledger.buckets))
         if held == self._told:
             return
         self._told = held
         refs = self._node.refs
-        refs.replicator.tell_control(held)
         if refs.anti_entropy is not None:
             refs.anti_entropy.tell_control(held)
 

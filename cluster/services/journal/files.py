@@ -25,12 +25,14 @@ T = TypeVar("T")
 LOCK: Final = "lock"
 OLD: Final = ".old"
 """The ending of files with records that were set aside."""
+VOID: Final = ".void"
+"""The ending of the journal of void copies, until the node has been refilled."""
 _SEGMENT: Final = re.compile(r"journal-([0-9]{10})")
 
 
-def old_ending(boot: int) -> str:
+def old_ending(boot: int, kind: str = OLD) -> str:
     """Return the ending that all segments of one journal get when it is set aside."""
-    return f"{boot:016x}{OLD}"
+    return f"{boot:016x}{kind}"
 
 
 class JournalFiles(Protocol):
@@ -60,8 +62,11 @@ class JournalFiles(Protocol):
     async def truncate(self, number: int, size: int) -> None:
         """Cut a segment off after this many bytes."""
 
-    async def set_aside_bytes(self) -> int:
-        """Return the size of all files that end with `OLD`."""
+    async def set_aside_bytes(self, ending: str = OLD) -> int:
+        """Return the size of all files with an ending."""
+
+    async def end_void(self, *, keeps: bool) -> None:
+        """Delete the files that end with `VOID`, or keep them with the ending `OLD`."""
 
     async def delete(self, number: int) -> None:
         """Delete a segment; returns once that is on the disk."""
@@ -120,11 +125,23 @@ class Directory:
                 with contextlib.suppress(FileNotFoundError):
                     yield path.name, path.stat().st_size
 
-    async def set_aside_bytes(self) -> int:
-        """Return the size of all files that end with `OLD`."""
+    async def set_aside_bytes(self, ending: str = OLD) -> int:
+        """Return the size of all files with an ending."""
         return await self._in_thread(
-            lambda: sum(n for name, n in self._files() if name.endswith(OLD))
+            lambda: sum(n for name, n in self._files() if name.endswith(ending))
         )
+
+    async def end_void(self, *, keeps: bool) -> None:
+        """Delete the files that end with `VOID`, or keep them with the ending `OLD`."""
+        await self._in_thread(partial(self._end_void, keeps=keeps))
+        await self._in_thread(self._sync_names)
+
+    def _end_void(self, *, keeps: bool) -> None:
+        for path in [self._path / name for name, _ in self._files() if name.endswith(VOID)]:
+            if keeps:
+                path.rename(path.with_suffix(OLD))
+            else:
+                path.unlink(missing_ok=True)
 
     async def truncate(self, number: int, size: int) -> None:
         """Cut a segment off after this many bytes."""

@@ -35,6 +35,7 @@ from cluster.core.journal.turns import (
     ContinueTurn,
     JournalQuestion,
     TurnStart,
+    VoidJournal,
 )
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.storage.unsaved import Portion
@@ -42,7 +43,7 @@ from cluster.core.values import COUNTER_BITS
 from cluster.services.decisions import Decision, record_decision
 from cluster.services.inboxes import ToJournal
 from cluster.services.journal.contents import packed, packed_head
-from cluster.services.journal.files import JournalFiles, old_ending
+from cluster.services.journal.files import VOID, JournalFiles, old_ending
 from cluster.services.messages.journal import GetJournal, JournalStatus
 from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
@@ -308,10 +309,21 @@ class Journal(Behaviour[ToJournal]):
         upkeep.again_from, upkeep.is_incomplete = start.again_from, False
         if start.begins_again:
             self._number, upkeep.again_in = 0, self._next_number
+        old = (number for number in upkeep.sizes if number < self._next_number)
         if start.sets_aside:
-            old = (number for number in upkeep.sizes if number < self._next_number)
             upkeep.aside = dict.fromkeys(old, old_ending(self._node.boot)) | upkeep.aside
             upkeep.has_set_aside = True
+        elif start.void_journal is VoidJournal.SET_ASIDE and not upkeep.has_void_journal:
+            # If there is one already, the node was never refilled, and that one has more.
+            upkeep.aside = dict.fromkeys(old, old_ending(self._node.boot, VOID)) | upkeep.aside
+
+    async def _end_void_journal(self, fate: VoidJournal) -> None:
+        """Do so before the turn is written, which may need the room."""
+        upkeep = self._upkeep
+        if upkeep.has_void_journal and fate in (VoidJournal.DELETE, VoidJournal.HAND_OVER):
+            await self._files.end_void(keeps=fate is VoidJournal.HAND_OVER)
+            upkeep.has_void_journal = False
+            upkeep.set_aside_bytes = await self._files.set_aside_bytes()
 
     async def _write(self, ctx: _Context, *, is_last: bool) -> bool:
         """Write a turn and report it. Returns False if none has begun, or it does not count."""
@@ -324,6 +336,7 @@ class Journal(Behaviour[ToJournal]):
         self._due_at = 0.0  # if this turn does not count, the next one follows at once
         start, state, is_empty = told.start, told.start.state, not told.portions
         self._note_start(start)
+        await self._end_void_journal(start.void_journal)
         waiting = [packed(_GOES_ON, each) for each in told.portions]
         size = sum(map(len, waiting))
         while told.has_more:
@@ -426,7 +439,7 @@ class Journal(Behaviour[ToJournal]):
             for number in upkeep.obsolete(self._options.partitions):
                 if number in upkeep.aside:
                     await self._files.set_aside(number, upkeep.aside[number])
-                    del upkeep.aside[number]
+                    upkeep.has_void_journal |= upkeep.aside.pop(number).endswith(VOID)
                 else:
                     await self._files.delete(number)
                 del upkeep.sizes[number]

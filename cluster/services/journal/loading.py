@@ -26,7 +26,7 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Unsaved
 from cluster.errors import ConfigError
 from cluster.services.journal.contents import head_of, states_of
-from cluster.services.journal.files import JournalFiles, old_ending
+from cluster.services.journal.files import VOID, JournalFiles, old_ending
 
 FRAMES_AT_ONCE: Final = 16
 """Frames that are replayed before other tasks run: a few milliseconds of work."""
@@ -87,6 +87,7 @@ async def load_journal(
     sizes = await files.sizes()
     ledger, upkeep = JournalLedger(Unsaved(partitions)), Upkeep(dict(sorted(sizes)))
     upkeep.set_aside_bytes = await files.set_aside_bytes()
+    upkeep.has_void_journal = bool(await files.set_aside_bytes(VOID))
     if not sizes:
         return LoadedJournal(ledger, upkeep, files)
     limit = LoadedLimit(partitions, evicts_above, uncounted_bytes_max) if evicts_above else None

@@ -13,7 +13,7 @@ from typing import Final
 import attrs
 import trio
 
-from cluster.services.journal.files import OLD
+from cluster.services.journal.files import OLD, VOID
 
 
 @attrs.define
@@ -137,9 +137,17 @@ class MemoryFiles:
         await self._wait()
         return sorted((number, len(file.data)) for number, file in self._files.items())
 
-    async def set_aside_bytes(self) -> int:
-        """Return the size of all files that end with `OLD`."""
-        return sum(len(data) for (_, ending), data in self.aside.items() if ending.endswith(OLD))
+    async def set_aside_bytes(self, ending: str = OLD) -> int:
+        """Return the size of all files with an ending."""
+        return sum(len(data) for (_, why), data in self.aside.items() if why.endswith(ending))
+
+    async def end_void(self, *, keeps: bool) -> None:
+        """Delete the files that end with `VOID`, or keep them with the ending `OLD`."""
+        await self._wait()
+        for number, why in [each for each in self.aside if each[1].endswith(VOID)]:
+            data = self.aside.pop((number, why))
+            if keeps:
+                self.aside[number, why.removesuffix(VOID) + OLD] = data
 
     async def read(self, number: int) -> bytes:
         """Return all bytes of a segment."""

@@ -24,10 +24,9 @@ class HintStatus:
 
 @attrs.frozen
 class HintsHeld:
-    """Tells replicator and anti-entropy for which peers and partitions (a bitmap) hints wait."""
+    """Tells anti-entropy for which peers hints wait."""
 
     nodes: frozenset[str] = frozenset()
-    partitions: int = 0
 
 
 @attrs.frozen

@@ -25,6 +25,7 @@ class PullPartitions:
         moves: partitions to pull for the target ring.
         held: those of `moves` whose records are mostly here already.
         attempt: rises when copies were discarded, so that earlier pulls no longer count.
+        is_returning: whether this node was void, so that one voting owner may be enough.
     """
 
     view: RingView
@@ -32,6 +33,7 @@ class PullPartitions:
     moves: tuple[int, ...] = ()
     held: tuple[int, ...] = ()
     attempt: int = 0
+    is_returning: bool = False
 
 
 @attrs.frozen

@@ -391,8 +391,24 @@ class AcknowledgeLoss(Request[PossibleLoss | None]):
 
 
 @attrs.frozen
-class GetMarkerBytes(Request[int]):
-    """Asks `replicator` for the memory of its tombstones, expiry markers and retired registers."""
+class PurgingStatus:
+    """What waits to be purged at this node, and for which comparisons.
+
+    Attributes:
+        marker_bytes: memory of its tombstones, expiry markers and retired registers.
+        compared: by node that shares partitions with it, the sum of their comparisons since it
+            does. Each counts with the share of the leaves that it has found equal.
+        is_disk_behind: whether its journal is far behind, or lacks the current ring.
+    """
+
+    marker_bytes: int
+    compared: dict[str, float]
+    is_disk_behind: bool
+
+
+@attrs.frozen
+class GetPurging(Request[PurgingStatus]):
+    """Asks `replicator` what its purging waits for."""
 
 
 @attrs.frozen

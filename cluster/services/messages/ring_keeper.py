@@ -172,6 +172,11 @@ class CancelChange(Request[ChangeAnswer]):
 
 
 @attrs.frozen
+class ReturnToRing(Request[ChangeAnswer]):
+    """Asks `ring_keeper` to give this node, which is void, the place of its placeholder."""
+
+
+@attrs.frozen
 class WaitRingHeard(Request[None]):
     """Asks `ring_keeper` whether this node may exit: no ring decision may be lost with it.
 

@@ -183,7 +183,13 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._ring.use(view)
         moves = message.moves if self._pulls_moves else ()
         without_sources = self._pulls.set_wanted(
-            view, message.partitions, moves, message.held, ctx.now(), from_start=is_new_attempt
+            view,
+            message.partitions,
+            moves,
+            message.held,
+            ctx.now(),
+            from_start=is_new_attempt,
+            is_returning=message.is_returning,
         )
         if was_idle and self._pulls.unpulled_count:
             self._total = self._pulls.unpulled_count

@@ -413,7 +413,8 @@ class CopyRecovery:
         """Send the rebalancer all partitions that are to be pulled now."""
         if self._rebalancer is not None and self._view is not None:
             partitions, moves, held = map(tuple, self.recovery.wanted())
-            pull = PullPartitions(self._view, partitions, moves, held, self.recovery.attempt)
+            attempt, is_returning = self.recovery.attempt, bool(self.voting.returning)
+            pull = PullPartitions(self._view, partitions, moves, held, attempt, is_returning)
             self._rebalancer.tell_control(pull, cause=ctx.message_id)
 
     # ------------------------------------------------------------------ pages and verdicts

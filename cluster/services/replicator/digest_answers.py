@@ -19,19 +19,19 @@ import attrs
 from actors import Context
 from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply, RecordsRequest
 from cluster.core.messages.operations import FailureCode
-from cluster.core.owners.voting_copies import VotingCopies, bits_of
+from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replicator.digest_responder import DigestResponder
 from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.ring.ring import RingView
-from cluster.core.storage.merkle import BURST_CHECK_S, FAN_OUT, root_sum
+from cluster.core.storage.merkle import BURST_CHECK_S, FAN_OUT, LEAVES, root_sum
 from cluster.services.messages.anti_entropy import Burst
-from cluster.services.messages.hint_queue import HintsHeld
 from cluster.services.messages.replicator import (
     ComparedEqual,
     DigestQuestion,
     GetDigests,
     GetRootSums,
+    PurgingStatus,
 )
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
@@ -136,14 +136,15 @@ class DigestAnswers:
         self._table: Final = table
         self._answer: Final = mail.answer
         self._journal: Final = options.journal
-        self._hints = HintsHeld()
+        self._compared: dict[str, float] = {}
+        """See `PurgingStatus.compared`."""
         self._responder: Final = DigestResponder(
             settings.node_id,
             settings.boot,
             table,
             reply_bytes_max=settings.reply_bytes_max,
             warming=lambda: voting.incomplete,
-            hinted=lambda: bits_of(self._hinted()),
+            is_disk_behind=self._is_disk_behind,
             interval_ms=options.sync_interval_ms,
             purges_early=bool(settings.memory_max),
         )
@@ -154,7 +155,7 @@ class DigestAnswers:
             tombstone_ttl_ms=options.tombstone_ttl_ms,
             offset_ms=coordinator.clock.offset_max_ms,
             purges_early=bool(settings.memory_max),
-            is_hinted=lambda partition: bool(self._hinted() >> partition & 1),
+            is_disk_behind=self._is_disk_behind,
             is_current=coordinator.routes.is_current,
         )
         self._show_purging()
@@ -184,6 +185,8 @@ class DigestAnswers:
         """Use another ring from now on."""
         self._responder.view = view
         self.purge.set_view(view, self._time.wall_ms)
+        peers = filter(self._responder.shared, (each.id for each in view.everyone()))
+        self._compared = {node: self._compared.get(node, 0.0) for node in peers}
 
     def ask(
         self,
@@ -267,18 +270,16 @@ class DigestAnswers:
         elif not self.purge.idle:
             self._purge_timer.set_after(ctx, self._purge_interval_s())
 
-    def note_hints(self, hints: HintsHeld) -> None:
-        """Note the partitions for which this node keeps hints."""
-        self._hints = hints
+    def _is_disk_behind(self) -> bool:
+        """Whether no owner may purge: a crash of this node could undo a purged delete."""
+        return self._journal is not None and self._journal.is_behind(self._node.environment.now())
 
-    def _hinted(self) -> int:
-        """Return a bitmap of the partitions in which no owner may purge: this node has hints.
-
-        If its journal is far behind, these are all: a purged delete could be undone by a crash.
-        """
-        if self._journal is not None and self._journal.is_behind(self._node.environment.now()):
-            return (1 << self._table.partitions) - 1
-        return self._hints.partitions
+    def purging_status(self) -> PurgingStatus:
+        """Return what waits to be purged, and for which comparisons."""
+        journal = self._journal
+        lacks_ring = journal is not None and journal.saved.state.ring != journal.ring
+        is_disk_behind = lacks_ring or self._is_disk_behind()
+        return PurgingStatus(self._table.marker_bytes, dict(self._compared), is_disk_behind)
 
     def _purge_interval_s(self) -> float:
         often = self._node.environment.buggify("purge_often")
@@ -290,6 +291,9 @@ class DigestAnswers:
         if told.partitions:
             # Remember by the peer's own clock when its present boot was last compared.
             self._routes.known_boots.note_comparison(told.node_id, told.boot, told.told_ms)
+        if shared := self._responder.shared(told.node_id):
+            equal = max(0.0, len(told.partitions) - len(told.except_leaves) / LEAVES)
+            self._compared[told.node_id] += equal / len(shared)
         self.purge.compared(
             told.node_id,
             told.at_ms,

@@ -22,7 +22,6 @@ from cluster.services.decisions import SumsDue
 from cluster.services.inboxes import ToReplicator
 from cluster.services.messages.followers import Followed
 from cluster.services.messages.front_door import BootProven, RootsChanged
-from cluster.services.messages.hint_queue import HintsHeld
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
@@ -42,7 +41,7 @@ from cluster.services.messages.replicator import (
     FindLargeKeys,
     GetDigests,
     GetEvictions,
-    GetMarkerBytes,
+    GetPurging,
     GetRecord,
     GetRecovery,
     GetReplicatorStatistics,
@@ -228,8 +227,6 @@ class Replicator(Behaviour[ReplicatorMessage]):
             # The hint queue and anti-entropy.
             case Deliver():
                 parts.pushes.deliver(ctx, message)
-            case HintsHeld():
-                parts.digests.note_hints(message)
             case DigestQuestion():
                 parts.digests.ask_own(ctx, message)
             case GetRootSums():
@@ -298,8 +295,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.digests.get_digests(ctx, message)
             case GetEvictions():
                 parts.memory.list_evictions(ctx, message)
-            case GetMarkerBytes():
-                ctx.reply(self._table.marker_bytes)
+            case GetPurging():
+                ctx.reply(parts.digests.purging_status())
             case GetRecovery():
                 ctx.reply(parts.recovering.status())
             case AcknowledgeLoss():

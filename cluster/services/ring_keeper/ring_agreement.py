@@ -13,14 +13,14 @@ The *change driver* is the one node that proposes to finish or cancel a ring cha
 """
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import attrs
 
 from actors import Context, Reply
 from cluster.core.backoff import RetryDelays
 from cluster.core.journal.turns import ChangesSaved
-from cluster.core.ring.decisions import begin, cancel
+from cluster.core.ring.decisions import begin, cancel, reinstate
 from cluster.core.ring.messages import RingAccept, RingPrepare
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.ring.waiting import DISK_ADVICE
@@ -35,6 +35,7 @@ from cluster.services.messages.ring_keeper import (
     CancelChange,
     ChangeAnswer,
     ChangeRing,
+    ReturnToRing,
     TargetProgress,
     VoteCast,
     VoteHeard,
@@ -55,6 +56,9 @@ READY_S: Final = 2.0
 PREEMPTED_FIRST_S: Final = 0.05
 PREEMPTED_MAX_S: Final = 1.0
 """Longest pauses before a new ballot, while another node has a higher one."""
+
+
+_Wish: TypeAlias = ChangeRing | CancelChange | ReturnToRing
 
 
 @attrs.frozen
@@ -345,7 +349,7 @@ class RingAgreement:
         if not message.unsynced:
             self._drive(ctx)
 
-    def on_change_request(self, ctx: Context[AskAgain], message: ChangeRing | CancelChange) -> None:
+    def on_change_request(self, ctx: Context[AskAgain], message: _Wish) -> None:
         """Propose the requested ring, or answer why not."""
         ring = self.register.ring
         try:
@@ -354,6 +358,8 @@ class RingAgreement:
                 wanted = None
             elif isinstance(message, CancelChange):
                 wanted = cancel(ring)
+            elif isinstance(message, ReturnToRing):
+                wanted = reinstate(ring, self._node.node_id, self._node.environment.wall_ms())
             else:
                 wanted = begin(ring, message.target, removed=message.removed, loss=message.loss)
         except CoreError as error:
@@ -366,7 +372,7 @@ class RingAgreement:
         self.register.propose(wanted)
         self._go_on(ctx)
 
-    def _refusal(self, ring: RingSpec | None, message: ChangeRing | CancelChange) -> str:
+    def _refusal(self, ring: RingSpec | None, message: _Wish) -> str:
         """Return why this node cannot propose the requested ring now; empty if it can."""
         if ring is None:
             return "there is no ring yet"

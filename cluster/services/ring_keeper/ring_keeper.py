@@ -6,8 +6,9 @@ all actors that route by it. The module `ring_agreement` agrees with other nodes
 
 The first ring of a cluster is *bootstrapped* by its *founders*; all later ones are decided. To
 *place* a ring is to compute the owners of its partitions. A node is *confirmed* once it knows that
-no earlier boot of it used a later ring. A *void* member has been away for so long that its copies
-no longer count. The *driver* of a ring change is the node that ends it: at first its proposer.
+no earlier boot of it used a later ring. The copies of a *void* member no longer count, since
+purging has waited for it. The *driver* of a ring change is the node that ends it: at first its
+proposer.
 """
 
 from collections.abc import Callable, Sequence
@@ -38,6 +39,7 @@ from cluster.services.messages.ring_keeper import (
     FrameObserved,
     GetRing,
     MemberMet,
+    ReturnToRing,
     RingAsked,
     RingChanged,
     RingHeard,
@@ -200,7 +202,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 self._republish(ctx, message.to)
             case GetRing():
                 ctx.reply(self._status(ctx))
-            case ChangeRing() | CancelChange():
+            case ChangeRing() | CancelChange() | ReturnToRing():
                 agreement.on_change_request(ctx, message)
             case WaitRingHeard():
                 agreement.wait_end(ctx.take_reply())
@@ -575,12 +577,16 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             )
 
     def _report_void(self, ctx: _Context, view: RingView) -> None:
-        """Count, log and trace each member that has become void since the last ring."""
+        """Count, log and trace each member that has become void, or has returned."""
         for member in sorted(view.void - self._void):
             self._metrics.voided.value += 1
             text = void_text(member)
             decision = Decision("no longer counts on the memory or disk of", [member])
             self._node.announce(ctx, "warning", text, decision, kind="ring", peer=member)
+        for member in sorted(filter(view.member, self._void - view.void)):
+            text = f"{member} is no longer void, and recovers its copies"
+            decision = Decision("counts again on", [member])
+            self._node.announce(ctx, "info", text, decision, kind="ring", peer=member)
         self._void = view.void
 
     def _tell_ring(self, ctx: _Context, state: RingTracker) -> None:

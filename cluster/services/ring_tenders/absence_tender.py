@@ -1,20 +1,34 @@
-"""An actor that requests the ring changes for members that are away for long, or have returned.
+"""An actor that requests that members become void, and the return of its own node.
 
 A shell around `core.ring_tenders.absence`. It asks other actors for the state of the cluster now
 and then, and passes the request that is due to the ring keeper.
 """
 
+from collections import Counter
 from typing import Final
 
 from actors import Askable
 from cluster.core.failure_detector.members import ObservedState
-from cluster.core.ring_tenders.absence import AbsenceWatch, BeginChange, Observation
+from cluster.core.ring_tenders.absence import (
+    AbsenceWatch,
+    BeginChange,
+    EndChange,
+    Observation,
+    Return,
+)
 from cluster.errors import ClusterError, Unavailable
 from cluster.services.asking import ask
 from cluster.services.inboxes import ToRingKeeper
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers, MemberStatus
-from cluster.services.messages.replicator import GetMarkerBytes, GetRecovery
-from cluster.services.messages.ring_keeper import CancelChange, ChangeAnswer, ChangeRing, GetRing
+from cluster.services.messages.replicator import GetPurging, GetRecovery
+from cluster.services.messages.ring_keeper import (
+    CancelChange,
+    ChangeAnswer,
+    ChangeRing,
+    GetRing,
+    ReturnToRing,
+    RingStatus,
+)
 from cluster.services.node_context import NodeContext
 from cluster.services.ring_tenders.tender import ASK_TIMEOUT_S, DECIDE_TIMEOUT_S, LOOK_S, Tender
 
@@ -53,32 +67,42 @@ class AbsenceTender(Tender):
             ClusterError: an actor does not answer, or the ring keeper refuses the request.
         """
         node = self._node
-        view = (await ask(node.refs.ring_keeper, GetRing(), ASK_TIMEOUT_S)).view
+        ring = await ask(node.refs.ring_keeper, GetRing(), ASK_TIMEOUT_S)
+        view = ring.view
         if view is None or view.member(node.node_id) is None:
-            return True
+            return view is not None
+        seen = await self._observe(ring)
+        match self._watch.due(view, seen):
+            case BeginChange(target, removed):
+                await self._request(ChangeRing(view.epoch, target, removed))
+            case EndChange(reason):
+                await self._request(CancelChange(view.epoch))
+                node.log("warning", f"cancelled the ring change: {reason}")
+            case Return():
+                await self._request(ReturnToRing())
+        are_all_there = all(each.id in seen.reachable for each in view.members)
+        return are_all_there and not (view.void or view.is_changing or seen.is_hasty)
+
+    async def _observe(self, ring: RingStatus) -> Observation:
+        node = self._node
         known = await ask(node.refs.peers, GetMembers(), ASK_TIMEOUT_S)
-        reachable = {each.id for each in known if each.state == STATE_ALIVE}
-        is_calm = not view.void and all(each.id in reachable for each in view.members)
-        seen = Observation(
+        recovery = await ask(node.refs.replicator, GetRecovery(), ASK_TIMEOUT_S)
+        purging = await ask(node.refs.replicator, GetPurging(), ASK_TIMEOUT_S)
+        lacking = Counter({**recovery.peers, node.node_id: recovery.warming})
+        lacking.update({name: count for name, count in ring.unsynced.items() if count > 0})
+        return Observation(
             now_s=node.environment.now(),
-            reachable=reachable,
+            wall_ms=node.environment.wall_ms(),
+            boots={each.id: each.boot for each in known},
+            reachable={each.id for each in known if each.state == STATE_ALIVE},
             lost={each.id for each in known if _is_lost(each)},
-            recovering=() if is_calm else await self._recovering(),
-            marker_bytes=await ask(node.refs.replicator, GetMarkerBytes(), ASK_TIMEOUT_S),
+            lacking=lacking,
+            is_recovering=bool(recovery.warming),
+            compared=purging.compared,
+            marker_bytes=purging.marker_bytes,
+            is_disk_behind=purging.is_disk_behind,
             is_hasty=node.environment.buggify("tender_voids_hastily", 1.0),
         )
-        due = self._watch.due(view, seen)
-        if isinstance(due, BeginChange):
-            await self._request(ChangeRing(view.epoch, due.target, due.removed))
-        elif due is not None:
-            await self._request(CancelChange(view.epoch))
-            node.log("warning", f"cancelled the ring change: {due.reason}")
-        return is_calm and not view.is_changing and not seen.is_hasty
-
-    async def _recovering(self) -> set[str]:
-        status = await ask(self._node.refs.replicator, GetRecovery(), ASK_TIMEOUT_S)
-        partitions = {**status.peers, self._node.node_id: status.warming}
-        return {node for node, count in partitions.items() if count}
 
     async def _request(self, request: Askable[ToRingKeeper, ChangeAnswer]) -> None:
         answer = await ask(self._node.refs.ring_keeper, request, DECIDE_TIMEOUT_S)
@@ -87,6 +111,6 @@ class AbsenceTender(Tender):
 
 
 def _is_lost(member: MemberStatus) -> bool:
-    """Whether no node reaches a member. One broken link is no reason to go on without it."""
+    """Whether no node reaches a member. After one broken link, others still do."""
     was_never_met = not member.boot
     return was_never_met or member.state in (ObservedState.DEAD, ObservedState.LEFT)

@@ -1,5 +1,6 @@
 """A node is away for long: the others purge without it, and it returns by itself."""
 
+import errno
 from contextlib import asynccontextmanager
 
 import pytest
@@ -98,7 +99,8 @@ async def test_the_others_purge_and_nothing_deleted_comes_back_with_the_node(how
         await assert_only_the_kept_keys_are_there(cluster)
         assert await metric(cluster, "members_void") == [0, 0, 0]
         if disks:
-            assert (await cluster.ask("n3", "status"))["disk"]["set_aside_bytes"] == 0
+            await trio.sleep(2)
+            assert not cluster.disks["n3"].aside
         async with cluster.only("n3") as cache, cache.lock("lock", ttl=5) as lock:
             assert lock.token > token
 
@@ -118,7 +120,7 @@ async def test_a_node_is_not_ready_until_it_has_its_copies_again():
 
 
 @virtual()
-async def test_an_absence_with_few_markers_or_one_broken_link_changes_nothing():
+async def test_an_absence_or_a_broken_link_with_few_markers_changes_nothing():
     async with filled() as cluster:
         faults = cut_off(cluster, "n3")
         await trio.sleep(40)
@@ -126,9 +128,71 @@ async def test_an_absence_with_few_markers_or_one_broken_link_changes_nothing():
             fault.stop()
         await trio.sleep(10)
         cluster.network.faults.partition("n2", "n3")
-        await delete_without(cluster, "n3")
         await trio.sleep(40)
         assert (await cluster.ask("n1", "ring"))["epoch"] == 1
+
+
+@virtual()
+async def test_one_end_of_a_broken_link_is_void_until_the_link_works_again():
+    async with filled() as cluster:
+        faults = cluster.network.faults.partition("n2", "n3")
+        await delete_without(cluster, "n3")
+        await trio.sleep(80)
+        ring = await cluster.ask("n1", "ring")
+        assert (ring["epoch"], [x["id"] for x in ring["nodes"] if x["void"]]) in [
+            (3, ["n2"]),
+            (3, ["n3"]),
+        ]
+        for fault in faults:
+            fault.stop()
+        await ring_becomes(cluster)
+        await cluster.serving()
+        await assert_only_the_kept_keys_are_there(cluster)
+
+
+def endings(disk):
+    return {why.rpartition(".")[2] for _, why in disk.aside}
+
+
+@virtual()
+async def test_a_member_with_a_full_disk_is_void_and_returns_beside_another_full_disk():
+    async with filled(**DISKS) as cluster:
+        mend = cluster.disks["n3"].break_down(0, errno.ENOSPC)
+        await trio.sleep(35)
+        await delete_without(cluster, "n3")
+        await ring_becomes(cluster, "n3")
+        await trio.sleep(20)
+        assert (await cluster.ask("n1", "ring"))["epoch"] == 3
+        cluster.disks["n2"].break_down(0, errno.ENOSPC)
+        mend()
+        await ring_becomes(cluster)
+        await trio.sleep(3)
+        cluster.kill("n1")
+        await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
+
+
+@pytest.mark.parametrize("is_lossy", [False, True])
+@virtual()
+async def test_one_whole_disk_and_the_void_member_serve_after_a_full_stop(is_lossy):
+    async with filled(**DISKS) as cluster:
+        cluster.kill("n3")
+        await delete_without(cluster, "n3")
+        await ring_becomes(cluster, "n3")
+        await trio.sleep(2)
+        await cluster.stop("n2")
+        if is_lossy:
+            cluster.kill("n1")
+        else:
+            await cluster.stop("n1")
+        for name in ("n1", "n3"):
+            await start_again(cluster, name, **DISKS)
+        await ring_becomes(cluster)
+        assert endings(cluster.disks["n3"]) == {"void"}
+        await trio.sleep(15)
+        assert endings(cluster.disks["n3"]) == ({"old"} if is_lossy else set())
+        async with cluster.client() as cache:
+            assert await cache.get_many([*KEPT, *DELETED]) == KEPT
+        assert any(await metric(cluster, "possible_data_loss_total")) == is_lossy
 
 
 @virtual()
@@ -147,7 +211,7 @@ async def test_the_others_restart_from_their_disks_while_a_member_is_void():
 
 
 @virtual()
-async def test_a_member_that_was_not_seen_since_a_full_stop_becomes_void():
+async def test_a_member_that_was_not_seen_since_a_full_stop_becomes_void_only_by_new_markers():
     async with filled(**DISKS) as cluster:
         cluster.kill("n3")
         async with cluster.client() as cache:
@@ -156,6 +220,10 @@ async def test_a_member_that_was_not_seen_since_a_full_stop_becomes_void():
             await cluster.stop(name)
         for name in ("n1", "n2"):
             await start_again(cluster, name, **DISKS)
+        await trio.sleep(60)
+        assert (await cluster.ask("n1", "ring"))["epoch"] == 1
+        async with cluster.client() as cache:
+            await cache.delete_many([f"more:{number}" for number in range(60)])
         await ring_becomes(cluster, "n3")
         await start_again(cluster, "n3", **DISKS)
         await ring_becomes(cluster)
@@ -163,20 +231,20 @@ async def test_a_member_that_was_not_seen_since_a_full_stop_becomes_void():
 
 
 @virtual()
-async def test_a_void_member_that_returns_takes_over_from_a_second_absent_one():
+async def test_a_void_member_returns_and_serves_beside_a_second_absent_one():
     async with filled(**DISKS) as cluster:
         cluster.kill("n3")
         await delete_without(cluster, "n3")
         await ring_becomes(cluster, "n3")
         cluster.kill("n2")
         await start_again(cluster, "n3", **DISKS)
-        await ring_becomes(cluster, "n2")
+        await ring_becomes(cluster)
         await cluster.serving("n3")
         await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
 
 
 @virtual()
-async def test_two_void_members_of_five_take_over_from_two_others():
+async def test_two_void_members_of_five_return_and_serve_beside_two_dead_ones():
     async with filled(5, replication_factor=5) as cluster:
         faults = cluster.network.faults.partition(["n4", "n5"], ["n1", "n2", "n3"])
         await trio.sleep(15)
@@ -187,7 +255,8 @@ async def test_two_void_members_of_five_take_over_from_two_others():
         cluster.kill("n3")
         for fault in faults:
             fault.stop()
-        await ring_becomes(cluster, "n2", "n3")
+        await ring_becomes(cluster)
+        await trio.sleep(3)
         await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
 
 

@@ -94,8 +94,6 @@ class Accounts(RuleBasedStateMachine):
         assert max(sizes.values()) <= self.limits.node_bytes_max
         assert store.size_bytes == sum(sizes.values()) <= self.limits.bytes_max
         assert set(self.ledger.buckets) == {slot[0] for slot in self.held}
-        assert self.ledger.bitmap == sum({1 << slot[1] for slot in self.held})
-        assert set(self.ledger.partitions) == {slot[1] for slot in self.held}
 
 
 TestAccounts = Accounts.TestCase

@@ -14,6 +14,7 @@ from cluster.core.owners.voting_copies import (
 )
 from cluster.core.values import quorum
 from tests.core.replicator.replication.coordination import view_of
+from tests.core.ring_tenders.test_absence import returned, voided
 
 WARM = PulledFrom(1, warming=False)
 COLD = PulledFrom(1, warming=True)
@@ -132,3 +133,35 @@ def test_a_loss_is_possible_if_a_majority_is_warming_in_boots_after_the_founding
 def test_a_founder_alone_has_nothing_to_lose_and_one_that_comes_back_has():
     assert voting(1, {"n1": 1}).try_complete(1, {}, current) is VotingRule.EVERYONE
     assert voting(1, {"n1": 1}, boot=2).try_complete(1, {}, current) is VotingRule.LOSS
+
+
+def after_return(void, *, was_confirmed=True):
+    made = VotingCopies("n1", 256)
+    made.enter_ring(void, 1, {}, confirmed=was_confirmed)
+    made.enter_ring(returned(void, "n1"), 1, {})
+    return made
+
+
+@pytest.mark.parametrize(
+    ("was_confirmed", "heard", "rule"),
+    [
+        (True, {"n2": WARM}, VotingRule.QUORUM),
+        (True, {"n2": COLD}, None),
+        (True, {"n2": COLD, "n3": PulledFrom(1, True, True)}, VotingRule.EVERYONE),
+        (True, {"n2": COLD, "n3": COLD}, VotingRule.LOSS),
+        (False, {"n2": WARM}, None),
+    ],
+)
+def test_a_member_that_returns_has_forgotten_nothing_unless_an_earlier_boot_may_have_voted(
+    was_confirmed, heard, rule
+):
+    copies = after_return(voided(view_of(3), "n1"), was_confirmed=was_confirmed)
+    assert copies.try_complete(0, heard, current) is rule
+
+
+def test_a_member_that_returns_takes_no_write_until_an_owner_that_could_purge_has_the_ring():
+    copies = after_return(returned(voided(view_of(5, 5), "n1", "n2"), "n2"))
+    assert not copies.accept_writes("n2")
+    assert copies.refusing_bits == copies.recovering_bits != 0
+    assert copies.accept_writes("n3")
+    assert not copies.refusing_bits

@@ -92,10 +92,9 @@ def test_a_warming_copy_is_never_equal_and_says_so():
     assert [at for at in range(len(SHARED)) if bits >> at & 1] == [0, 9]
 
 
-def test_partitions_with_hints_are_named():
-    other = next(each for each in range(256) if each not in SHARED)
-    world = World(hinted=lambda: {SHARED[5]: 1, SHARED[2]: 1, other: 1})
-    assert world.ask(0, []).hinted == [SHARED[2], SHARED[5]]
+def test_no_comparison_counts_while_the_disk_is_behind():
+    assert World().ask(0, []).hinted == []
+    assert World(is_disk_behind=lambda: True).ask(0, []).hinted == list(SHARED)
 
 
 def test_each_level_leads_to_the_next_and_to_the_key():

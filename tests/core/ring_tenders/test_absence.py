@@ -1,25 +1,40 @@
 """When members become void and return, and how such rings look to earlier releases."""
 
 import random
+from collections import Counter
+from itertools import chain
 
 import attrs
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from cluster.core.ring.decisions import begin, cancel, finish
+from cluster.core.ring.decisions import begin, cancel, finish, reinstate
 from cluster.core.ring.plan import change_text
 from cluster.core.ring.ring import RingView
-from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, VOID_ID_CHARS_MAX, RingMember, RingSpec
+from cluster.core.ring.ring_spec import (
+    UNKNOWN_ADDRESS,
+    VOID_ID_CHARS_MAX,
+    InvalidRingError,
+    RingMember,
+    RingSpec,
+)
 from cluster.core.ring_keeper.change_driver import AWAY_S, ChangeDriver
 from cluster.core.ring_tenders.absence import (
     LONG_AWAY_S,
+    RETURN_PAUSE_S,
+    STEADY_S,
     AbsenceWatch,
     BeginChange,
     EndChange,
     Observation,
+    Return,
     change_without,
 )
 
 ROOM = 1000
+LONG_S = 1000
+WALL_MS = 1_800_000_000_000
 
 
 def ring(count=3, copies=3, zones=""):
@@ -38,22 +53,38 @@ def voided(view, *away):
     return RingView.of(finish(begun(view, *away).spec))
 
 
-def seen(view, now_s, marker_bytes=0, lost=(), unreachable=(), recovering=()):
-    reachable = {each.id for each in view.members}.difference(lost, unreachable)
-    return Observation(
-        now_s=now_s,
-        reachable=reachable,
-        lost=lost,
-        recovering=recovering,
-        marker_bytes=marker_bytes,
-    )
+class Watcher:
+    """A node that looks every 5 s. Unless told otherwise, it is compared with all every 10 s."""
 
+    def __init__(self, view, own="n1", usual_bytes=0, *, limited=True):
+        self.view, self.own, self.now_s = view, own, 0.0
+        self.watch = AbsenceWatch(own, ROOM, has_memory_limit=limited)
+        self.boots = {each.id: 1 for each in view.everyone()}
+        self.compared = Counter()
+        self.look(usual_bytes)
 
-def due_after(view, away_s, marker_bytes, *, usual_bytes=0, limited=True, **state):
-    watch = AbsenceWatch(ROOM, has_memory_limit=limited)
-    watch.due(view, seen(view, 0.0, usual_bytes, lost=view.void))
-    watch.due(view, seen(view, 1.0, usual_bytes, **state))
-    return watch.due(view, seen(view, 1.0 + away_s, marker_bytes, **state))
+    def look(self, marker_bytes, shares=(), lost=(), unreachable=(), lacking=(), **state):
+        everyone = {each.id for each in self.view.everyone()}
+        peers = everyone.intersection(chain(*chain(*self.view.owner_sets))) - {self.own}
+        for node in peers.difference(lost, unreachable):
+            self.compared[node] += dict(shares).get(node, 1.0) / 2
+        seen = Observation(
+            now_s=self.now_s,
+            wall_ms=WALL_MS + int(self.now_s * 1000),
+            boots=dict(self.boots),
+            reachable=everyone.difference(lost, unreachable),
+            lost=set(lost),
+            lacking=dict(lacking),
+            compared={node: self.compared[node] for node in peers},
+            marker_bytes=marker_bytes,
+            **state,
+        )
+        self.now_s += 5
+        return self.watch.due(self.view, seen)
+
+    def due_within(self, seconds, marker_bytes=0, **state):
+        looks = (self.look(marker_bytes, **state) for _ in range(int(seconds) // 5 + 1))
+        return next(filter(None, looks), None)
 
 
 def void_after(request):
@@ -61,96 +92,174 @@ def void_after(request):
     return [each.id for each in request.target if each.is_void]
 
 
+def returned(view, node, at_s=0):
+    return RingView.of(reinstate(view.spec, node, WALL_MS + at_s * 1000))
+
+
 @pytest.mark.parametrize(
     ("away_s", "usual_bytes", "marker_bytes", "limited", "is_due"),
     [
         (LONG_AWAY_S, 0, 501, True, True),
-        (LONG_AWAY_S - 1, 0, 10 * ROOM, True, False),
-        (1e6, 0, 500, True, False),
-        (1e6, 400, 900, True, False),
-        (1e6, 400, 901, True, True),
-        (1e6, 900, 1001, True, True),
-        (1e6, 5000, 5500, False, False),
-        (1e6, 5000, 5501, False, True),
+        (LONG_AWAY_S - 5, 0, 10 * ROOM, True, False),
+        (LONG_S, 0, 500, True, False),
+        (LONG_S, 400, 900, True, False),
+        (LONG_S, 400, 901, True, True),
+        (LONG_S, 900, 1001, True, True),
+        (LONG_S, 5000, 5000, True, False),
+        (LONG_S, 5000, 5500, False, False),
+        (LONG_S, 5000, 5501, False, True),
     ],
 )
-def test_memory_decides_when_a_member_becomes_void(
+def test_the_growth_of_markers_decides_when_a_member_becomes_void(
     away_s, usual_bytes, marker_bytes, limited, is_due
 ):
-    due = due_after(
-        ring(), away_s, marker_bytes, usual_bytes=usual_bytes, limited=limited, lost=["n3"]
-    )
+    watcher = Watcher(ring(), usual_bytes=usual_bytes, limited=limited)
+    due = watcher.due_within(away_s, marker_bytes, lost=["n3"])
     assert (due is not None) == is_due
     assert not is_due or (void_after(due), due.removed) == (["n3"], ("n3",))
+
+
+@pytest.mark.parametrize("state", [{"unreachable": ["n3"]}, {"shares": {"n3": 0.0}}])
+def test_a_running_member_becomes_void_if_it_is_not_compared(state):
+    assert void_after(Watcher(ring()).due_within(LONG_AWAY_S, ROOM, **state)) == ["n3"]
 
 
 @pytest.mark.parametrize(
     ("view", "state"),
     [
-        (ring(), {"unreachable": ["n3"]}),
         (ring(), {"lost": ["n2", "n3"]}),
         (ring(5), {"lost": ["n2", "n3"]}),
         (ring(5), {"lost": ["n3"], "unreachable": ["n2"]}),
-        (ring(5), {"lost": ["n3"], "recovering": ["n2"]}),
+        (ring(5), {"lost": ["n3"], "lacking": {"n2": 1}}),
         (ring(3, copies=2), {"lost": ["n3"]}),
     ],
 )
 def test_no_member_becomes_void_unless_the_others_can_do_without_it(view, state):
-    assert due_after(view, 1e6, 10 * ROOM, **state) is None
+    assert Watcher(view).due_within(LONG_S, 10 * ROOM, **state) is None
+
+
+@given(st.floats(0, 1), st.floats(0.5, 1), st.integers(0, 2))
+def test_no_member_is_blamed_for_what_hinders_all_comparisons(share, ratio, later):
+    watcher = Watcher(ring())
+    for step in range(60):
+        shares = {"n2": 1.0 if step < later else share, "n3": share * ratio}
+        assert watcher.look(ROOM * (step + 1), shares) is None
+
+
+def test_markers_that_a_node_loads_or_pulls_at_its_start_are_no_growth():
+    watcher = Watcher(ring(5))
+    assert watcher.due_within(20, 3 * ROOM, lost=["n3"], is_recovering=True) is None
+    assert watcher.due_within(LONG_S, 5 * ROOM, lost=["n3"]) is None
+
+
+def test_a_member_may_restart_and_recover_for_long_while_markers_press():
+    watcher = Watcher(ring())
+    assert watcher.due_within(40, ROOM, lost=["n3"]) is None
+    watcher.boots["n3"] += 1
+    for lacking in range(256, 1, -1):
+        assert watcher.look(2 * ROOM, {"n3": 0.0}, lacking={"n3": lacking}) is None
+    stuck = watcher.due_within(LONG_AWAY_S, 2 * ROOM, shares={"n3": 0.0}, lacking={"n3": 2})
+    assert void_after(stuck) == ["n3"]
+
+
+@given(st.integers(1, 40), st.integers(1, 40))
+def test_a_crash_loop_ends_in_a_void_member_unless_its_boots_last_for_a_purge(up, down):
+    watcher, requests = Watcher(ring(), limited=False), []
+    for step in range(240):
+        is_up = step % (up + down) < up
+        watcher.boots["n3"] = 1 + step // (up + down)
+        requests.append(watcher.look(10 * step, lost=[] if is_up else ["n3"]))
+    assert any(requests) == (5 * (up - 1) < STEADY_S)
 
 
 @pytest.mark.parametrize("view", [ring(5, copies=5), ring(6, zones="aabbcc")])
 def test_two_members_become_void_if_each_partition_keeps_a_majority(view):
-    assert void_after(due_after(view, 1e6, ROOM, lost=["n1", "n2"])) == ["n1", "n2"]
+    due = Watcher(view, "n3").due_within(LONG_S, ROOM, lost=["n1", "n2"])
+    assert void_after(due) == ["n1", "n2"]
 
 
-def test_a_void_member_gets_copies_as_soon_as_it_is_reachable():
-    view = voided(ring(), "n3")
-    assert due_after(view, 1e6, 10 * ROOM, lost=["n3"]) is None
-    assert void_after(due_after(view, 0.0, 0)) == []
+def test_markers_still_press_after_a_return_that_came_before_their_purge():
+    watcher = Watcher(ring())
+    assert watcher.due_within(LONG_AWAY_S, ROOM, lost=["n3"])
+    watcher.view = voided(ring(), "n3")
+    assert watcher.due_within(LONG_S, ROOM) is None, "only the member asks for its return"
+    watcher.view, watcher.compared["n3"] = returned(watcher.view, "n3"), 0
+    assert void_after(watcher.due_within(LONG_AWAY_S, ROOM, lost=["n3"])) == ["n3"]
 
 
-def test_a_void_member_that_returns_takes_over_from_one_that_is_away():
-    view = voided(ring(), "n3")
-    assert due_after(view, AWAY_S - 1, 0, lost=["n2"]) is None
-    assert void_after(due_after(view, AWAY_S, 0, lost=["n2"])) == ["n2"]
+@pytest.mark.parametrize(
+    ("state", "returns"),
+    [
+        ({}, True),
+        ({"lost": ["n2"]}, True),
+        ({"lacking": {"n2": 256}}, True),
+        ({"unreachable": ["n2"]}, False),
+        ({"is_disk_behind": True}, False),
+    ],
+)
+def test_a_void_member_returns_as_soon_as_it_could_be_compared(state, returns):
+    assert (Watcher(voided(ring(), "n3"), "n3").look(0, **state) == Return()) == returns
 
 
-def test_an_automatic_change_is_cancelled_if_it_is_needless_or_cannot_end():
-    voiding, returning = begun(ring(5), "n3"), begun(voided(ring(5), "n3"))
-    assert due_after(voiding, 1e6, ROOM, lost=["n3"]) is None
-    assert due_after(voiding, 0.0, ROOM) == EndChange("n3 has returned in time")
-    assert due_after(voiding, AWAY_S, 0, lost=["n2", "n3"]) == EndChange("it cannot end without n2")
-    assert due_after(returning, 1e6, 0) is None
-    assert due_after(returning, AWAY_S, 0, lost=["n3"]) == EndChange("it cannot end without n3")
+def test_a_second_return_waits_unless_the_member_is_needed():
+    view = voided(returned(voided(ring(), "n3"), "n3"), "n3")
+    watcher = Watcher(view, "n3")
+    assert watcher.due_within(100, lost=["n1", "n2"]) is None
+    assert watcher.look(0, lost=["n2"]) is None, "it was cut off, and has not met n2 again yet"
+    assert watcher.due_within(RETURN_PAUSE_S - watcher.now_s - 5) is None
+    assert watcher.look(0) == Return()
+    assert Watcher(view, "n3").due_within(AWAY_S, lost=["n2"]) == Return()
 
 
 def test_the_change_of_an_operator_is_cancelled_only_if_it_stops_purging_for_too_long():
     view = ring(4)
     leaving = RingView.of(begin(view.spec, view.members[:3]))
     removing = RingView.of(begin(view.spec, view.members[:3], removed=["n4"]))
-    assert due_after(leaving, 1e6, 0, lost=["n4"]) is None
-    assert isinstance(due_after(leaving, LONG_AWAY_S, ROOM, lost=["n4"]), EndChange)
-    assert due_after(leaving, 1e6, ROOM, lost=["n3", "n4"]) is None
-    assert due_after(removing, 1e6, ROOM, lost=["n4"]) is None
+    assert Watcher(leaving).due_within(LONG_S, 0, lost=["n4"]) is None
+    due = Watcher(leaving).due_within(LONG_AWAY_S, ROOM, lost=["n4"])
+    assert due == EndChange("it cannot end without n4")
+    assert Watcher(leaving).due_within(LONG_S, ROOM, lost=["n3", "n4"]) is None
+    assert Watcher(removing).due_within(LONG_S, ROOM, lost=["n4"]) is None
+    watcher = Watcher(leaving)
+    for lacking in range(64, 0, -1):
+        assert watcher.look(ROOM, {"n4": 0.0}, lacking={"n2": lacking}) is None, "it goes on"
 
 
 def test_a_cancelled_change_does_not_begin_again_at_once():
-    view, watch = ring(), AbsenceWatch(ROOM, has_memory_limit=True)
-    watch.due(view, seen(view, 0.0, ROOM, ["n3"]))
-    assert watch.due(view, seen(view, LONG_AWAY_S, ROOM, ["n3"]))
-    view = RingView.of(cancel(begun(view, "n3").spec))
-    assert watch.due(view, seen(view, LONG_AWAY_S + 1, ROOM, ["n3"])) is None
-    assert watch.due(view, seen(view, 2 * LONG_AWAY_S + 1, ROOM, ["n3"]))
+    watcher = Watcher(ring())
+    assert watcher.due_within(LONG_AWAY_S, ROOM, lost=["n3"])
+    watcher.view = RingView.of(cancel(begun(ring(), "n3").spec))
+    assert watcher.due_within(LONG_AWAY_S - 5, ROOM, lost=["n3"]) is None
+    assert watcher.look(ROOM, lost=["n3"])
 
 
-def test_a_member_whose_returns_fail_has_to_stay_ever_longer_unless_it_is_needed():
-    view = voided(ring(), "n3")
-    for patience_s in (15, 30, 60, 120, 240, 480, 600, 600):
-        view = RingView.of(cancel(begun(view).spec))
-        assert due_after(view, patience_s - 1, 0) is None
-        assert void_after(due_after(view, patience_s, 0)) == []
-    assert void_after(due_after(view, AWAY_S, 0, lost=["n2"])) == ["n2"]
+def test_the_end_of_a_broken_link_that_becomes_void_does_not_cancel_that():
+    voiding, driver = begun(ring(), "n1"), ChangeDriver("n1", 1)
+    assert Watcher(voiding).due_within(LONG_S, ROOM, unreachable=["n2"]) is None
+    driver.up("n3", 1)
+    driver.enter(voiding.spec, "n2", 0.0)
+    assert driver.next_ring(1e6) is None
+
+
+def test_the_driver_cancels_a_voiding_that_has_lost_another_member():
+    voiding, driver = begun(ring(), "n3"), ChangeDriver("n1", 1)
+    driver.up("n2", 1)
+    driver.enter(voiding.spec, "n1", 0.0)
+    driver.down("n2", 5.0)
+    assert driver.next_ring(4.0 + AWAY_S) is None
+    assert driver.next_ring(5.0 + AWAY_S) == cancel(voiding.spec)
+
+
+def test_a_return_changes_only_the_name_and_earlier_releases_agree():
+    void = voided(ring(5), "n3")
+    back = returned(void, "n3", 7)
+    assert (back.rows, back.table_number) == (ring(5).rows, void.table_number)
+    for each in (back, voided(back, "n3")):
+        assert RingSpec.from_wire(each.as_wire()).member("n3").returned_ms == WALL_MS + 7000
+        assert as_earlier_releases_read(each.as_wire()).digest == each.digest
+    for view in (back, begun(void)):
+        with pytest.raises(InvalidRingError, match="n3 cannot return"):
+            returned(view, "n3")
 
 
 def test_the_driver_finishes_without_a_report_of_the_void_member():

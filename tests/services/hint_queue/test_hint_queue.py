@@ -228,14 +228,14 @@ def test_a_notice_weighs_what_it_holds():
     assert weigh(GetHints()) == 0
 
 
-def test_it_publishes_for_which_peers_and_partitions_it_has_hints():
-    world, both = World(), ("replicator", "anti_entropy")
+def test_it_publishes_for_which_peers_it_has_hints():
+    world = World()
     world.deliver(missed(b"a"))
-    held = dict.fromkeys(both, HintsHeld(frozenset({"n3"}), 1 << partition(b"a")))
+    held = {"anti_entropy": HintsHeld(frozenset({"n3"}))}
     assert world.held == held
     world.held.clear()
     world.deliver(missed(b"a"))
     assert not world.held, "nothing has changed"
     world.deliver(Republish(world.ref("anti_entropy")))
     assert world.held == held
-    assert World(ledger=world.ledger).held == dict.fromkeys(both, HintsHeld()), "after a crash"
+    assert World(ledger=world.ledger).held == {"anti_entropy": HintsHeld()}, "after a crash"

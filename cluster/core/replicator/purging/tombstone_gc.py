@@ -15,8 +15,8 @@ is above the longest deadline: every message has expired that a node without the
 the first comparison. Waiting alone would not be enough: an owner that lacks a record past its age
 limit accepts an older value if one arrives in that time, and no node would notice. Leaves that
 differed in either comparison, or in one in between, are left alone.
-4. This node queues no hints for the partition. (A comparison does not report a partition as equal
-if either of the two nodes queues hints for it.)
+4. The journal of this node is not far behind. (A comparison reports no partition as equal if that
+of either node is.)
 5. The partition is not about to get other owners. Proofs start again with every epoch of the ring.
 
 A partition's only owner has no other node to compare with. It waits for `MESSAGE_LIFETIME_MS` after
@@ -146,7 +146,7 @@ class TombstoneGc:
         tombstone_ttl_ms: int,
         offset_ms: int,
         purges_early: bool = False,
-        is_hinted: Callable[[int], bool] = lambda _: False,
+        is_disk_behind: Callable[[], bool] = bool,
         is_current: Callable[[NodeId, BootId], bool] = lambda _node, _boot: True,
     ) -> None:
         """Start without any comparisons.
@@ -158,7 +158,7 @@ class TombstoneGc:
             tombstone_ttl_ms: least age of a tombstone before it is purged.
             offset_ms: how far two clocks may differ.
             purges_early: whether this node has a memory limit; see the module.
-            is_hinted: whether this node queues hints for a partition.
+            is_disk_behind: whether the journal of this node is too far behind for purging.
             is_current: whether no newer boot of a node is known.
         """
         self._node_id: Final = node_id
@@ -170,7 +170,7 @@ class TombstoneGc:
         self._early_peers: Final[set[NodeId]] = set()
         """The owners whose last comparison with this node has agreed on early purging."""
         self._offset_ms: Final = offset_ms
-        self._is_hinted: Final = is_hinted
+        self._is_disk_behind: Final = is_disk_behind
         self._view: RingView | None = None
         self._since_ms = 0
         """When this node adopted the current ring."""
@@ -327,7 +327,7 @@ class TombstoneGc:
     def _try(self, partition: int, wall_ms: int, limit: int) -> int:
         """Purge a partition if that is proven to be safe; return the work, in records looked at."""
         due_ms, others = self._due_ms.get(partition), self._others(partition)
-        if due_ms is None or others is None or self._is_hinted(partition):
+        if due_ms is None or others is None or self._is_disk_behind():
             return 0
         if not others:
             began_ms = wall_ms - MESSAGE_LIFETIME_MS

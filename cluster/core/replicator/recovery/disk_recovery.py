@@ -11,6 +11,7 @@ from typing import Final
 
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
 from cluster.core.journal.saved_state import SavedCopies
+from cluster.core.journal.turns import VoidJournal
 from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, DiskReport
 from cluster.core.messages.transfer import bitmap_of
 from cluster.core.owners.local_copies import bitmap
@@ -77,7 +78,12 @@ class DiskRecovery:
         """Since when requests for pages wait for the known boots to be saved."""
         self._unsaved_votes = 0
         """Complete copies that get their votes once their states are on the disk."""
+        self._reports_loss: Final[dict[NodeId, bool]] = {}
+        """By peer: whether its last announcement names a possible loss."""
+        self._may_have_lost = False
+        """Whether any owner has reported a possible loss since this node last became void."""
         ledger.copies = self.copies.saved
+        ledger.void_journal = self._void_journal
 
     # ------------------------------------------------------------------ start and ring
 
@@ -110,9 +116,20 @@ class DiskRecovery:
             is_known = view.table_number == before.table_number or (
                 was_source and view.table_number == before.epoch
             )
-            # A member becomes void only when the other owners have everything on their disks.
-            self.note_dropped(dropped, sets_aside=not is_known and self._own not in view.void)
+            is_void = self._own in view.void
+            self.note_dropped(dropped, sets_aside=not is_known and not is_void)
+            if is_void and dropped:
+                self._ledger.void_turn = self._ledger.turn + 1
+                self._may_have_lost = any(self._reports_loss.values())
         self.copies.enter_ring(view)
+        self.copies.note_returning(self._voting.returning)
+
+    def _void_journal(self) -> VoidJournal:
+        if self._may_have_lost:
+            return VoidJournal.HAND_OVER
+        view, voting = self._routes.view, self._voting
+        is_owner = view is not None and voting.confirmed and self._own not in view.void
+        return VoidJournal.DELETE if is_owner and not voting.recovering_bits else VoidJournal.KEEP
 
     def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
         """Tell the journal that copies are about to be dropped, and whether to keep its files."""
@@ -190,6 +207,8 @@ class DiskRecovery:
     def hear(self, node: NodeId, boot: BootId, news: DiskNews | None) -> None:
         """Take the announcement of a peer."""
         self._heard_in[node] = boot
+        self._reports_loss[node] = news is not None and any(news.lost)
+        self._may_have_lost |= self._reports_loss[node]
         if news is not None and news.has_saved:
             self._routes.known_boots.note_proven(node, boot)
         # A node without a journal has no copy that outlasts its boot, and supersedes none.
@@ -295,8 +314,8 @@ class DiskRecovery:
 
     def note_loss(self, partition: int) -> None:
         """Note that a copy has got its vote with a possible loss."""
-        if self._routes.view is not None and self._routes.view.is_changing:
-            self._lost |= 1 << partition
-            clock = self._clock
-            before = clock.read(self._time.wall_ms) - (clock.offset_max_ms << COUNTER_BITS)
-            self._lost_before = self._lost_before or before
+        self._may_have_lost = True
+        self._lost |= 1 << partition
+        clock = self._clock
+        before = clock.read(self._time.wall_ms) - (clock.offset_max_ms << COUNTER_BITS)
+        self._lost_before = self._lost_before or before

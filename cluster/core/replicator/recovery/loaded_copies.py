@@ -100,6 +100,10 @@ class LoadedCopies:
         self._synced, self._synced_in = 0, self._boot
         self._forget(~kept)
 
+    def note_returning(self, partitions: int) -> None:
+        """Note copies that have acknowledged nothing: they are whole, however little they have."""
+        self._set(partitions, CopyState(self._boot, is_whole=True))
+
     def vote(self, partition: int, supersedes: Iterable[tuple[NodeId, BootId]]) -> bool:
         """Note that a copy has got its vote, and which nodes it supersedes by its sources.
 

@@ -92,9 +92,4 @@ def purges_wait_for_an_absent_owner():
 
 def void_members_stay_void():
     """A member that has returned gets no copies back."""
-    due = AbsenceWatch.due
-
-    def unless_void(watch, view, seen):
-        return None if view.void else due(watch, view, seen)
-
-    return patch.object(AbsenceWatch, "due", unless_void)
+    return patch.object(AbsenceWatch, "_may_return", lambda *_: False)

@@ -37,7 +37,7 @@ LATER = RingView.of(cancel(begin(VIEW, VIEW.members)))
 class Desk:
     """A table and its purge at node `n1` of three."""
 
-    def __init__(self, view=VIEW, hinted=(), node="n1"):
+    def __init__(self, view=VIEW, behind=(), node="n1"):
         self.table = RecordTable(256)
         self.purge = TombstoneGc(
             node,
@@ -45,7 +45,7 @@ class Desk:
             Promises(self.table),
             tombstone_ttl_ms=TTL_MS,
             offset_ms=OFFSET_MS,
-            is_hinted=lambda partition: partition in hinted,
+            is_disk_behind=lambda: bool(behind),
         )
         self.purge.set_view(view)
 
@@ -262,14 +262,14 @@ def test_nothing_is_forgotten_while_a_partition_is_about_to_get_other_owners():
     assert not desk.table.retired_registers.of(steady)
 
 
-def test_own_hints_and_another_ring_keep_it():
-    hinted = {PARTITION}
-    desk = Desk(hinted=hinted)
+def test_a_disk_that_is_behind_and_another_ring_keep_it():
+    behind = [True]
+    desk = Desk(behind=behind)
     desk.put(deleted(START_MS), START_MS)
     desk.compared(OLD_MS, "n2", "n3")
     desk.compared(SETTLED_MS, "n2", "n3")
     assert not desk.work(SETTLED_MS)
-    hinted.clear()
+    behind.clear()
     desk.purge.set_view(LATER)
     assert not desk.work(SETTLED_MS)
     again_ms = SETTLED_MS + MESSAGE_LIFETIME_MS + 2 * OFFSET_MS
