@@ -1,20 +1,27 @@
 """The script for a node whose own client ignores the failure detector."""
 
+from contextlib import contextmanager
 from unittest.mock import patch
 
 import pytest
 
 from chaos.history import violation
 from chaos.world.absent_owners import demand_commands_without
+from cluster.client.machine.silence import SilenceJudge
 from cluster.gateway.own_client import OwnDriver
 from tests.chaos.scripted.kit import REDIS, shows
 
 pytestmark = pytest.mark.swarm
 
 
+@contextmanager
 def own_client_ignores_the_detector():
-    """Commands go to the first owner as long as it is connected, as in release 0.3.0."""
-    return patch.object(OwnDriver, "follow", lambda *_: None)
+    """Commands go to the first owner as long as it is connected, and without a probe."""
+    with (
+        patch.object(OwnDriver, "follow", lambda *_: None),
+        patch.object(SilenceJudge, "hold_writes", lambda *_: False),
+    ):
+        yield
 
 
 @shows({own_client_ignores_the_detector: violation.LIVENESS}, **REDIS)
