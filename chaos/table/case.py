@@ -8,6 +8,7 @@ import attrs
 import trio
 
 from chaos.checkers.usefulness.sick_node import Handicap, Span
+from chaos.simulated.watch import void_members
 from chaos.simulated.world import SimulatedWorld
 from chaos.world.base import PAUSED, UP, Stop
 from cluster.environment import random_stream
@@ -49,6 +50,7 @@ class Illness:
         course: what happens to its process, which may run or be down at the start. It is cancelled
             when the illness ends or all nodes stop, and begins anew after such a stop.
         loses: what of its data the node loses.
+        has_two_ends: whether the peer suffers as much, so that either may be made void.
         needs_restart: whether a node gets and loses the fault only by a restart.
         needs_disks: whether the nodes need disks for it.
         needs_secrets: whether they need access control for it.
@@ -59,6 +61,7 @@ class Illness:
     fault: Callable[["Case"], Stop] = no_fault
     course: Callable[["Case"], Awaitable[None]] = keep_running
     loses: Loss = Loss.NOTHING
+    has_two_ends: bool = False
     needs_restart: bool = False
     needs_disks: bool = False
     needs_secrets: bool = False
@@ -120,7 +123,10 @@ class Case:
 
     def healthy(self) -> list[str]:
         """Return the members that run and count as healthy."""
-        return [node for node in self.world.up() if node not in self.unhealthy() | self.retired]
+        unfit = self.unhealthy() | self.retired
+        if self.illness.has_two_ends and self.sick in unfit:
+            unfit |= void_members(self.world.cluster) & {self.peer}
+        return [node for node in self.world.up() if node not in unfit]
 
     # ------------------------------------------------------------------ the illness
 

@@ -106,11 +106,13 @@ _ALL: Final = (
         "broken_link",
         "the node and one peer get no frames from each other",
         lambda case: case.world.partition(case.sick, case.peer).stop,
+        has_two_ends=True,
     ),
     Illness(
         "one_way_link",
         "one peer gets no frames from the node",
         lambda case: case.world.cut(case.sick, case.peer).stop,
+        has_two_ends=True,
     ),
     Illness("no_peers", "the node is cut off from all nodes, but not from clients", _cut_off),
     Illness(

@@ -21,6 +21,7 @@ from chaos.clients.locks import recorded_lock
 from chaos.clients.ordered.client import OrderedClient, Sending
 from chaos.clients.redis.client import PLAIN
 from chaos.table.case import Case
+from cluster.core.values import Consistency
 from cluster.errors import BatchError, ClusterError, Unavailable
 
 ROUND_S: Final = 11.0
@@ -90,7 +91,8 @@ class Load:
     async def leave_markers(self, prefix: str) -> list[str]:
         """Delete some new keys, half of them as registers, and return them."""
         keys = [f"{prefix}-{number}" for number in range(2 * KEYS)]
-        for some, level in ((keys[:KEYS], "QUORUM"), (keys[KEYS:], "LINEARIZABLE")):
+        levels = (keys[:KEYS], Consistency.QUORUM), (keys[KEYS:], Consistency.LINEARIZABLE)
+        for some, level in levels:
             with self._noting("a delete", some):
                 await self._client.cache.set_many(dict.fromkeys(some, 1), consistency=level)
                 await self._client.cache.delete_many(some, consistency=level)
