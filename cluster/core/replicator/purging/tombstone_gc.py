@@ -206,6 +206,7 @@ class TombstoneGc:
         if is_same:
             return  # a member has another address
         self._since_ms = wall_ms
+        self._wall_ms = max(self._wall_ms, wall_ms)
         self._early_peers.clear()
         for partition in [each for each in self._due_ms if self._node_id not in view.rows[each]]:
             del self._due_ms[partition]
@@ -222,6 +223,7 @@ class TombstoneGc:
         """
         if wall_ms < self._wall_ms:  # set back: start times cannot be compared any more
             self._since_ms = wall_ms
+            self._not_before_ms = dict.fromkeys(self._not_before_ms, wall_ms)
             self._proofs.clear()
             self._retired_gc.clear()
             self._table.purge_cutoffs.clear()

@@ -293,6 +293,20 @@ def test_a_clock_that_was_set_back_proves_nothing():
     assert not desk.purge._proofs
 
 
+@pytest.mark.parametrize("noted", ["the ring", "a late record"])
+def test_purging_goes_on_when_a_clock_that_was_ahead_is_corrected(noted):
+    desk, ahead_ms = Desk(), OLD_MS + 3_600_000
+    if noted == "the ring":
+        desk.purge.set_view(LATER, ahead_ms)
+        desk.put(deleted(START_MS), START_MS)
+    else:
+        desk.put(deleted(START_MS), ahead_ms)
+        desk.look(START_MS)
+    desk.compared(OLD_MS, "n2", "n3")
+    desk.compared(SETTLED_MS, "n2", "n3")
+    assert desk.work(SETTLED_MS)
+
+
 def test_a_node_that_is_no_owner_keeps_what_it_has():
     desk = Desk(node="n9")
     desk.put(deleted(START_MS), START_MS)
