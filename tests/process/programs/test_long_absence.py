@@ -4,12 +4,13 @@ import pytest
 import trio
 
 from cluster.client import connect
-from cluster.launch import launch_cluster
+from cluster.launch import NodeProcess, launch_cluster
 from tests.process.cluster.test_rolling_upgrade import (
     LAST_RELEASE,
     ROOT,
     Users,
     assert_all_replicas_answer_with,
+    at_all_nodes,
     install,
     lay_out,
     python_with,
@@ -109,5 +110,54 @@ async def test_a_killed_node_returns_by_itself_after_its_copies_became_void(
         assert await cache.get_many([*SESSIONS, *LOGGED_OUT], consistency="ALL") == SESSIONS
         users.queue.assert_all_tasks_are_there_once(first)
         assert not list((tmp_path / "n3-data").glob("*.old"))
+    for node in cluster.nodes:
+        assert "Traceback" not in node.log_path.read_text()
+
+
+@pytest.mark.nightly
+async def test_the_last_release_follows_a_return_by_name_and_opens_the_disks_afterwards(tmp_path):
+    lay_out(tmp_path, LAST_RELEASE)
+    earlier = tmp_path / "earlier"
+    for node_id in ("n1", "n3"):
+        install(ROOT, tmp_path, node_id)
+    command = (*python_with(tmp_path / "{node}"), "-m", "cluster.node")
+    options = (*OPTIONS, "--data-dir", str(tmp_path / "{node}-data"), "--fsync-interval", "0")
+
+    async def assert_only_the_sessions_are_at(*nodes):
+        async with connect(*(each.ws for each in nodes), timeout=PATIENCE_S) as cache:
+            consistency = "ALL" if len(nodes) == 3 else "QUORUM"
+            found = await cache.get_many([*SESSIONS, *LOGGED_OUT], consistency=consistency)
+        assert found == SESSIONS
+        for node in nodes:
+            # Two decisions make a member void. A return by a ring change would be two more.
+            assert (await page(node, "/cluster/ring"))["epoch"] == 4
+
+    async with launch_cluster(
+        3, options=options, command=command, log_dir=tmp_path / "logs"
+    ) as cluster:
+        first, second, third = cluster.nodes
+        async with connect(first.ws, timeout=PATIENCE_S, direct=False) as cache:
+            await cache.set_many(dict.fromkeys(LOGGED_OUT, "x"), consistency="ALL")
+            await third.kill()
+            await cache.set_many(SESSIONS)
+            await cache.delete_many(LOGGED_OUT)
+        await wait_until(has_void, second, "n3", patience_s=PURGE_S)
+        await wait_until(has_void, first, "n3")
+        await second.kill()  # or it might be first to request the return, as a ring change
+        await third.restart()
+        await assert_only_the_sessions_are_at(first, third)
+        await second.restart()
+        with Users(cluster, python_with(earlier)) as users:
+            await trio.to_thread.run_sync(lambda: users.start(has_queue=True))
+            await trio.to_thread.run_sync(users.wait_for_turns)
+            expected = await trio.to_thread.run_sync(users.end)
+        await assert_only_the_sessions_are_at(*cluster.nodes)
+        await at_all_nodes(cluster, NodeProcess.kill)
+        for node in cluster.nodes:
+            install(earlier, tmp_path, node.id)
+        await at_all_nodes(cluster, NodeProcess.restart)
+        await assert_only_the_sessions_are_at(*cluster.nodes)
+        await assert_all_replicas_answer_with(cluster, expected)
+        users.queue.assert_all_tasks_are_there_once(first)
     for node in cluster.nodes:
         assert "Traceback" not in node.log_path.read_text()
