@@ -127,6 +127,10 @@ class _Peer:
         """Whether it restarts so often that its comparisons and pulls lead to nothing."""
         return self.restarts > 1
 
+    def may_have_settled(self, now_s: float) -> bool:
+        """Whether it runs after a series of restarts: only one more shows that the loop goes on."""
+        return self.is_looping and self.whole_since_s < now_s
+
     def follow(self, node: NodeId, seen: Observation) -> None:
         """Take an observation: note a restart, and a comparison that counts."""
         boot = seen.boots.get(node, 0)
@@ -212,7 +216,9 @@ class AbsenceWatch:
         pressed = {
             node: peer.pressed
             for node, peer in self._peers.items()
-            if peer.pressed is not None and seen.now_s - peer.pressed.now_s >= LONG_AWAY_S
+            if peer.pressed is not None
+            and seen.now_s - peer.pressed.now_s >= LONG_AWAY_S
+            and not peer.may_have_settled(seen.now_s)
         }
         for node in seen.compared.keys() - pressed.keys():
             compared = (seen.compared[node] - at.compared.get(node, 0) for at in pressed.values())

@@ -162,6 +162,15 @@ def test_a_member_may_restart_and_recover_for_long_while_markers_press():
     assert void_after(stuck) == ["n3"]
 
 
+@pytest.mark.parametrize("share", [1.0, 0.0])
+def test_a_member_that_stays_up_after_two_restarts_is_judged_by_its_comparisons(share):
+    watcher, requests = Watcher(ring()), []
+    for step in range(60):
+        watcher.boots["n3"] += step in (1, 5)
+        requests.append(watcher.look(ROOM * (step + 1), {"n3": share}))
+    assert any(requests) == (not share)
+
+
 @given(st.integers(1, 40), st.integers(1, 40))
 def test_a_crash_loop_ends_in_a_void_member_unless_its_boots_last_for_a_purge(up, down):
     watcher, requests = Watcher(ring(), limited=False), []
