@@ -13,6 +13,7 @@ docs/protocol/absence.md has the rules, and says why they are safe at any moment
 
 from collections.abc import Collection, Mapping
 from collections.abc import Set as AbstractSet
+from math import inf
 from typing import Final, TypeAlias
 
 import attrs
@@ -25,6 +26,10 @@ from cluster.core.values import BootId, NodeId, quorum
 LONG_AWAY_S: Final = 60.0
 """How long markers press before a member becomes void. A purge takes longer than that anyway, and
 a restart is shorter."""
+
+LONG_PULL_S: Final = 3600.0
+"""The same for a reachable member that pulls copies. Its sources begin at different partitions, so
+it may complete no copy until it has pulled nearly all records."""
 
 COMPARED_MIN: Final = 0.5
 """So much of a whole comparison shows that purging does not wait for a member."""
@@ -112,6 +117,7 @@ class _Peer:
         restarts: how often it has restarted since a boot was steady.
         whole_since_s: since when that boot is reachable with all its copies.
         lacking: how many copies it had yet to pull at the last observation.
+        pulled_at_s: when it was last reachable and lacked copies.
     """
 
     usual_bytes: int
@@ -121,6 +127,7 @@ class _Peer:
     restarts: int = 0
     whole_since_s: float = 0.0
     lacking: int = 0
+    pulled_at_s: float = -inf
 
     @property
     def is_looping(self) -> bool:
@@ -131,6 +138,11 @@ class _Peer:
         """Whether it runs after a series of restarts: only one more shows that the loop goes on."""
         return self.is_looping and self.whole_since_s < now_s
 
+    def may_be_pulling(self, now_s: float) -> bool:
+        """Whether its comparisons may be missing only because it has much to pull."""
+        has_time = self.pressed is not None and now_s - self.pressed.now_s < LONG_PULL_S
+        return has_time and now_s - self.pulled_at_s < LONG_AWAY_S and not self.is_looping
+
     def follow(self, node: NodeId, seen: Observation) -> None:
         """Take an observation: note a restart, and a comparison that counts."""
         boot = seen.boots.get(node, 0)
@@ -140,6 +152,8 @@ class _Peer:
         elif seen.now_s - self.whole_since_s >= STEADY_S:
             self.restarts = 0
         self.boot, self.lacking = boot, seen.lacking.get(node, 0)
+        if self.lacking and node in seen.reachable:
+            self.pulled_at_s = seen.now_s
         compared = seen.compared.get(node, 0.0)
         if compared >= self.compared + COMPARED_MIN and not self.is_looping:
             self.usual_bytes, self.compared, self.pressed = seen.marker_bytes, compared, None
@@ -220,6 +234,8 @@ class AbsenceWatch:
             and seen.now_s - peer.pressed.now_s >= LONG_AWAY_S
             and not peer.may_have_settled(seen.now_s)
         }
+        if all(self._peers[node].may_be_pulling(seen.now_s) for node in pressed):
+            return set()
         for node in seen.compared.keys() - pressed.keys():
             compared = (seen.compared[node] - at.compared.get(node, 0) for at in pressed.values())
             if any(each < OTHERS_COMPARED_MIN for each in compared):

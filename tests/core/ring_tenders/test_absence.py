@@ -22,6 +22,7 @@ from cluster.core.ring.ring_spec import (
 from cluster.core.ring_keeper.change_driver import AWAY_S, ChangeDriver
 from cluster.core.ring_tenders.absence import (
     LONG_AWAY_S,
+    LONG_PULL_S,
     RETURN_PAUSE_S,
     STEADY_S,
     AbsenceWatch,
@@ -158,8 +159,20 @@ def test_a_member_may_restart_and_recover_for_long_while_markers_press():
     watcher.boots["n3"] += 1
     for lacking in range(256, 1, -1):
         assert watcher.look(2 * ROOM, {"n3": 0.0}, lacking={"n3": lacking}) is None
-    stuck = watcher.due_within(LONG_AWAY_S, 2 * ROOM, shares={"n3": 0.0}, lacking={"n3": 2})
-    assert void_after(stuck) == ["n3"]
+    pulls = {"shares": {"n3": 0.0}, "lacking": {"n3": 2}}
+    assert watcher.due_within(LONG_PULL_S - 10, 2 * ROOM, **pulls) is None
+    assert void_after(watcher.due_within(10, 2 * ROOM, **pulls)) == ["n3"]
+
+
+@pytest.mark.parametrize("lost", ["n3", "n4"])
+def test_a_join_that_has_completed_no_copy_yet_is_cancelled_only_if_a_node_is_lost(lost):
+    watcher = Watcher(RingView.of(begin(ring().spec, ring(4).members)))
+    pulls = {"shares": {"n4": 0.0}, "lacking": {"n4": 190}}
+    assert watcher.due_within(LONG_S, ROOM, **pulls) is None
+    assert watcher.look(ROOM, unreachable=["n4"], **pulls) is None
+    assert watcher.look(ROOM, **pulls) is None
+    due = watcher.due_within(2 * LONG_AWAY_S, 2 * ROOM, lost=[lost], **pulls)
+    assert isinstance(due, EndChange)
 
 
 @pytest.mark.parametrize("share", [1.0, 0.0])
