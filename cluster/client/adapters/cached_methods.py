@@ -121,7 +121,8 @@ class _BoundMethod(_StandIn):
     def __getattribute__(self, name: str) -> Any:
         method = _target_of(self)
         if name == "invalidate":
-            return partial(_invalidate, method)
+            is_async = inspect.iscoroutinefunction(method.invalidate)
+            return partial(_invalidate_async if is_async else _invalidate, method)
         return getattr(method, name)
 
 
@@ -134,3 +135,8 @@ def _invalidate(method: Any, /, *args: Any, **kwargs: Any) -> Any:
     instance = method.__self__
     is_given = bool(args) and args[0] is instance and _receiver_of(method.__func__) != "self"
     return method.invalidate(*(args if is_given else (instance, *args)), **kwargs)
+
+
+async def _invalidate_async(method: Any, /, *args: Any, **kwargs: Any) -> Any:
+    """Like `_invalidate`; frameworks see that it has to be awaited."""
+    return await _invalidate(method, *args, **kwargs)
