@@ -5,23 +5,23 @@ requests that wait long, and sends the lost ones again. Fewer than 2 % of the wr
 than 2 % of the reads. No acknowledged write is lost, none is executed twice, and no read goes back.
 """
 
-from chaos.checkers.usefulness import served_calls
-from chaos.checkers.usefulness.served_calls import FAILED_BY_LOSS_MAX, LOSS_RATE
 from chaos.world import World
 
 MIX = {"get": 5, "set": 4, "delete": 1, "incr": 1}
+FAILED_SHARE_MAX = 0.02
 
 
 async def scenario(world: World) -> None:
     """Lose frames for 30 s of a mixed workload."""
     async with world.workload(clients=20, keys=20, rate=100, mix=MIX):
-        world.drop("*", "*", rate=LOSS_RATE)
+        world.drop("*", "*", rate=0.10)
         await world.sleep(30)
         world.heal()
     at_quorum = [call for call in world.history.operations if call.level == "QUORUM"]
     writes = [call for call in at_quorum if call.is_write]
     reads = [call for call in at_quorum if not call.is_write]
-    world.found(served_calls.check(writes, "to write while frames were lost", FAILED_BY_LOSS_MAX))
-    world.found(served_calls.check(reads, "to read while frames were lost", FAILED_BY_LOSS_MAX))
+    for name, calls in (("writes", writes), ("reads", reads)):
+        failed = sum(call.outcome != "ok" for call in calls)
+        assert failed < FAILED_SHARE_MAX * len(calls), f"{failed} of {len(calls)} {name} failed"
     await world.settle(timeout=30)
     world.check_all()
