@@ -36,7 +36,7 @@ TWO_HAVE_LOST_WRITES: Final = (
 
 
 @attrs.frozen
-class Cell:
+class TableCell:
     """One run of the table.
 
     Attributes:
@@ -80,17 +80,17 @@ class Cell:
         return OPTIONS | disks | {"eviction": self.eviction}
 
 
-def cell_of(illness: str, event: str, seed: int) -> Cell:
+def cell_of(illness: str, event: str, seed: int) -> TableCell:
     """Return the cell with these names."""
     row, column = ILLNESSES[illness], SECOND_EVENTS[event]
     place = ROW_STEP * list(ILLNESSES).index(illness) + list(SECOND_EVENTS).index(event)
     nodes, has_disks, eviction = CLUSTERS[(place + seed) % len(CLUSTERS)]
     nodes = MANY_NODES if column.needs_spare_node else nodes
     has_disks = has_disks or row.needs_disks or column.needs_disks
-    return Cell(row, column, seed, nodes, has_disks, eviction)
+    return TableCell(row, column, seed, nodes, has_disks, eviction)
 
 
-def cells_named(name: str, seed: int) -> list[Cell]:
+def cells_named(name: str, seed: int) -> list[TableCell]:
     """Return the cells of `ILLNESS`, `ILLNESS:EVENT`, `:EVENT` or `all`.
 
     Raises:

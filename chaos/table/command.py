@@ -17,7 +17,7 @@ from chaos.history.result import Verdict
 from chaos.runner.command import EXIT_CODES, SEED_DEFAULT, bad_paths, ending_at_once, show
 from chaos.runner.program import program
 from chaos.swarm.pool import Lost, Pool
-from chaos.table.cells import Cell, cells_named
+from chaos.table.cells import TableCell, cells_named
 from chaos.table.illnesses import ILLNESSES
 from chaos.table.play import run_cell
 from chaos.table.second_events import SECOND_EVENTS
@@ -91,7 +91,7 @@ def _list() -> None:
             _say(f"  {name:{width}}  {each.text}")
 
 
-def _play_one(cell: Cell, trace_dir: Path | None, report: Path | None) -> int:
+def _play_one(cell: TableCell, trace_dir: Path | None, report: Path | None) -> int:
     _say(cell.cluster_text)
     with ending_at_once():
         run = run_cell(cell, trace_dir=trace_dir, trace=bool(trace_dir or report))
@@ -103,7 +103,7 @@ def _play_one(cell: Cell, trace_dir: Path | None, report: Path | None) -> int:
     return run.verdict.exit_code
 
 
-def _play_many(cells: Sequence[Cell], jobs: int) -> int:
+def _play_many(cells: Sequence[TableCell], jobs: int) -> int:
     """Print a line for each cell, and return the exit code of the first one that has failed."""
     verdicts = Counter[Verdict]()
     width = max(len(cell.name) for cell in cells)
@@ -119,7 +119,7 @@ def _play_many(cells: Sequence[Cell], jobs: int) -> int:
     return next((each.exit_code for each in verdicts if each is not Verdict.HELD), 0)
 
 
-def _outcomes(cells: Sequence[Cell], jobs: int) -> Iterator[tuple[Cell, _Outcome]]:
+def _outcomes(cells: Sequence[TableCell], jobs: int) -> Iterator[tuple[TableCell, _Outcome]]:
     by_task = {(cell.name, cell.seed): cell for cell in cells}
     tasks = iter(by_task)
     pool = Pool(_outcome_of, jobs=jobs, limit_s=lambda _: CELL_CPU_S)

@@ -15,7 +15,7 @@ from typing import Final
 import trio
 
 from chaos.checkers import locks
-from chaos.checkers.usefulness.sick_node import Failure
+from chaos.checkers.usefulness.sick_node import UnservedCall
 from chaos.clients.hypercache import Client
 from chaos.clients.locks import recorded_lock
 from chaos.clients.ordered.client import OrderedClient, Sending
@@ -46,7 +46,7 @@ LOCK_TTL_S: Final = 3.0
 _QUIET: Final = logging.NullHandler()
 
 
-class Load:
+class ThinLoad:
     """The clients of one run.
 
     Attributes:
@@ -55,7 +55,7 @@ class Load:
 
     def __init__(self, case: Case, client: Client, worker: OrderedClient) -> None:
         """Take over the clients that live long; see `running_load`."""
-        self.failures: Final = list[Failure]()
+        self.failures: Final = list[UnservedCall]()
         self._case: Final = case
         self._world: Final = case.world
         self._client: Final = client
@@ -134,7 +134,9 @@ class Load:
             errors = error.errors if isinstance(error, BatchError) else dict.fromkeys(keys, error)
             span = began_s, self._world.now_s()
             for key, each in errors.items():
-                self.failures.append(Failure(what, key, span, f"{type(each).__name__}: {each}"))
+                self.failures.append(
+                    UnservedCall(what, key, span, f"{type(each).__name__}: {each}")
+                )
 
     # ------------------------------------------------------------------ rounds
 
@@ -209,14 +211,14 @@ class Load:
 
 
 @asynccontextmanager
-async def running_load(case: Case) -> AsyncIterator[Load]:
+async def running_load(case: Case) -> AsyncIterator[ThinLoad]:
     """Write the first keys to a healthy cluster, and play rounds while a block runs."""
     logging.getLogger("cluster.client").addHandler(_QUIET)  # faults make cached functions warn
     world, stopping = case.world, trio.Event()
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(world.client(timeout_s=TIMEOUT_S))
         worker = await stack.enter_async_context(world.ordered_client(TIMEOUT_S))
-        load = Load(case, client, worker)
+        load = ThinLoad(case, client, worker)
         await load.fill()
         nursery = await stack.enter_async_context(trio.open_nursery())
         nursery.start_soon(load.run, stopping)

@@ -24,9 +24,9 @@ from chaos.runner.scenario import Scenario, run_simulated
 from chaos.simulated.watch import holds_any, memory_of
 from chaos.simulated.world import SimulatedWorld
 from chaos.table.case import RECOVERY_S, UPSET_S, Case
-from chaos.table.cells import Cell
+from chaos.table.cells import TableCell
 from chaos.table.identities import write_identities
-from chaos.table.load import Load, running_load
+from chaos.table.load import ThinLoad, running_load
 from chaos.world import World
 from chaos.world.settling import NOT_LOOKED_AT
 from cluster.errors import ClusterError
@@ -64,7 +64,7 @@ async def mend_named_nodes(case: Case) -> None:
 
 
 def run_cell(
-    cell: Cell,
+    cell: TableCell,
     play: Callable[[Case], Awaitable[None]] | None = None,
     *,
     trace_dir: Path | None = None,
@@ -94,7 +94,7 @@ def run_cell(
     return attrs.evolve(run, command=f"{program()} table {cell.name} --seed {cell.seed}")
 
 
-async def play_cell(case: Case, cell: Cell, operator: Operator = mend_named_nodes) -> None:
+async def play_cell(case: Case, cell: TableCell, operator: Operator = mend_named_nodes) -> None:
     """Take the steps of the module in a healthy cluster, and report what they violate."""
     world = case.world
     async with running_load(case) as load:
@@ -126,7 +126,7 @@ async def play_cell(case: Case, cell: Cell, operator: Operator = mend_named_node
         await world.settle(idle_s=0.0)
 
 
-async def _demand_purges(case: Case, load: Load) -> None:
+async def _demand_purges(case: Case, load: ThinLoad) -> None:
     """Memory levels off if each marker is purged in time. So follow some through the nodes."""
     world = case.world
     if len(case.unhealthy()) > 1:
@@ -158,7 +158,7 @@ def _demand_spare_memory(case: Case) -> None:
             return
 
 
-async def _demand_pages(case: Case, load: Load) -> None:
+async def _demand_pages(case: Case, load: ThinLoad) -> None:
     if missing := await load.missing_pages():
         text = (
             f"the cluster has lost {counted(missing, 'value')}, though the healthy nodes had room."
@@ -166,7 +166,7 @@ async def _demand_pages(case: Case, load: Load) -> None:
         case.world.found([Violation(LEVEL_MEMORY, text, at_s=case.world.now_s())])
 
 
-async def _demand_whole(case: Case, load: Load) -> bool:
+async def _demand_whole(case: Case, load: ThinLoad) -> bool:
     """Wait until all nodes are ready, agree on the ring, and answer at `ALL`."""
     world = case.world
     until_s = world.now_s() + WHOLE_S
@@ -179,7 +179,7 @@ async def _demand_whole(case: Case, load: Load) -> bool:
     return True
 
 
-async def _demand_calls(case: Case, load: Load) -> None:
+async def _demand_calls(case: Case, load: ThinLoad) -> None:
     """Judge the failed calls. Owners matter only beside two faults, which change no members."""
     world, keys = case.world, {each.key: None for each in load.failures if each.key}
     owners = {key: await _owners_of(case, key) for key in keys}

@@ -12,7 +12,7 @@ import trio
 
 from chaos.history.violation import NO_WORSE_THAN_DEAD, Violation
 from chaos.table.case import UPSET_S, Case
-from chaos.table.load import TIMEOUT_S, Load
+from chaos.table.load import TIMEOUT_S, ThinLoad
 from chaos.world.base import UP
 from cluster.errors import ClusterError
 
@@ -39,24 +39,24 @@ class SecondEvent:
 
     name: str
     text: str
-    happen: Callable[[Case, Load], Awaitable[None]]
+    happen: Callable[[Case, ThinLoad], Awaitable[None]]
     is_fatal: bool = False
     needs_disks: bool = False
     needs_spare_node: bool = False
 
 
-async def _nothing(_case: Case, _load: Load) -> None:
+async def _nothing(_case: Case, _load: ThinLoad) -> None:
     await trio.lowlevel.checkpoint()
 
 
-async def _delete_much(_case: Case, load: Load) -> None:
+async def _delete_much(_case: Case, load: ThinLoad) -> None:
     await load.delete_much("late")
 
 
 # ---------------------------------------------------------------------- another node
 
 
-async def _restart_other(case: Case, _load: Load) -> None:
+async def _restart_other(case: Case, _load: ThinLoad) -> None:
     """Without its disk, the node needs both other replicas to recover."""
     world, handicap = case.world, case.handicap(case.other)
     await world.stop_node(case.other)
@@ -83,13 +83,13 @@ def _leave_down(case: Case) -> None:
     case.repairs[case.other] = repair
 
 
-async def _kill_other(case: Case, _load: Load) -> None:
+async def _kill_other(case: Case, _load: ThinLoad) -> None:
     case.upset()
     _leave_down(case)
     await case.world.crash(case.other)
 
 
-async def _fill_other_disk(case: Case, _load: Load) -> None:
+async def _fill_other_disk(case: Case, _load: ThinLoad) -> None:
     case.upset()
     handicap = case.handicap(case.other, serves_keys=True)
     fault = case.world.full_disk(case.other)
@@ -125,20 +125,20 @@ async def _start_all(case: Case, since_s: float, pause_s: float) -> None:
     case.upset(since_s)
 
 
-async def _stop_and_start(case: Case, _load: Load) -> None:
+async def _stop_and_start(case: Case, _load: ThinLoad) -> None:
     since_s = case.world.now_s()
     await _stop_all(case)
     await _start_all(case, since_s, DOWN_S)
 
 
-async def _stop_and_lose_one(case: Case, _load: Load) -> None:
+async def _stop_and_lose_one(case: Case, _load: ThinLoad) -> None:
     since_s = case.world.now_s()
     await _stop_all(case)
     _leave_down(case)
     await _start_all(case, since_s, DOWN_S)
 
 
-async def _cut_power(case: Case, _load: Load) -> None:
+async def _cut_power(case: Case, _load: ThinLoad) -> None:
     await case.end_course()
     since_s = case.world.now_s()
     await case.world.power_cut()
@@ -162,17 +162,17 @@ async def _change(case: Case, kind: str, *nodes: str) -> str:
     return "; ".join(apart)
 
 
-async def _join(case: Case, _load: Load) -> None:
+async def _join(case: Case, _load: ThinLoad) -> None:
     """Beside a dead node the change would be refused, so it may be refused or wait here, too."""
     await _change(case, "join", await case.world.add_node())
 
 
-async def _leave(case: Case, _load: Load) -> None:
+async def _leave(case: Case, _load: ThinLoad) -> None:
     """See `_join`. The node goes on running."""
     await _change(case, "leave", case.other)
 
 
-async def _replace(case: Case, _load: Load) -> None:
+async def _replace(case: Case, _load: ThinLoad) -> None:
     """Switch the sick node off for good, as the manual demands, and give its keys to a new one."""
     world = case.world
     new = await world.add_node()
@@ -186,7 +186,7 @@ async def _replace(case: Case, _load: Load) -> None:
         world.found([Violation(NO_WORSE_THAN_DEAD, text, at_s=world.now_s(), nodes=(case.sick,))])
 
 
-async def _drain_other(case: Case, load: Load) -> None:
+async def _drain_other(case: Case, load: ThinLoad) -> None:
     """Restart another node if `drain` agrees. The remaining ones then have to serve all keys."""
     world, since_s = case.world, case.world.now_s()
     with suppress(ClusterError):  # beside a dead node it refuses, too
@@ -209,11 +209,11 @@ async def _drain_other(case: Case, load: Load) -> None:
 # ---------------------------------------------------------------------- the illness itself
 
 
-async def _end(case: Case, _load: Load) -> None:
+async def _end(case: Case, _load: ThinLoad) -> None:
     await case.cure()
 
 
-async def _relapse(case: Case, _load: Load) -> None:
+async def _relapse(case: Case, _load: ThinLoad) -> None:
     await case.cure()
     await case.world.sleep(case.rng.choice(WELL_S))
     await case.fall_ill()

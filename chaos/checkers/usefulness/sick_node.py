@@ -31,7 +31,7 @@ class Handicap:
 
 
 @attrs.frozen
-class Failure:
+class UnservedCall:
     """A call that has failed.
 
     Attributes:
@@ -48,7 +48,7 @@ class Failure:
 
 
 def check_calls(
-    failures: Sequence[Failure],
+    failures: Sequence[UnservedCall],
     handicaps: Sequence[Handicap],
     upsets: Sequence[Span],
     owners: Mapping[str, Sequence[str]],
@@ -61,7 +61,7 @@ def check_calls(
         upsets: the short times after a fault in which any call may fail.
         owners: of each key that has failed.
     """
-    broken: dict[str, list[Failure]] = {}
+    broken: dict[str, list[UnservedCall]] = {}
     for failure in failures:
         if any(_overlap(failure.span, upset) for upset in upsets):
             continue
@@ -71,7 +71,7 @@ def check_calls(
 
 
 def _broken_by(
-    failure: Failure, handicaps: Sequence[Handicap], owners: Mapping[str, Sequence[str]]
+    failure: UnservedCall, handicaps: Sequence[Handicap], owners: Mapping[str, Sequence[str]]
 ) -> str:
     """Return the property that demands the success of a call; empty if none does."""
     current = [each for each in handicaps if _overlap(failure.span, (each.from_s, each.until_s))]
@@ -87,7 +87,7 @@ def _overlap(one: Span, other: Span) -> bool:
     return one[0] <= other[1] and other[0] <= one[1]
 
 
-def _violation(name: str, failures: Sequence[Failure]) -> Violation:
+def _violation(name: str, failures: Sequence[UnservedCall]) -> Violation:
     first, last = failures[0], failures[-1]
     text = (
         f"{counted(len(failures), 'call')} failed beside enough healthy replicas, from "

@@ -2,7 +2,7 @@
 
 import pytest
 
-from chaos.checkers.usefulness.sick_node import Failure, Handicap, check_calls
+from chaos.checkers.usefulness.sick_node import Handicap, UnservedCall, check_calls
 from chaos.history.violation import HEALTHY_MAJORITY, NO_WORSE_THAN_DEAD
 
 OWNERS = {"key": ["n1", "n2", "n3"]}
@@ -29,5 +29,5 @@ FULL_DISK = Handicap("n2", 0.0, serves_keys=True)
     ],
 )
 def test_a_failure_needs_an_upset_or_two_unhealthy_replicas(key, handicaps, upsets, violated):
-    failure = Failure("a write", key, (100.0, 102.0), "Timeout")
+    failure = UnservedCall("a write", key, (100.0, 102.0), "Timeout")
     assert [each.property for each in check_calls([failure], handicaps, upsets, OWNERS)] == violated
