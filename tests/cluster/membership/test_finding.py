@@ -6,7 +6,7 @@ import trio
 from actors.testing import virtual
 from chaos.simulated.cluster import PORT
 from cluster.core.membership import peer_directory as core_membership
-from cluster.errors import Unavailable
+from cluster.errors import ConnectionLost, Unavailable
 from tests.cluster.kit.memory_cluster import ALL, QUIET, QUORUM, empty_cluster, memory_cluster
 
 
@@ -403,9 +403,9 @@ async def test_wall_clocks_that_differ_within_the_limit_do_not_matter():
 async def test_a_coordinator_that_could_not_be_dialled_for_long_is_reached_again(monkeypatch):
     async with memory_cluster(3, membership="static") as cluster:
         host = type(cluster.network.transport("other"))
-        walled, refusal = {"n4"}, host.refusal
+        walled, refusal, wall = {"n4"}, host.refusal, ("firewall", ConnectionLost)
         monkeypatch.setattr(
-            host, "refusal", lambda at, port: "firewall" if at.host in walled else refusal(at, port)
+            host, "refusal", lambda at, port: wall if at.host in walled else refusal(at, port)
         )
         await cluster.start("n4", seeds=("n1",), membership="static")
         await trio.sleep(250)
