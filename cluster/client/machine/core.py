@@ -307,6 +307,7 @@ class ClientCore:
             now: seconds on the client's clock.
         """
         self._operations.absent = absent
+        self._operations.pause.is_allowed = False
         for link in list(self._links.up.values()):
             if link.boot < boots.get(link.node_id, link.boot):
                 self._connector.close(link, f"node {link.node_id} has restarted")

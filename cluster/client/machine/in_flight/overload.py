@@ -35,6 +35,7 @@ class OverloadPause:
 
     Attributes:
         is_alert: whether a pause may still last, so that new operations have to be checked.
+        is_allowed: False in a node's own client, where a pause would hold up all its callers.
     """
 
     def __init__(
@@ -45,6 +46,7 @@ class OverloadPause:
         rng: random.Random,
     ) -> None:
         self.is_alert = False
+        self.is_allowed = True
         self._links: Final = links
         self._operations: Final = operations
         self._delayed: Final = delayed
@@ -56,7 +58,7 @@ class OverloadPause:
     def begin_after(self, part: NodePart, refusals: Sequence[RefusedKey], now: float) -> bool:
         """Begin a pause if refusals call for one; returns whether their keys now wait for it."""
         operation = part.operation
-        if not self._is_all_refused(part, refusals):
+        if not (self.is_allowed and self._is_all_refused(part, refusals)):
             return False
         lag_s = self._links.shared_lag_s(now)
         if not lag_s:

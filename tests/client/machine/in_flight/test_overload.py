@@ -137,3 +137,17 @@ def test_a_client_with_several_calls_does_not_pause():
     world.serve_at_once()
     world.advance(0.2)
     assert type(write.outcomes[0]) is bytes
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_the_own_client_of_a_node_does_not_pause(is_own):
+    world = Busy()
+    if is_own:
+        world.core.follow(frozenset(), {}, world.now)
+    assert world.write_slowly(b"a").done
+    world.refuse_writes()
+    world.write_slowly(b"b")
+    world.serve_at_once()
+    write = world.set(b"c", timeout=2.0)
+    world.advance(0.2)
+    assert write.done is is_own
