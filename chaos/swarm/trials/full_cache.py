@@ -16,7 +16,7 @@ import trio
 
 from chaos.checkers.usefulness import popular_keys, refused_registers
 from chaos.checkers.usefulness.popular_keys import WantedKeys
-from chaos.clients.redis.link import ErrorReply, RedisLink
+from chaos.clients.redis.link import Command, ErrorReply
 from chaos.swarm.trials.absence import TIMEOUT_S, WAYS, absent, spare_node
 from chaos.swarm.trials.weaker_levels import compare_levels
 from chaos.world import World
@@ -141,7 +141,7 @@ class FullCache:
             await load(cache, level)
             sessions = await cache.get_many(SESSIONS)
             lost_locks.update([name for name in LOCKS if await _is_free(cache, name)])
-            taken_again = await self._take_by_redis(taken)
+            lost_by_redis = await self._missing_in_redis(taken)
             added_again = await self._take_by_add(cache, added)
             unread = len([key for start in ("page:", FLOOD) async for key in cache.keys(start)])
             released.set()
@@ -154,7 +154,7 @@ class FullCache:
             ),
             WantedKeys(kind="held locks", count=len(LOCKS), lost=tuple(sorted(lost_locks))),
             WantedKeys(
-                kind="held locks of Redis clients", count=len(taken), lost=tuple(taken_again)
+                kind="held locks of Redis clients", count=len(taken), lost=tuple(lost_by_redis)
             ),
             WantedKeys(kind="held locks of `add`", count=len(added), lost=tuple(added_again)),
         ]
@@ -236,20 +236,33 @@ class FullCache:
 
     async def _take_by_redis(self, names: list[str]) -> list[str]:
         """Try to take locks as redis-py does, and return those that were free."""
-        if not names:
+        takes: list[Command] = [
+            ["SET", name, self._rng.randbytes(16).hex(), "NX", "PX", LOCK_TTL_S * 1000]
+            for name in names
+        ]
+        answers = await self._ask_redis(takes)
+        return [name for name, answer in zip(names, answers, strict=True) if answer is not None]
+
+    async def _missing_in_redis(self, names: list[str]) -> list[str]:
+        """Return the locks that are gone. A full node refuses any `SET NX`, as Redis does."""
+        answers = await self._ask_redis([["GET", name] for name in names])
+        return [name for name, answer in zip(names, answers, strict=True) if answer is None]
+
+    async def _ask_redis(self, commands: list[Command]) -> list[object]:
+        """Send commands to a ready node, one at a time, and return their answers."""
+        if not commands:
             return []
         world = self._world
         ready = [node for node in world.up() if (await world.ask(node, "status"))["ready"]]
+        answers: list[object] = []
         async with world.redis_link(world.new_client()) as link:
             await link.open(self._rng.choice(ready))
-            return [name for name in names if await self._set_if_absent(link, name)]
-
-    async def _set_if_absent(self, link: RedisLink, name: str) -> bool:
-        token = self._rng.randbytes(16).hex()
-        (answer,) = await link.ask([["SET", name, token, "NX", "PX", LOCK_TTL_S * 1000]], TIMEOUT_S)
-        if isinstance(answer, ErrorReply):
-            raise Unavailable(answer.text)
-        return answer is not None
+            for command in commands:
+                (answer,) = await link.ask([command], TIMEOUT_S)
+                if isinstance(answer, ErrorReply):
+                    raise Unavailable(answer.text)
+                answers.append(answer)
+        return answers
 
 
 async def _make_sessions_popular(cache: Cache, level: Consistency) -> None:
