@@ -8,7 +8,7 @@ away, and a client reads evicted pages.
 import itertools
 import math
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from contextlib import suppress
 from typing import Any, Final
 
@@ -72,7 +72,7 @@ FLOOD_KEY_DIGITS: Final = 1_000
 FLOOD_OF_A_NODE: Final = LIMIT_BYTES // FLOOD_KEY_DIGITS
 """So many of its values take more than the memory of a node."""
 FLOOD_BATCH: Final = 10
-"""Values that are stored at a time."""
+"""Values that are stored at a time, unless the nodes of a plan take only a few requests at once."""
 FLOOD_REFUSALS: Final = 2
 """It ends when so many of its batches were refused."""
 PURGED_S: Final = 600.0
@@ -93,8 +93,15 @@ def full_options(rng: random.Random) -> dict[str, Any]:
 class FullCache:
     """The clients of such a plan."""
 
-    def __init__(self, world: World, rng: random.Random, tombstone_max_bytes: int) -> None:
+    def __init__(
+        self,
+        world: World,
+        rng: random.Random,
+        tombstone_max_bytes: int,
+        sites: Collection[str] = (),
+    ) -> None:
         self._world: Final = world
+        self._flood_batch: Final = 1 if "replicator_takes_few_requests" in sites else FLOOD_BATCH
         self._tombstone_max_bytes: Final = tombstone_max_bytes
         self._rng: Final = rng
         self._pages: Final = (f"page:{number}" for number in itertools.count())
@@ -178,11 +185,11 @@ class FullCache:
         """Read the sessions while values that pass for locks fill the whole memory."""
         count = round(FLOOD_OF_A_NODE * await self._nodes_for_each_copy())
         keys = (f"{FLOOD}{number:0{FLOOD_KEY_DIGITS}}" for number in itertools.count())
-        refusals = 0
-        for value, ttl_s in itertools.islice(itertools.cycle(FLOOD_VALUES), count // FLOOD_BATCH):
+        refusals, batch = 0, self._flood_batch
+        for value, ttl_s in itertools.islice(itertools.cycle(FLOOD_VALUES), count // batch):
             try:
                 async with trio.open_nursery() as nursery:
-                    for key in itertools.islice(keys, FLOOD_BATCH):
+                    for key in itertools.islice(keys, batch):
                         nursery.start_soon(cache.add, key, value, ttl_s)
             except* StoreFull:
                 refusals += 1

@@ -28,7 +28,7 @@ class Trials:
         self._plan: Final = plan
         self._rng: Final = random_stream(plan.seed, "trials")
         tombstone_max_bytes = plan.options.get("tombstone_max_bytes", 0)
-        self._full_cache: Final = FullCache(world, self._rng, tombstone_max_bytes)
+        self._full_cache: Final = FullCache(world, self._rng, tombstone_max_bytes, plan.sites)
         if SPARE in plan.kinds:
             world.may_evict = False
 
