@@ -17,12 +17,13 @@ import trio
 from chaos.checkers import locks
 from chaos.checkers.usefulness.sick_node import UnservedCall
 from chaos.clients.hypercache import Client
+from chaos.clients.loading_twice import load_twice
 from chaos.clients.locks import recorded_lock
 from chaos.clients.ordered.client import OrderedClient, Sending
 from chaos.clients.redis.client import PLAIN
 from chaos.table.case import Case
 from cluster.core.values import Consistency
-from cluster.errors import BatchError, ClusterError, Unavailable
+from cluster.errors import BatchError, ClusterError
 
 ROUND_S: Final = 11.0
 """Seconds between two rounds. No rhythm of a crash loop is a multiple of it."""
@@ -169,7 +170,11 @@ class ThinLoad:
             ("a session", [session], partial(self._use_session, client, session)),
             ("a counter", [visitor], partial(client.cache.incr, visitor, 1, TTL_S)),
             ("a delete", carts, partial(client.cache.delete_many, carts)),
-            ("a cached function", [""], partial(_load_twice, client, f"result-{number}")),
+            (
+                "a cached function",
+                [""],
+                partial(load_twice, client.cache, f"result-{number}", RESULT, TTL_S),
+            ),
             ("a lock", [""], partial(self._take_lock, client)),
         ]
         for what, keys, call in self._case.rng.sample(calls, len(calls)):
@@ -224,21 +229,6 @@ async def running_load(case: Case) -> AsyncIterator[ThinLoad]:
         nursery.start_soon(load.run, stopping)
         yield load
         stopping.set()
-
-
-async def _load_twice(client: Client, key: str) -> None:
-    """Call a cached function twice. It hides errors of the cluster, so its runs are counted."""
-    runs = 0
-
-    async def load() -> str:
-        nonlocal runs
-        runs += 1
-        return RESULT
-
-    for _ in range(2):
-        await client.cache.get_or_load(key, load, TTL_S)
-    if runs > 1:
-        raise Unavailable("its result was not kept")
 
 
 def _first(error: BaseException) -> BaseException:

@@ -5,12 +5,14 @@
 
 import random
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Final
 
 from chaos.checkers.usefulness import long_absence
 from chaos.checkers.usefulness.long_absence import SPAN_S
 from chaos.checkers.usefulness.memory_samples import MemorySample
 from chaos.clients.hypercache import Client
+from chaos.clients.loading_twice import load_twice
 from chaos.clients.redis.link import ErrorReply
 from chaos.history.result import FailedCall
 from chaos.history.violation import LONG_ABSENCE, Violation
@@ -119,7 +121,7 @@ class LongAbsence:
 
     async def _play_round(self, away: str, cache: Cache, number: int) -> None:
         calls: dict[str, Callable[[Cache, str], Awaitable[object]]] = {
-            "a cached function": _load_twice,
+            "a cached function": partial(load_twice, result=RESULT, ttl_s=TTL_S),
             "a rate limit": _hit,
             "a lock": _take_lock,
             "a delete": _write_and_delete,
@@ -167,21 +169,6 @@ class LongAbsence:
 
 def _values(client: Client, keys: list[str]) -> dict[str, str]:
     return {key: client.new_value() for key in keys}
-
-
-async def _load_twice(cache: Cache, key: str) -> None:
-    """Call a cached function twice. It hides errors of the cluster, so its runs are counted."""
-    runs = 0
-
-    async def load() -> str:
-        nonlocal runs
-        runs += 1
-        return RESULT
-
-    for _ in range(2):
-        await cache.get_or_load(key, load, TTL_S)
-    if runs > 1:
-        raise Unavailable("its result was not kept")
 
 
 async def _hit(cache: Cache, name: str) -> None:
