@@ -300,6 +300,8 @@ class ClientCore:
     def follow(self, absent: frozenset[str], boots: Mapping[str, int], now: float) -> None:
         """Route by what the node that this client runs in knows; an idle client cannot see that.
 
+        Such a client serves all callers of its node, so from now on it never pauses (`overload`).
+
         Args:
             absent: the members that the node cannot reach. They get no new requests, but stay
                 connected, since they may still answer earlier ones.
