@@ -11,6 +11,7 @@ The options themselves, and rules about several of them, are in `config` and `cl
 """
 
 import argparse
+import functools
 import importlib.metadata
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -271,6 +272,7 @@ def unknown_variables(known: Iterable[Option], environment: Mapping[str, str]) -
     )
 
 
+@functools.cache
 def release() -> str:
     """Return the version of the installed distribution; `unknown` when running from plain files."""
     try:
