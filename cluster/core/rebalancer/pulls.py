@@ -9,6 +9,9 @@ of its queue: when a second source gets to a partition, the local copy is equal 
 name the digests of the local copies that were pulled; for partitions that come next, these are as
 old as the previous page. A source sends nothing that is the same here.
 
+Sources take turns, and a partition that one has sent comes next at the others. So copies are
+completed one after the other: they vote early, and peers can tell a long pull from a stuck one.
+
 A page belongs to the boot of the source that sent it. If a source turns out to have restarted, its
 earlier pages no longer count, and it is asked again. The merged records stay, since merging does no
 harm. Answers from an earlier epoch of the ring do not count either.
@@ -240,7 +243,7 @@ class Pulls:
         self._ask_again(now)
         free_places = self._free_places()
         requests: list[tuple[NodeId, TransferRead]] = []
-        for node, source in self._sources.items():
+        for node, source in sorted(self._sources.items(), key=lambda each: each[1].due_at):
             if now < source.due_at:
                 continue
             if isinstance(source.state, AwaitingPage):
@@ -395,7 +398,10 @@ class Pulls:
             return []  # the source has restarted while its page was merged
         absent = self._absent()
         to_judge: list[Pulled] = []
-        for partition, answer in source.queue.advance(merging.request, merging.page).items():
+        answers = source.queue.advance(merging.request, merging.page)
+        for other in self._sources.values():
+            other.queue.put_first(answers)
+        for partition, answer in answers.items():
             pulled = self._wanted.note_answer(partition, node, answer, absent)
             if pulled is not None:
                 to_judge.append(pulled)

@@ -62,6 +62,12 @@ class SourceQueue:
         """Append partitions; those that are queued already keep their places."""
         self._partitions.update(dict.fromkeys(partitions))
 
+    def put_first(self, partitions: Iterable[int]) -> None:
+        """Move partitions to the front of the queue, if they are in it."""
+        first = {each: None for each in partitions if each in self._partitions}
+        if first:
+            self._partitions = first | self._partitions
+
     def remove(self, partitions: Iterable[int]) -> None:
         """Take partitions out of the queue, if they are in it."""
         for partition in partitions:

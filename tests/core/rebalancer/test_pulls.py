@@ -67,12 +67,12 @@ class Source:
 class World:
     """A node that pulls, and its sources; the test does the replicator's part."""
 
-    def __init__(self, nodes=3, *, page_bytes=256 * 1024, copies=3):
+    def __init__(self, nodes=3, *, page_bytes=256 * 1024, copies=3, sources_max=SOURCES_MAX):
         self.view = view_of(nodes, copies)
         self.now = 10.0
         self.sources = {f"n{n}": Source(f"n{n}", self.view) for n in range(2, nodes + 1)}
         ids = itertools.count(1)
-        self.pulls = Pulls(OWN, lambda: next(ids), page_bytes=page_bytes)
+        self.pulls = Pulls(OWN, lambda: next(ids), page_bytes=page_bytes, sources_max=sources_max)
         self.voting = VotingCopies(OWN, PARTITIONS)
         self.table = RecordTable(PARTITIONS)
         self.known = {}
@@ -201,6 +201,19 @@ def test_writes_acknowledged_by_two_owners_during_a_pull_all_arrive():
                 table.apply(key, record_of(key))
     assert [key for key in done if world.table.get(key) is None] == []
     assert world.pulls.counters.keys < 1.5 * len(done)
+
+
+@pytest.mark.parametrize(("nodes", "sources_max"), [(3, 4), (3, 1), (8, 4)])
+def test_copies_are_completed_at_the_pace_of_the_pull(nodes, sources_max):
+    world = World(nodes, page_bytes=1024, sources_max=sources_max)
+    for source in world.sources.values():
+        source.put(*texts(3000))
+    world.begin()
+    while world.pulls.unpulled_count:
+        world.now += 0.001
+        world.step()
+        begun = sum(bool(world.table.partition(each)) for each in range(PARTITIONS))
+        assert begun - len(world.how) <= 32
 
 
 def test_digests_of_what_is_warm_or_not_wanted_any_more_are_forgotten():
