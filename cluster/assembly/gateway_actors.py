@@ -127,7 +127,10 @@ def _absence_tender(wiring: Wiring) -> AbsenceTender:
     voids = not config.no_anti_entropy and config.membership != "static"
     marker_bytes_max = config.tombstone_max_bytes if voids else inf
     watch = AbsenceWatch(
-        wiring.node.node_id, marker_bytes_max, has_memory_limit=bool(config.memory_max_bytes)
+        wiring.node.node_id,
+        marker_bytes_max,
+        config.sync_interval_s,
+        has_memory_limit=bool(config.memory_max_bytes),
     )
     return AbsenceTender(wiring.node, watch)
 

@@ -13,11 +13,11 @@ docs/protocol/absence.md has the rules, and says why they are safe at any moment
 
 from collections.abc import Collection, Mapping
 from collections.abc import Set as AbstractSet
-from math import inf
 from typing import Final, TypeAlias
 
 import attrs
 
+from cluster.core.anti_entropy.schedule import BURST_GAPS
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import VOID_ID_CHARS_MAX, RingMember
 from cluster.core.ring_keeper.change_driver import AWAY_S
@@ -27,9 +27,8 @@ LONG_AWAY_S: Final = 60.0
 """How long markers press before a member becomes void. A purge takes longer than that anyway, and
 a restart is shorter."""
 
-LONG_PULL_S: Final = 3600.0
-"""The same for a reachable member that pulls copies. Its sources begin at different partitions, so
-it may complete no copy until it has pulled nearly all records."""
+SYNC_INTERVALS_MIN: Final = BURST_GAPS + 1
+"""The same in units of `--sync-interval`, if longer: a healthy member is compared by then."""
 
 COMPARED_MIN: Final = 0.5
 """So much of a whole comparison shows that purging does not wait for a member."""
@@ -37,6 +36,9 @@ COMPARED_MIN: Final = 0.5
 OTHERS_COMPARED_MIN: Final = 2.0
 """Whole comparisons with each other member in that time. The margin keeps a member from being
 blamed when all comparisons are slow, or when the fault lies with this node."""
+
+LOOP_RESTARTS: Final = 3
+"""So many restarts without a steady boot are a crash loop. An operator may well need two."""
 
 STEADY_S: Final = 120.0
 """How long a boot has to run with all its copies until retired registers can have been purged."""
@@ -117,7 +119,6 @@ class _Peer:
         restarts: how often it has restarted since a boot was steady.
         whole_since_s: since when that boot is reachable with all its copies.
         lacking: how many copies it had yet to pull at the last observation.
-        pulled_at_s: when it was last reachable and lacked copies.
     """
 
     usual_bytes: int
@@ -127,54 +128,58 @@ class _Peer:
     restarts: int = 0
     whole_since_s: float = 0.0
     lacking: int = 0
-    pulled_at_s: float = -inf
 
     @property
     def is_looping(self) -> bool:
         """Whether it restarts so often that its comparisons and pulls lead to nothing."""
-        return self.restarts > 1
-
-    def may_have_settled(self, now_s: float) -> bool:
-        """Whether it runs after a series of restarts: only one more shows that the loop goes on."""
-        return self.is_looping and self.whole_since_s < now_s
-
-    def may_be_pulling(self, now_s: float) -> bool:
-        """Whether its comparisons may be missing only because it has much to pull."""
-        has_time = self.pressed is not None and now_s - self.pressed.now_s < LONG_PULL_S
-        return has_time and now_s - self.pulled_at_s < LONG_AWAY_S and not self.is_looping
+        return self.restarts >= LOOP_RESTARTS
 
     def follow(self, node: NodeId, seen: Observation) -> None:
         """Take an observation: note a restart, and a comparison that counts."""
+        self._count_restarts(node, seen)
+        self.lacking = seen.lacking.get(node, 0)
+        compared = seen.compared[node]
+        if compared >= self.compared + COMPARED_MIN and not self.is_looping:
+            self.usual_bytes = seen.marker_bytes
+            self.compared = compared
+            self.pressed = None
+        self.usual_bytes = min(self.usual_bytes, seen.marker_bytes)
+        self.compared = min(self.compared, compared)  # the sum begins again after a return
+
+    def _count_restarts(self, node: NodeId, seen: Observation) -> None:
         boot = seen.boots.get(node, 0)
+        if self.boot and boot > self.boot:
+            self.restarts += 1
         if boot != self.boot or not seen.is_whole(node):
-            self.restarts += 0 < self.boot < boot
             self.whole_since_s = seen.now_s
         elif seen.now_s - self.whole_since_s >= STEADY_S:
             self.restarts = 0
-        self.boot, self.lacking = boot, seen.lacking.get(node, 0)
-        if self.lacking and node in seen.reachable:
-            self.pulled_at_s = seen.now_s
-        compared = seen.compared.get(node, 0.0)
-        if compared >= self.compared + COMPARED_MIN and not self.is_looping:
-            self.usual_bytes, self.compared, self.pressed = seen.marker_bytes, compared, None
-        self.usual_bytes = min(self.usual_bytes, seen.marker_bytes)
-        self.compared = min(self.compared, compared)  # the sum begins again after a return
+        self.boot = boot
 
 
 class AbsenceWatch:
     """Follows the comparisons of one node, and finds the request that is due."""
 
-    def __init__(self, own: NodeId, marker_bytes_max: float, *, has_memory_limit: bool) -> None:
+    def __init__(
+        self,
+        own: NodeId,
+        marker_bytes_max: float,
+        sync_interval_s: float,
+        *,
+        has_memory_limit: bool,
+    ) -> None:
         """Start without any observation.
 
         Args:
             own: this node.
             marker_bytes_max: the option `--tombstone-bytes-max`; infinite: request no voiding.
+            sync_interval_s: the option `--sync-interval`.
             has_memory_limit: whether markers beyond that size take the room of values.
         """
         self._own: Final = own
         self._marker_bytes_max: Final = marker_bytes_max
         self._has_memory_limit: Final = has_memory_limit
+        self._patience_s: Final = max(LONG_AWAY_S, SYNC_INTERVALS_MIN * sync_interval_s)
         self._epoch = 0
         self._peers: dict[NodeId, _Peer] = {}
         self._needed_since_s: float | None = None
@@ -230,12 +235,8 @@ class AbsenceWatch:
         pressed = {
             node: peer.pressed
             for node, peer in self._peers.items()
-            if peer.pressed is not None
-            and seen.now_s - peer.pressed.now_s >= LONG_AWAY_S
-            and not peer.may_have_settled(seen.now_s)
+            if peer.pressed is not None and seen.now_s - peer.pressed.now_s >= self._patience_s
         }
-        if all(self._peers[node].may_be_pulling(seen.now_s) for node in pressed):
-            return set()
         for node in seen.compared.keys() - pressed.keys():
             compared = (seen.compared[node] - at.compared.get(node, 0) for at in pressed.values())
             if any(each < OTHERS_COMPARED_MIN for each in compared):

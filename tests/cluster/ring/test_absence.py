@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.core.rebalancer import pulls, remote_source
 from cluster.core.ring_tenders import absence
 from cluster.errors import ClusterError, Unavailable
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -31,6 +32,7 @@ PURGED_S = 330
 @pytest.fixture(autouse=True)
 def _short_absences_count(monkeypatch):
     monkeypatch.setattr(absence, "LONG_AWAY_S", absence.AWAY_S)
+    monkeypatch.setattr(absence, "SYNC_INTERVALS_MIN", 1)
 
 
 async def ring_becomes(cluster, *void, at="n1"):
@@ -308,6 +310,27 @@ async def test_a_change_that_waits_for_the_absent_member_is_cancelled():
         assert cluster.logged("cancelled the ring change: it cannot end without n3")
         assert {each["weight"] for each in ring["nodes"]} == {1.0}
         await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
+
+
+@pytest.mark.parametrize(
+    ("pace", "members"), [({"rebalance_rate": 5000}, 4), ({"no_rebalance": True}, 3)]
+)
+@virtual()
+async def test_a_slow_join_ends_while_markers_press_and_a_stuck_one_is_cancelled(
+    pace, members, monkeypatch
+):
+    monkeypatch.setattr(pulls, "GENTLE_ASKED", 4)
+    monkeypatch.setattr(remote_source, "ASKED_MAX", 4)  # as if a partition filled a page
+    async with filled() as cluster, cluster.client() as cache:
+        await cache.set_many({f"page:{number}": bytes(500) for number in range(1000)})
+        await start_again(cluster, "n4", **pace)
+        await trio.sleep(3)
+        await cluster.ask("n1", "change", join="n4")
+        await trio.sleep(6)
+        await cache.delete_many(DELETED)
+        await trio.sleep(45)
+        assert bool((await cluster.ask("n1", "ring"))["change"]) == (members == 4)
+        assert len((await ring_becomes(cluster))["nodes"]) == members
 
 
 @pytest.mark.parametrize("change", [{"replace": "n3=n4"}, {"remove": "n3", "force": True}])

@@ -22,7 +22,6 @@ from cluster.core.ring.ring_spec import (
 from cluster.core.ring_keeper.change_driver import AWAY_S, ChangeDriver
 from cluster.core.ring_tenders.absence import (
     LONG_AWAY_S,
-    LONG_PULL_S,
     RETURN_PAUSE_S,
     STEADY_S,
     AbsenceWatch,
@@ -57,9 +56,9 @@ def voided(view, *away):
 class Watcher:
     """A node that looks every 5 s. Unless told otherwise, it is compared with all every 10 s."""
 
-    def __init__(self, view, own="n1", usual_bytes=0, *, limited=True):
+    def __init__(self, view, own="n1", usual_bytes=0, *, limited=True, sync_interval_s=10):
         self.view, self.own, self.now_s = view, own, 0.0
-        self.watch = AbsenceWatch(own, ROOM, has_memory_limit=limited)
+        self.watch = AbsenceWatch(own, ROOM, sync_interval_s, has_memory_limit=limited)
         self.boots = {each.id: 1 for each in view.everyone()}
         self.compared = Counter()
         self.look(usual_bytes)
@@ -160,19 +159,22 @@ def test_a_member_may_restart_and_recover_for_long_while_markers_press():
     for lacking in range(256, 1, -1):
         assert watcher.look(2 * ROOM, {"n3": 0.0}, lacking={"n3": lacking}) is None
     pulls = {"shares": {"n3": 0.0}, "lacking": {"n3": 2}}
-    assert watcher.due_within(LONG_PULL_S - 10, 2 * ROOM, **pulls) is None
+    assert watcher.due_within(LONG_AWAY_S - 10, 2 * ROOM, **pulls) is None
     assert void_after(watcher.due_within(10, 2 * ROOM, **pulls)) == ["n3"]
 
 
-@pytest.mark.parametrize("lost", ["n3", "n4"])
-def test_a_join_that_has_completed_no_copy_yet_is_cancelled_only_if_a_node_is_lost(lost):
+def test_a_join_is_cancelled_only_once_it_is_stuck():
     watcher = Watcher(RingView.of(begin(ring().spec, ring(4).members)))
-    pulls = {"shares": {"n4": 0.0}, "lacking": {"n4": 190}}
-    assert watcher.due_within(LONG_S, ROOM, **pulls) is None
-    assert watcher.look(ROOM, unreachable=["n4"], **pulls) is None
-    assert watcher.look(ROOM, **pulls) is None
-    due = watcher.due_within(2 * LONG_AWAY_S, 2 * ROOM, lost=[lost], **pulls)
-    assert isinstance(due, EndChange)
+    for lacking in range(190, 100, -1):
+        pulls = {"shares": {"n4": 0.0}, "lacking": {"n4": lacking}}
+        assert watcher.due_within(LONG_AWAY_S - 10, ROOM, **pulls) is None
+    assert watcher.due_within(10, ROOM, **pulls) == EndChange("it cannot end without n4")
+
+
+def test_a_member_is_not_blamed_for_a_long_sync_interval():
+    watcher = Watcher(ring(), sync_interval_s=600)
+    assert watcher.due_within(3 * 600, ROOM, shares={"n3": 0.0}) is None
+    assert void_after(watcher.due_within(600, ROOM, shares={"n3": 0.0})) == ["n3"]
 
 
 @pytest.mark.parametrize("share", [1.0, 0.0])
@@ -187,7 +189,7 @@ def test_a_member_that_stays_up_after_two_restarts_is_judged_by_its_comparisons(
 @given(st.integers(1, 40), st.integers(1, 40))
 def test_a_crash_loop_ends_in_a_void_member_unless_its_boots_last_for_a_purge(up, down):
     watcher, requests = Watcher(ring(), limited=False), []
-    for step in range(240):
+    for step in range(320):
         is_up = step % (up + down) < up
         watcher.boots["n3"] = 1 + step // (up + down)
         requests.append(watcher.look(10 * step, lost=[] if is_up else ["n3"]))

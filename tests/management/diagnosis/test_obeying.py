@@ -20,6 +20,7 @@ pytestmark = pytest.mark.swarm
 @pytest.fixture(autouse=True)
 def _surroundings(monkeypatch, tmp_path):
     monkeypatch.setattr(absence, "LONG_AWAY_S", absence.AWAY_S)
+    monkeypatch.setattr(absence, "SYNC_INTERVALS_MIN", 1)
     monkeypatch.chdir(tmp_path)
 
 
