@@ -108,7 +108,8 @@ async def serve(config: Config) -> int:
     threading.Thread(target=use_huge_pages, name="huge pages", daemon=True).start()
     # Signals still end the process immediately here, since looking up a name may take long.
     memory = SystemMemory()
-    boots = await Boots.open(config, make_budget(), memory.for_node(config.memory_max_in))
+    budget = make_budget(has_transport=config.transport is not None)
+    boots = await Boots.open(config, budget, memory.for_node(config.memory_max_in))
     with contextlib.closing(boots), receive_signals() as signals:
         node = await boots.run(partial(_as_process, boots, signals, memory))
     if node.unsaved:

@@ -16,6 +16,7 @@ import trio
 from loguru import logger
 
 from cluster.assembly.node import Node
+from cluster.assembly.node_plugins import plugins_of
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.core.journal.ledger import JournalLedger
@@ -40,6 +41,7 @@ from cluster.net.tcp.stream import TcpStream
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.files import TlsFiles
 from cluster.net.websocket.transport import LinkTransport
+from cluster.plugins import StreamTransport
 from cluster.process.descriptors import ConnectionBudget
 from cluster.process.loop_steps import steps_watched
 from cluster.process.otlp import exported
@@ -105,6 +107,7 @@ class Boots:
         self._identities: Final = identities_of(config)
         if isinstance(self._identities, IdentityFile):
             self._files.follow(self._identities.paths, self._identities.read)
+        self._plugins: Final = plugins_of(config)
         self._opened: Final = contextlib.ExitStack()
         self._directory = None if config.data_dir is None else Directory(config.data_dir)
         if self._directory is not None:
@@ -183,7 +186,9 @@ class Boots:
     async def _new_boot(self, emit_span: Callable[[EndedSpan], None] | None) -> Node:
         config, certificates = self._config, self._certificates
         journal = None if self._directory is None else await _load(config, self._directory)
-        environment, faults = _environment(config, self._budget, certificates, self.faults)
+        environment, faults = _environment(
+            config, self._budget, certificates, self.faults, self._plugins.transport
+        )
         node = Node(
             config,
             environment,
@@ -198,6 +203,7 @@ class Boots:
             certificates=certificates,
             journal=journal,
             machine=self._machine,
+            plugins=self._plugins,
         )
         node.budget.add_metrics(node.registry)
         if certificates is not None:
@@ -353,13 +359,15 @@ def _warn_of_exposure(files: TlsFiles) -> None:
 
 def _environment(
     config: Config, budget: ConnectionBudget, certificates: Certificates | None = None,
-    given: ProgramFaults | None = None,
+    given: ProgramFaults | None = None, streams: StreamTransport | None = None,
 ) -> tuple[RealEnvironment, NodeFaults | None]:  # fmt: skip
     """Return the environment of this machine; with `--chaos`, also the control over its faults."""
     limits = ConnectionLimits(
         frame_bytes_max=config.frame_max_bytes, connections_max=budget.clients + budget.peers
     )
-    transport = LinkTransport(limits, trust=certificates, certificates=certificates)
+    transport = LinkTransport(
+        limits, trust=certificates, certificates=certificates, streams=streams
+    )
     now = trio.lowlevel.current_clock().current_time
     environment = RealEnvironment(None, transport, now)
     if not config.chaos:

@@ -19,7 +19,8 @@ def flags_for_taken_ports(config: Config) -> str:
     reserved = {port_of(address) for address in config.ports.values()}
     flags = []
     for flag, address in config.ports.items():
-        if is_taken(address):
+        is_tcp = flag != "--bind" or config.transport is None
+        if is_tcp and is_taken(address):
             free = _next_free(address, reserved)
             reserved.add(port_of(free))
             flags.append(f"{flag} {free}")

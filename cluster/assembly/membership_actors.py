@@ -1,6 +1,6 @@
 """The actors that know the other nodes: ring keeper, peers with their links, failure detector."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Final
 
@@ -18,9 +18,11 @@ from cluster.core.values import BootId
 from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns import is_name
 from cluster.parsing.values import is_local
+from cluster.plugins import SeedSource
 from cluster.services.failure_detector.failure_detector import FailureDetector
 from cluster.services.peers.link import LinkOptions
 from cluster.services.peers.peers import Peers
+from cluster.services.peers.seed_poller import SeedPoller
 from cluster.services.peers.seed_resolver import LookUp, SeedResolver
 from cluster.services.peers.traffic import Traffic
 from cluster.services.ring_keeper.idle_warning import CommandAccess, IdleWarning
@@ -36,6 +38,8 @@ def members_spec(
     journal: JournalLedger | None,
     on_outdated: Callable[[BootId, str], None],
     look_up: LookUp | None,
+    source: SeedSource | None,
+    own_address: Callable[[], Awaitable[str]],
 ) -> SupervisorSpec:
     """Return the specification of the actors that maintain the ring and the list of peers.
 
@@ -45,22 +49,30 @@ def members_spec(
         on_outdated: called with a later boot of this node that a peer knows, and the reason why the
             peer refuses this one.
         look_up: finds the machines behind a name; None: each name is one machine, as in simulation.
+        source: names further seeds; None: the node has no seed source.
+        own_address: waits until the node listens, and returns the address that others dial.
     """
     roots = () if journal is None else _saved_roots(wiring, journal)
     register = RingConsensus(
         wiring.config.node_id, wiring.boot, None if journal is None else journal.vote_found
     )
     names = [seed for seed in wiring.config.seeds if is_name(seed)]
-    seed_names = []
+    finders = []
     if look_up is not None and names:
         look = look_up  # the type checker knows here that it is not None
-        seed_names.append(ChildSpec("seed_names", lambda: SeedResolver(wiring.node, names, look)))
+        finders.append(ChildSpec("seed_names", lambda: SeedResolver(wiring.node, names, look)))
+    if source is not None:
+
+        def poller() -> SeedPoller:
+            return SeedPoller(wiring.node, source, own_address, threads=wiring.threads)
+
+        finders.append(ChildSpec("seed_source", poller))
     return SupervisorSpec(
         "",
         (
             ChildSpec("ring_keeper", lambda: _ring_keeper(wiring, register, journal)),
             ChildSpec("peers", lambda: _peers(wiring, on_outdated, roots)),
-            *seed_names,
+            *finders,
         ),
     )
 
@@ -81,14 +93,14 @@ def is_first(config: Config) -> bool:
     was a different one before.
     """
     places = [parse_address(each)[1] for each in (config.advertise, config.bind) if each]
-    return config.bootstrap_expect is None and not config.seeds and any(places[:1])
+    return config.bootstrap_expect is None and not config.has_seeds and any(places[:1])
 
 
 def _place(config: Config) -> NodePlace:
     """Return where a node runs, with its seeds only if these mean the same wherever a copy runs."""
     address = advertised(config.advertise, config.bind)
     is_relative = any(map(is_local, config.seeds)) and not is_local(address)
-    if is_relative or any(map(is_name, config.seeds)):
+    if is_relative or config.seed_source or config.transport or any(map(is_name, config.seeds)):
         return NodePlace(address)
     return NodePlace(address, tuple(sorted(config.seeds)))
 
@@ -100,7 +112,7 @@ def _saved_roots(wiring: Wiring, journal: JournalLedger) -> Roots:
     ring = journal.ring_found
     if has_moved and ring is not None and len(ring.everyone()) > 1:
         wiring.say(
-            "info" if config.seeds else "warning",
+            "info" if config.has_seeds else "warning",
             "--data-dir: it was written at another address, and may be a copy. So this node finds "
             "the other members only by --seed: its own, or theirs",
         )
@@ -152,6 +164,7 @@ def _command_access(config: Config) -> CommandAccess:
         tls_ca=tls_ca,
         needs_certificate=config.tls_client_auth == "required",
         needs_identity=config.auth_file is not None,
+        needs_transport=config.transport is not None,
     )
 
 

@@ -28,9 +28,10 @@ from actors import (
 )
 from cluster.assembly.gateway_actors import GatewayParts, gateway_spec
 from cluster.assembly.membership_actors import detector_spec, members_spec
+from cluster.assembly.node_plugins import NodePlugins, plugins_of
 from cluster.assembly.repair_actors import repair_spec
 from cluster.assembly.replicator_actor import journal_spec, replicator_spec
-from cluster.assembly.wiring import Wiring, resp_advertised
+from cluster.assembly.wiring import Wiring, advertised, resp_advertised
 from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
@@ -101,6 +102,7 @@ class Node:
         certificates: Certificates | None = None,
         journal: LoadedJournal | None = None,
         machine: MachineMemory | None = None,
+        plugins: NodePlugins | None = None,
     ) -> None:
         """Build the node without starting it.
 
@@ -118,6 +120,8 @@ class Node:
             certificates: encrypt HTTP; the environment's network gets them separately.
             journal: what this node has on its disk; None: it keeps its records in memory only.
             machine: the memory of its process; None: it shares a process, or is simulated.
+            plugins: None: those that the options name. The environment's network gets the
+                transport separately.
 
         Raises:
             ConfigError: the options do not fit the journal, or the identities are invalid.
@@ -129,6 +133,7 @@ class Node:
         above = above if found is None else max(above, found.boot)
         self.boot: Final = new_boot_id(environment.wall_ms(), rng, above)
         self.identities: Final = identities or identities_of(config)
+        self._plugins: Final = plugins or plugins_of(config)
         self._wiring: Final = Wiring(
             config,
             environment,
@@ -320,7 +325,10 @@ class Node:
         """Return the tree. Its children start in this order, and stop in reverse."""
         wiring, journal = self._wiring, self.journal
         ledger = None if journal is None else journal.ledger
-        look_up, on_failure = addresses_of if self._threads else None, partial(self._on_outdated, 0)
+        uses_dns = self._threads and self._plugins.transport is None
+        look_up = addresses_of if uses_dns else None
+        source = self._plugins.seed_source
+        on_failure = partial(self._on_outdated, 0)
         gateway = GatewayParts(
             control=lambda: self.control,
             bind=self._bind_address,
@@ -335,7 +343,7 @@ class Node:
         return SupervisorSpec(
             "",
             (
-                members_spec(wiring, ledger, self._on_outdated, look_up),
+                members_spec(wiring, ledger, self._on_outdated, look_up, source, self._own_address),
                 *(() if "failure_detector" in wiring.absent else (detector_spec(wiring),)),
                 *((journal_spec(wiring, journal, on_failure, self._inherit),) if journal else ()),
                 replicator_spec(wiring, ledger, self.serving.set, self._on_fenced),
@@ -356,11 +364,16 @@ class Node:
     def _bind_address(self) -> str:
         return self._bind
 
+    async def _own_address(self) -> str:
+        await self.bound.wait()
+        return advertised(self.config.advertise, self.address)
+
     def _client_environment(self) -> Environment:
         if isinstance(self.environment, SimulatedEnvironment):
             return self.environment.with_new_seed()
         own = self._certificates
-        plain = real_environment(None if own is None else TrustInItself(own, self._bind_address))
+        trust = None if own is None else TrustInItself(own, self._bind_address)
+        plain = real_environment(trust, self._plugins.transport)
         if not isinstance(faulty := self.environment.transport, FaultyTransport):
             return plain
         limits = ConnectionLimits(frame_bytes_max=FRAME_BYTES_MAX)

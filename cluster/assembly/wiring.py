@@ -54,7 +54,7 @@ class Wiring:
     ) -> None:
         self.config: Final = config
         self.boot: Final = boot
-        self._threads: Final = threads
+        self.threads: Final = threads
         self._has_http: Final = has_http
         self.registry: Final = Registry()
         self.events: Final = EventLog()
@@ -115,7 +115,7 @@ class Wiring:
             "anti_entropy": config.no_anti_entropy,
             "hint_queue": config.no_hints,
             "journal": not self._has_journal,
-            "history": not self._threads,  # people watch real nodes only
+            "history": not self.threads,  # people watch real nodes only
             "http": not self._has_http,
             "resp": not config.resp_addresses,
         }

@@ -19,6 +19,8 @@ from cluster.client.control.link import TargetsAsker
 from cluster.errors import ConfigError
 from cluster.net.tls.files import TlsFiles, dialling_context
 from cluster.net.tls.trust import ClientTrust
+from cluster.parsing.plugin_classes import plugin_of
+from cluster.plugins import StreamTransport
 
 
 def run(
@@ -37,6 +39,7 @@ def run(
         return _alone(module.run, arguments)
     context = _encryption(options)
     trust = None if context is None else ClientTrust(context)
+    streams = plugin_of(StreamTransport, "--transport", options.transport)
     shell = Shell(
         options=options,
         output=Printer(
@@ -45,8 +48,8 @@ def run(
             as_json=options.as_json,
             for_people=sys.stdout is not None and sys.stdout.isatty(),
         ),
-        connect=partial(connect, tls=context, token=options.token),
-        ask_node=TargetsAsker(options.targets, trust=trust, token=options.token),
+        connect=partial(connect, tls=context, token=options.token, transport=streams),
+        ask_node=TargetsAsker(options.targets, trust=trust, streams=streams, token=options.token),
         open_input=_standard_input,
         wall_s=time.time,  # noqa: TID251 - a program for people, never simulated
     )

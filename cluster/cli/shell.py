@@ -14,6 +14,7 @@ from cluster.cli.terminal.output import Printer
 from cluster.core.values import Level
 from cluster.errors import ConfigError
 from cluster.parsing.option_table import option, resolve, switch
+from cluster.parsing.plugin_classes import class_with_options
 from cluster.parsing.url import PORT_DEFAULT, ClusterUrl, cluster_url
 from cluster.parsing.values import choice, completed, duration_s, either, host_fixed_port, path
 
@@ -147,6 +148,16 @@ class ClientOptions:
         is_secret=True,
     )
     """It is never printed."""
+
+    transport: str | None = option(
+        "transport",
+        class_with_options,
+        "MODULE:CLASS",
+        None,
+        "the transport of the nodes, if they have their own",
+        unset="TCP",
+        is_secret=True,
+    )
 
     as_json: bool = switch("json", "print JSON")
 

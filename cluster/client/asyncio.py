@@ -28,7 +28,8 @@ from cluster.client.methods.arguments import (
 )
 from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
-from cluster.client.values import ConsistencyOrName, Duration, Key, Serializer
+from cluster.client.values import ConsistencyOrName, Duration, Key
+from cluster.plugins import Serializer
 
 if TYPE_CHECKING:
     import os

@@ -49,10 +49,11 @@ from cluster.client.methods.arguments import (
 from cluster.client.methods.cache import LOCK_TTL_S, WAIT_S, WATCH_EVERY_S
 from cluster.client.methods.lock import Lock, LockBlock
 from cluster.client.near.options import Near
-from cluster.client.values import ConsistencyOrName, Duration, Key, Serializer
+from cluster.client.values import ConsistencyOrName, Duration, Key
 from cluster.core.membership.home import Home
 from cluster.errors import InvalidValue
 from cluster.net.tcp import dns_threads
+from cluster.plugins import Serializer
 
 if TYPE_CHECKING:
     import ssl

@@ -32,8 +32,9 @@ from cluster.client.adapters.framework_store import FrameworkStore, abandoned_on
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
 from cluster.client.methods.error_log import warn
-from cluster.client.values import Serializer, seconds_of
+from cluster.client.values import seconds_of
 from cluster.errors import BatchError, ClusterError, ConfigError, NodeFailed, Timeout
+from cluster.plugins import Serializer
 
 __all__ = ["Cache"]
 

@@ -13,8 +13,9 @@ from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments,
 from cluster.client.methods.cache import Cache
 from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
-from cluster.client.values import ConsistencyOrName, Duration, Key, Serializer
+from cluster.client.values import ConsistencyOrName, Duration, Key
 from cluster.errors import ConfigError
+from cluster.plugins import Serializer, StreamTransport
 
 if TYPE_CHECKING:
     import os
@@ -41,6 +42,7 @@ def connect(
     direct: bool | None = None,
     mutual_auth: bool = False,
     prefix: Key = "",
+    transport: StreamTransport | None = None,
     environment: "Environment | None" = None,
 ) -> Connecting[Cache]:
     """Connect to a cluster by the addresses of some of its nodes, for an `async with` block.
@@ -75,6 +77,8 @@ def connect(
             access control cannot do so, and is refused.
         prefix: stands before every key of this client in the cluster. Callers neither give nor see
             it, and cannot reach other keys.
+        transport: carries the bytes in place of TCP, for nodes with `--transport`
+            (docs/plugins.md).
         environment: the clock, randomness and network to use, for simulations; None: the real ones.
 
     Raises:
@@ -82,7 +86,7 @@ def connect(
             address.
         Unauthorized: the nodes require a token or certificate, and do not accept this client's.
         ConfigError: there is no seed, a seed is neither `host:port` nor a URL, the codec is
-            unknown, or `token`, `tls` or `prefix` cannot be used.
+            unknown, or `token`, `tls`, `prefix` or `transport` cannot be used.
         InvalidValue: a level, `timeout` or `near` is not allowed.
         WrongContext: trio does not run here.
     """
@@ -90,7 +94,7 @@ def connect(
     @asynccontextmanager
     async def connected() -> AsyncIterator[Cache]:
         # This module is imported on connecting, so that importing the client stays fast.
-        from cluster.client.drivers.trio_block import opened  # noqa: PLC0415
+        from cluster.client.drivers.trio_block import opened, real_environment  # noqa: PLC0415
 
         if not trio.lowlevel.in_trio_task():
             raise elsewhere("this `connect`")
@@ -102,12 +106,23 @@ def connect(
         )
         if access.tls is not None and environment is not None:
             raise ConfigError("tls: the network of the given environment has its own")
+        network = environment
+        if transport is not None:
+            _check_transport(transport, environment)
+            network = real_environment(access.tls, transport)
         # trio's own clock stops while the machine sleeps.
         now = host.now if environment is None else environment.now
         async with opened(
-            addresses, codec, environment, settings.timeout_s, access, required=required
+            addresses, codec, network, settings.timeout_s, access, required=required
         ) as driver:
             held = near_cache(settings, driver, now, rest_every=1)
             yield Cache(driver, settings, held)
 
     return Connecting(connected)
+
+
+def _check_transport(transport: object, environment: "Environment | None") -> None:
+    if environment is not None:
+        raise ConfigError("transport: the network of the given environment has its own")
+    if isinstance(transport, type) or not callable(getattr(transport, "dial", None)):
+        raise ConfigError("transport: give an object with the method dial, as in MyTransport()")

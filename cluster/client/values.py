@@ -20,7 +20,7 @@ from contextlib import suppress
 from functools import cache, lru_cache
 from importlib import import_module
 from types import ModuleType
-from typing import Any, Final, Literal, Protocol, TypeGuard, TypeVar
+from typing import Any, Final, Literal, TypeGuard, TypeVar
 
 import msgpack
 
@@ -28,6 +28,7 @@ from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.values import KEY_BYTES_MAX, Consistency
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
+from cluster.plugins import Serializer
 
 K = TypeVar("K", str, bytes, str | bytes)
 V = TypeVar("V")
@@ -65,16 +66,6 @@ _SKIMMED_BYTES_MIN: Final = 16 * 1024
 In smaller values such lengths can cost only some MB of memory, and most small values are read
 often.
 """
-
-
-class Serializer(Protocol):
-    """Turns values that are neither `bytes` nor `str` into bytes and back, in place of msgpack."""
-
-    def dumps(self, value: Any, /) -> bytes | str:
-        """Encode a value; a text is stored as UTF-8. Exceptions become `InvalidValue`."""
-
-    def loads(self, data: bytes, /) -> Any:
-        """Decode bytes that `dumps` returned."""
 
 
 class Packed(bytes):

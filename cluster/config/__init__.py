@@ -42,6 +42,7 @@ from cluster.parsing.option_table import (
     unquoted,
     written,
 )
+from cluster.parsing.plugin_classes import parts_of
 from cluster.parsing.text_file import read_text
 from cluster.parsing.values import host_of, is_local, is_wildcard, path, port_of
 
@@ -98,7 +99,7 @@ class Config(
             raise ConfigError(
                 f"--advertise: {self.advertise} is every interface and does not identify a machine"
             )
-        if self.join and not self.seeds:
+        if self.join and not self.has_seeds:
             raise ConfigError("--join: needs --seed, the address of a node to join")
         if self.frame_max_bytes < FRAME_VALUES_MIN * self.value_max_bytes:
             raise ConfigError(
@@ -202,6 +203,9 @@ class Config(
 
         shown: dict[str, Any] = plain(self)
         del shown["is_memory_max_derived"]  # it is no option
+        for name in ("seed_source", "transport"):
+            if shown[name] is not None:
+                shown[name], _ = parts_of(shown[name])  # its options may hold a secret
         return shown
 
 

@@ -6,6 +6,7 @@ import attrs
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.parsing.option_table import count, option, switch
+from cluster.parsing.plugin_classes import class_with_options
 from cluster.parsing.values import OFF, completed, either, host_fixed_port, host_port, name
 
 
@@ -67,6 +68,17 @@ class JoiningOptions:
     """Host names are looked up again and again, and may stand for several nodes. Seeds are tried
     for ever."""
 
+    seed_source: str | None = option(
+        "seed-source",
+        class_with_options,
+        "MODULE:CLASS",
+        None,
+        "your own class that is asked for seeds again and again",
+        unset="none",
+        is_secret=True,
+    )
+    """Its options follow, as in `my_module:MyClass,name=value`. See docs/plugins.md."""
+
     bootstrap_expect: int | None = count(
         "bootstrap-expect",
         "1",
@@ -90,9 +102,26 @@ class JoiningOptions:
         "address for the console, metrics and HTTP clients, or off",
     )
 
+    transport: str | None = option(
+        "transport",
+        class_with_options,
+        "MODULE:CLASS",
+        None,
+        "your own class that carries the bytes of peers and clients",
+        unset="TCP",
+        is_secret=True,
+    )
+    """It is written like `--seed-source`. The ports for HTTP and Redis stay on TCP. See
+    docs/plugins.md."""
+
+    @property
+    def has_seeds(self) -> bool:
+        """Whether this node looks for other nodes."""
+        return bool(self.seeds or self.seed_source)
+
     @property
     def founders(self) -> int:
         """Number of members that bootstrap the cluster together; 0 if this node only joins one."""
         if self.bootstrap_expect is not None:
             return self.bootstrap_expect
-        return 0 if self.seeds else 1
+        return 0 if self.has_seeds else 1

@@ -16,7 +16,7 @@ from cluster.assembly.node import Node
 from cluster.config import Config
 from cluster.environment import MachineClock
 from cluster.errors import ClusterError, NodeFailed
-from cluster.process.descriptors import BUDGET_MAX, ConnectionBudget, share_out
+from cluster.process.descriptors import BUDGET_MAX, PER_RELAYED, ConnectionBudget, share_out
 from cluster.process.otlp import check_exporter
 
 T = TypeVar("T")
@@ -108,7 +108,7 @@ class NodeThread(threading.Thread):
             return
         if self._config.otlp is not None:
             check_exporter()
-        with contextlib.closing(await Boots.open(self._config, _budget())) as boots:
+        with contextlib.closing(await Boots.open(self._config, _budget(self._config))) as boots:
             boots.faults = self._faults
             node = await boots.run(self._attend)
         if node.unsaved:
@@ -143,10 +143,11 @@ def _for_people(error: BaseException) -> BaseException:
     return NodeFailed(first.strerror or str(first)) if isinstance(first, OSError) else first
 
 
-def _budget() -> ConnectionBudget:
+def _budget(config: Config) -> ConnectionBudget:
     """Divide the descriptors that the program has; its limit is not ours to raise."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return BUDGET_MAX if limit == resource.RLIM_INFINITY else share_out(limit)
+    each = 1 if config.transport is None else PER_RELAYED
+    return BUDGET_MAX if limit == resource.RLIM_INFINITY else share_out(limit // each)
 
 
 class _Log:

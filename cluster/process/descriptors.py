@@ -31,6 +31,9 @@ OWN_MAX: Final = 128
 """Descriptors for files, listeners, the event loop and name lookups, and for connections that are
 being refused, of which there are at most 32 per port."""
 
+PER_RELAYED: Final = 3
+"""Descriptors of a connection by `--transport`: one of its stream, and a socket pair."""
+
 LEAST: Final = 4
 """Least connections for HTTP and for peers each: even with a low limit, the nodes of a small
 cluster must be able to meet, and to be monitored."""
@@ -66,15 +69,16 @@ BUDGET_MAX: Final = ConnectionBudget()
 """The limits where the system grants enough descriptors."""
 
 
-def make_budget() -> ConnectionBudget:
+def make_budget(*, has_transport: bool = False) -> ConnectionBudget:
     """Raise the descriptor limit of this process as far as useful, and divide it.
 
     Raises:
         NodeFailed: the limit leaves no room for a single client.
     """
-    wanted = OWN_MAX + CLIENTS_MAX + HTTP_MAX + 2 * PEERS_MAX
+    each = PER_RELAYED if has_transport else 1
+    wanted = each * (OWN_MAX + CLIENTS_MAX + HTTP_MAX + 2 * PEERS_MAX)
     limit = _raise_limit(wanted)
-    budget = share_out(limit)
+    budget = share_out(limit // each)
     if budget.clients < 1:
         raise NodeFailed(f"the limit of {limit} open files leaves no room for clients; {FIX}")
     if limit < wanted:

@@ -110,7 +110,7 @@ from cluster.services.messages.ring_keeper import (
     VoteHeard,
     WaitRingHeard,
 )
-from cluster.services.messages.seed_names import SeedStandsFor
+from cluster.services.messages.seed_names import SeedsFound, SeedStandsFor
 
 # --------------------------------------------------------------------------- the six subsystems
 
@@ -226,6 +226,7 @@ ToPeers: TypeAlias = (
     | MembersHeard
     | MemberVerdict
     | SeedStandsFor
+    | SeedsFound
     | RingChanged
     | SendTo
     | Republish[PeerUp]

@@ -119,6 +119,7 @@ async def _metric_families(folder: Path) -> dict[str, Any]:
     options = [
         *(f"--tls-cert={pem}", f"--tls-ca={folder}/ca.pem", "--tls-mode=prefer", "--watch-steps"),
         *(f"--data-dir={folder}/data", f"--trace={folder}/trace", "--resp=127.0.0.1:0"),
+        f"--seed-source=docs.examples.plugins.folder_seeds:FolderSeeds,folder={folder}/seeds",
     ]
     async with (
         launch_cluster(1, options=options, ready_timeout_s=PATIENCE_S) as nodes,

@@ -32,12 +32,14 @@ from tests.net.worlds import (
 )
 
 FRAME = 64 * 1024
+AT_NIGHT = ("plugged", "encrypted relayed")
+CASES = [pytest.param(kind, marks=[pytest.mark.nightly] * (kind in AT_NIGHT)) for kind in KINDS]
 
 
 def contract(check):
     """Make a test for every kind of network out of `async def check(world)`."""
 
-    @pytest.mark.parametrize("kind", KINDS)
+    @pytest.mark.parametrize("kind", CASES)
     def test(kind):
         run_in(kind, check)
 
@@ -157,7 +159,7 @@ async def test_a_failing_handler_ends_only_its_connection(world: World):
 @contract
 async def test_a_dial_that_fails_says_why(world: World):
     for address, reason, cause in (
-        (world.nowhere, "refused", DialCause.NOT_LISTENING),
+        (world.nowhere, "[Rr]efused", DialCause.NOT_LISTENING),
         (world.unresolvable, "name", DialCause.OTHER),
         ("nonsense", "host:port", DialCause.OTHER),
     ):

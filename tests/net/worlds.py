@@ -4,8 +4,12 @@ ones.
 
 import functools
 import random
+import shutil
+import tempfile
+import weakref
 from collections.abc import Awaitable, Callable
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import trio
 
@@ -16,7 +20,9 @@ from cluster.net.simulation.faulty_transport import FaultyTransport
 from cluster.net.simulation.network import MemoryNetwork
 from cluster.net.tls.certificates import Certificates
 from cluster.net.websocket.transport import LinkTransport, WebSocketTransport
+from docs.examples.plugins.unix_sockets import UnixSockets
 from tests.kit.certificates import local_files
+from tests.kit.transports import Wrapped
 
 LIMITS = ConnectionLimits(
     frame_bytes_max=1024 * 1024, connections_max=8, handshakes_max=4, handshake_timeout_s=30.0
@@ -55,11 +61,12 @@ class World:
 
 class WebSocketWorld(World):
     certificates: Certificates | None = None
+    streams = None
 
     def __init__(self) -> None:
         super().__init__()
         self.server = self.serving(LIMITS)
-        self.client = WebSocketTransport(LIMITS, trust=self.certificates)
+        self.client = WebSocketTransport(LIMITS, trust=self.certificates, streams=self.streams)
         self.bind = "127.0.0.1:0"
         self.nowhere = "127.0.0.1:1"
         self.unresolvable = "no-such-host.invalid:7946"
@@ -68,7 +75,9 @@ class WebSocketWorld(World):
         self.server = self.serving(ConnectionLimits(frame_bytes_max=frame_bytes_max))
 
     def serving(self, limits: ConnectionLimits) -> WebSocketTransport:
-        return WebSocketTransport(limits, on_error=self.on_error, certificates=self.certificates)
+        return WebSocketTransport(
+            limits, on_error=self.on_error, certificates=self.certificates, streams=self.streams
+        )
 
 
 class LinkWorld(WebSocketWorld):
@@ -76,7 +85,7 @@ class LinkWorld(WebSocketWorld):
 
     def __init__(self) -> None:
         super().__init__()
-        self.client = LinkTransport(LIMITS, trust=self.certificates)
+        self.client = LinkTransport(LIMITS, trust=self.certificates, streams=self.streams)
 
 
 class EncryptedWorld(WebSocketWorld):
@@ -89,6 +98,31 @@ class EncryptedWorld(WebSocketWorld):
 
 class EncryptedLinkWorld(EncryptedWorld, LinkWorld):
     """A world of two nodes with certificates."""
+
+
+class PluggedWorld(WebSocketWorld):
+    """A world with a transport from outside the package."""
+
+    plugin = UnixSockets
+
+    def __init__(self) -> None:
+        self.folder = Path(tempfile.mkdtemp())
+        weakref.finalize(self, shutil.rmtree, self.folder)
+        self.streams = self.plugin(self.folder)
+        super().__init__()
+        self.unresolvable = "long-name." * 20 + "invalid:1"
+
+
+class RelayedWorld(PluggedWorld, LinkWorld):
+    """A world of two nodes whose streams are no sockets."""
+
+    plugin = Wrapped
+
+
+class EncryptedRelayedWorld(PluggedWorld, EncryptedWorld):
+    """A world with TLS over such streams."""
+
+    plugin = Wrapped
 
 
 class FaultyWorld(WebSocketWorld):
@@ -128,6 +162,9 @@ KINDS = {
     "link": LinkWorld,
     "encrypted": EncryptedWorld,
     "encrypted link": EncryptedLinkWorld,
+    "plugged": PluggedWorld,
+    "relayed": RelayedWorld,
+    "encrypted relayed": EncryptedRelayedWorld,
     "faulty": FaultyWorld,
     "memory": MemoryWorld,
 }

@@ -68,6 +68,7 @@ INSTEAD: Final = {
     "--advertise": "use --base-port",
     "--http": "use --base-port",
     "--seed": "the nodes are the seeds of each other",
+    "--transport": "start them with hypercache node",
     "--bootstrap-expect": "use --nodes",
     "--resp": "use --base-port",
     "--resp-ordered": "use --base-port",

@@ -7,7 +7,8 @@ objects are pickled, or encoded by the program's own serializer, and stored as b
 import pickle
 from typing import Any, Final
 
-from cluster.client.values import AMOUNT_LIMIT, Serializer, dumped
+from cluster.client.values import AMOUNT_LIMIT, dumped
+from cluster.plugins import Serializer
 
 
 class Pickle:

@@ -34,6 +34,7 @@ from cluster.net.handshake import dial_handshake
 from cluster.net.interface import Connection
 from cluster.net.tls.trust import Trust
 from cluster.net.websocket.transport import WebSocketTransport
+from cluster.plugins import StreamTransport
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure
 from cluster.wire.codec import Codec
 from cluster.wire.control import ControlReply, ControlRequest
@@ -63,12 +64,13 @@ async def ask_node(
     token: Token = None,
     node_id: str = "",
     accepts: Callable[[Welcome], bool] = lambda _: True,
+    streams: StreamTransport | None = None,
 ) -> Any:
     """Send a control request to the node at `address`; with TLS if `trust` is given.
 
     `token` identifies the client; None: it is anonymous. `node_id` is the node that should answer,
     for an address that may lead to several; empty: any node. `accepts` tells whether the node is of
-    the right cluster.
+    the right cluster. `streams` carries the bytes; None: TCP does.
 
     Raises:
         OtherNode: the address leads to another node, which got no request.
@@ -80,7 +82,7 @@ async def ask_node(
     """
     if address == UNKNOWN_ADDRESS:
         raise Unavailable("its address is unknown: no --seed has led to it since the nodes moved")
-    world = environment or RealEnvironment(None, WebSocketTransport(trust=trust))
+    world = environment or RealEnvironment(None, WebSocketTransport(trust=trust, streams=streams))
     deadline = trio.current_time() + timeout_s
     try:
         with trio.fail_at(deadline):
@@ -123,9 +125,12 @@ class TargetsAsker:
         environment: Environment | None = None,
         trust: Trust | None = None,
         token: Token = None,
+        streams: StreamTransport | None = None,
     ) -> None:
         self._targets: Final = targets
-        self._ask: Final = partial(ask_node, environment=environment, trust=trust, token=token)
+        self._ask: Final = partial(
+            ask_node, environment=environment, trust=trust, token=token, streams=streams
+        )
         self._answered: Final[dict[str, Welcome]] = {}
         """By target: how it has described itself last."""
 

@@ -11,6 +11,7 @@ from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.on_trio import TrioDriver
 from cluster.environment import Environment, RealEnvironment
 from cluster.net.interface import ConnectionLimits
+from cluster.plugins import StreamTransport
 from cluster.wire.codec import CodecName
 
 if TYPE_CHECKING:
@@ -45,9 +46,9 @@ async def opened(
         raise failure
 
 
-def real_environment(trust: "Trust | None") -> Environment:
+def real_environment(trust: "Trust | None", streams: StreamTransport | None = None) -> Environment:
     """Return the real environment, with websockets; simulations do not need it."""
     from cluster.net.websocket.transport import WebSocketTransport  # noqa: PLC0415 - see above
 
     limits = ConnectionLimits(frame_bytes_max=FRAME_BYTES_MAX)
-    return RealEnvironment(None, WebSocketTransport(limits, trust=trust))
+    return RealEnvironment(None, WebSocketTransport(limits, trust=trust, streams=streams))

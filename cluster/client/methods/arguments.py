@@ -12,7 +12,6 @@ from cluster.client.values import (
     ConsistencyOrName,
     Duration,
     Key,
-    Serializer,
     ValueCodec,
     check_level,
     check_timeout,
@@ -20,6 +19,7 @@ from cluster.client.values import (
 )
 from cluster.errors import ConfigError, InvalidKey
 from cluster.net.addresses import parse_address
+from cluster.plugins import Serializer
 
 if TYPE_CHECKING:
     import ssl

@@ -20,6 +20,7 @@ ownership.
 """
 
 from collections.abc import Collection, Iterable, Sequence
+from itertools import chain
 from typing import Final
 
 import attrs
@@ -144,6 +145,8 @@ class PeerDirectory:
         self._boot_ahead_max_ms: Final = clock_offset_max_ms + BOOT_SLACK_MS
         self._behind: Final[dict[str, tuple[str, ...]]] = {seed: (seed,) for seed in seeds}
         """By seed: the addresses that it resolves to, which are dialled."""
+        self._found_seeds: Sequence[str] = ()
+        """The last answer of the seed source."""
         self._peers: dict[NodeId, _Peer] = {}
         self._seed_of: dict[str, NodeId] = {}
         self._left_seeds: set[str] = set()
@@ -251,6 +254,13 @@ class PeerDirectory:
                 self._own_addresses.discard(seed)
         return self._output()
 
+    def set_found_seeds(self, addresses: Sequence[str]) -> MembershipOutput:
+        """Replace the seeds that the seed source has named before. Known members stay."""
+        self._found_seeds = addresses
+        seeds = self.seeds
+        self._seed_of = {seed: node for seed, node in self._seed_of.items() if seed in seeds}
+        return self._output()
+
     def dial_seeds_again(self) -> MembershipOutput:
         """Forget where the seeds have led: a load balancer may lead to another node next time."""
         self._seed_of.clear()
@@ -345,7 +355,7 @@ class PeerDirectory:
     @property
     def seeds(self) -> dict[str, None]:
         """The addresses of all seeds."""
-        return dict.fromkeys(address for behind in self._behind.values() for address in behind)
+        return dict.fromkeys(chain(*self._behind.values(), self._found_seeds))
 
     @property
     def own_seeds(self) -> list[str]:

@@ -341,7 +341,11 @@ class AccessControl:
         if (pause_s := self._attempts.pause_s(remote, now)) and not authority.is_verified(claim):
             raise _too_many(pause_s)
         with self._questions.asking(place_of(remote)):
-            found = await whose_token(verifier, token, self._limiter)
+            try:
+                found = await whose_token(verifier, token, self._limiter)
+            except Unavailable as error:  # the client may have given up by now
+                self._log_refusal("unknown", "log in", remote, str(error))
+                raise
         if found is None:
             authority.forget_verified(claim)
         else:

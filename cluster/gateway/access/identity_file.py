@@ -13,9 +13,10 @@ from cluster.core.identity.rules import FILE_BYTES_MAX, Rules, RulesError
 from cluster.errors import ConfigError
 from cluster.gateway.access.exposed_files import exposure
 from cluster.gateway.access.identity_rules import parse_rules
-from cluster.gateway.access.token_verifier import TokenVerifier, make_verifier
+from cluster.gateway.access.token_verifier import make_verifier
 from cluster.parsing.text_file import read_text
 from cluster.parsing.values import with_home
+from cluster.plugins import TokenVerifier
 
 
 class Identities:

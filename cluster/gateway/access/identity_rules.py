@@ -20,6 +20,7 @@ from cluster.core.identity.rules import Rules, RulesError, TokenRule, VerifierRu
 from cluster.core.identity.usage import Quota
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.parsing.converter import FieldError, exact, strict_converter, structure
+from cluster.parsing.plugin_classes import CLASS_NAME
 from cluster.parsing.toml import TomlError, parse_toml
 
 ENTRIES_MAX: Final = 10_000
@@ -101,7 +102,7 @@ class _Peer:
 
 @attrs.frozen(kw_only=True)
 class _Verifier:
-    class_: str = _text(r"[A-Za-z_][\w.]*:[A-Za-z_]\w*", "written as in my_module:MyVerifier")
+    class_: str = _text(CLASS_NAME, "written as in my_module:MyVerifier")
     options: dict[str, Any] = attrs.field(factory=dict)
 
 

@@ -5,21 +5,19 @@ identity as a mapping with the fields of a `[[token]]` (`id`, `scopes`, `key_pre
 seconds since 1970), or None. The method may be slow and may block: it runs in a thread.
 """
 
-import importlib
-import inspect
-import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Final, Protocol
+from typing import Final
 
 import trio
 
 from cluster.core.identity.identity import Identity
-from cluster.core.identity.masking import MASK
 from cluster.core.identity.rules import RulesError, VerifierRule
 from cluster.core.telemetry.metrics import Counter
-from cluster.errors import ConfigError, Unavailable
+from cluster.errors import Unavailable
 from cluster.gateway.access.identity_rules import parse_verified
+from cluster.parsing.plugin_classes import make_plugin
+from cluster.plugins import TokenVerifier
 
 VERIFY_TIMEOUT_S: Final = 3.0
 """Longest wait for a verifier; shorter than a client waits for its `Welcome`."""
@@ -31,16 +29,6 @@ QUESTIONS_MAX: Final = 24
 QUESTIONS_OF_PLACE_MAX: Final = 16
 """Most tokens that wait for a verifier, in total and from one address; further ones are refused.
 HTTP handles 32 requests at once, so a verifier that hangs does not block all others."""
-
-_OF_SECRET: Final = re.compile("pass|secret|token|key", re.IGNORECASE)
-"""Matches names of options whose values are not repeated in messages."""
-
-
-class TokenVerifier(Protocol):
-    """The interface of an operator's class."""
-
-    def verify(self, token: str) -> Mapping[str, Any] | None:
-        """The identity that a token belongs to; None if the token is unknown."""
 
 
 class Questions:
@@ -81,23 +69,8 @@ def make_verifier(rule: VerifierRule) -> TokenVerifier:
     Raises:
         ConfigError: there is no such class, or it cannot be created with these options.
     """
-    module, _, name = rule.place.partition(":")
-    try:
-        verifier: TokenVerifier = getattr(importlib.import_module(module), name)(**rule.options)
-    except (Exception, SystemExit) as error:
-        why = f"{type(error).__name__}: {error}"
-        for name, value in rule.options.items():
-            if _OF_SECRET.search(name) and value:
-                why = why.replace(str(value), MASK)
-        text = f"--auth-file: [verifier] {rule.place} cannot be made: {why}"
-        raise ConfigError(text) from error
-    if not callable(getattr(verifier, "verify", None)):
-        raise ConfigError(f"--auth-file: [verifier] {rule.place} has no method verify")
-    if inspect.iscoroutinefunction(verifier.verify):
-        raise ConfigError(
-            f"--auth-file: [verifier] {rule.place}: verify is async; write it without, as it is "
-            "called in a thread"
-        )
+    where = "--auth-file: [verifier]"
+    verifier: TokenVerifier = make_plugin(TokenVerifier, where, rule.place, rule.options)
     return verifier
 
 
@@ -120,8 +93,12 @@ async def whose_token(
     """
 
     def ask() -> tuple[Identity, int] | None:
-        found = verifier.verify(token)
-        return None if found is None else parse_verified(found)
+        found: object = verifier.verify(token)
+        if found is None:
+            return None
+        if not isinstance(found, Mapping):
+            raise RulesError(f"it returned {type(found).__name__}, not a mapping or None")
+        return parse_verified(found)
 
     try:
         if limiter is None:

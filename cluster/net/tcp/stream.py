@@ -59,8 +59,8 @@ class TcpStream:
         """The other end as `host:port`; `unknown:0` if it had closed already."""
         self.certificate_names: Final[tuple[str, ...]] = ()
         """Empty: without TLS there is no certificate."""
-        self.trouble: Final = ""
-        """Empty: there is no TLS that could end the connection."""
+        self.trouble = ""
+        """Why the relay behind the socket has ended the connection; empty if none has."""
 
     @property
     def has_unsent(self) -> bool:

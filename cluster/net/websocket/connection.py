@@ -98,7 +98,8 @@ class WebSocketConnection:
                 data = await stream.receive_some(READ_BYTES)
                 if not data:
                     raise ConnectionLost(
-                        "closed by the other side before the websocket handshake was done"
+                        stream.trouble
+                        or "closed by the other side before the websocket handshake was done"
                     )
                 self._frames.extend(websocket.receive(data))
         except STREAM_ERRORS as error:
@@ -168,7 +169,7 @@ class WebSocketConnection:
         if data:
             self._read_bytes = LARGE_READ_BYTES if len(data) == self._read_bytes else READ_BYTES
         elif not websocket.has_more:
-            self._ended = self._ended or _DROPPED
+            self._ended = self._ended or self._stream.trouble or _DROPPED
             return []
         if websocket.control_frames_left < CONTROL_FRAMES_MAX:
             self._allow_control_frames()

@@ -278,7 +278,8 @@ class LinkConnection:
         if failure is not None:
             return f"it broke the websocket protocol: {failure!r}"
         if closed is None or (closed.code == _ABNORMAL and not closed.reason):
-            return self._shared.failure or "dropped by the other side or the network"
+            trouble = self._shared.failure or self._stream.trouble
+            return trouble or "dropped by the other side or the network"
         name = closed.name.lower().replace("_", " ")
         return f"{name} ({closed.code})" + (f": {closed.reason}" if closed.reason else "")
 

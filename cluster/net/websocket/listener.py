@@ -32,6 +32,7 @@ from cluster.net.websocket.pending_handshakes import PendingHandshake, PendingHa
 from cluster.net.websocket.protocol import ServerWebSocket
 
 if TYPE_CHECKING:
+    from cluster.net.plugged.streams import PluggedStreams
     from cluster.net.tls.certificates import Certificates
     from cluster.net.tls.stream import ByteStream
 
@@ -50,9 +51,11 @@ class WebSocketListener:
         limits: ConnectionLimits,
         on_error: OnError | None,
         certificates: "Certificates | None" = None,
+        plugged: "PluggedStreams | None" = None,
     ) -> None:
         self._limits = limits
         self._certificates = certificates
+        self._plugged = plugged
         self._on_error = on_error or ErrorLog()
         self.turned_away: Final = turned_away()
         """Counters of connections that failed to open; see `Transport.turned_away`."""
@@ -73,8 +76,11 @@ class WebSocketListener:
         task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Accepts connections until cancelled; see `Transport.serve`."""
-        listeners, bound = await _listen(address)
         accept = partial(self._accept, handler)
+        if self._plugged is not None:
+            await self._plugged.serve(address, accept, self.turned_away["accept"], task_status)
+            return
+        listeners, bound = await _listen(address)
         async with trio.open_nursery() as nursery:
             for listener in listeners:
                 nursery.start_soon(self._acceptor.run, listener, nursery, accept)

@@ -33,9 +33,11 @@ from cluster.net.tcp.dns import connect_to
 from cluster.net.tcp.stream import TcpStream, take_over
 from cluster.net.websocket.connection import WebSocketConnection
 from cluster.net.websocket.dialled_opening import ClientWebSocket
+from cluster.plugins import StreamTransport
 
 if TYPE_CHECKING:
     from cluster.core.telemetry.metrics import Counter
+    from cluster.net.plugged.streams import PluggedStreams
     from cluster.net.tls.certificates import Certificates
     from cluster.net.tls.plain_connections import PlainConnections
     from cluster.net.tls.stream import ByteStream
@@ -55,6 +57,7 @@ class WebSocketTransport:
         on_error: OnError | None = None,
         trust: "Trust | None" = None,
         certificates: "Certificates | None" = None,
+        streams: StreamTransport | None = None,
     ) -> None:
         """Prepares the transport; opens nothing yet.
 
@@ -63,11 +66,13 @@ class WebSocketTransport:
             on_error: called with the reason when an accepted connection has ended by an error.
             trust: TLS for dialled connections; None dials without TLS.
             certificates: TLS for accepted connections; None accepts them without TLS.
+            streams: carries the bytes; None: TCP does.
         """
         self._limits = limits
         self._on_error = on_error
         self._trust = trust
         self._certificates = certificates
+        self._plugged = None if streams is None else _plugged(streams)
 
     # ----------------------------------------------------------------------- serving
 
@@ -77,7 +82,7 @@ class WebSocketTransport:
             WebSocketListener,
         )
 
-        return WebSocketListener(self._limits, self._on_error, self._certificates)
+        return WebSocketListener(self._limits, self._on_error, self._certificates, self._plugged)
 
     @property
     def turned_away(self) -> "Mapping[str, Counter]":
@@ -108,7 +113,7 @@ class WebSocketTransport:
 
     async def _connect(self, nursery: trio.Nursery, address: str, timeout_s: float) -> Connection:
         with trio.move_on_after(timeout_s):
-            tcp = await _open_stream(address)
+            tcp = await self._open_stream(nursery, address)
             plain = None if self._certificates is None else self._certificates.plain
             try:
                 return await self._open(nursery, tcp, address, self._trust)
@@ -116,7 +121,13 @@ class WebSocketTransport:
                 if plain is None:
                     raise
                 return await self._open_plainly(nursery, address, plain, str(lost))
-        raise NoAnswer.of(address, timeout_s)
+        way = "" if self._plugged is None else f" by {self._plugged.name}"
+        raise NoAnswer.of(address + way, timeout_s)
+
+    async def _open_stream(self, nursery: trio.Nursery, address: str) -> TcpStream:
+        if self._plugged is None:
+            return await _open_tcp(address)
+        return await self._plugged.dial(nursery, address)
 
     async def _open(
         self, nursery: trio.Nursery, tcp: TcpStream, address: str, trust: "Trust | None"
@@ -145,7 +156,7 @@ class WebSocketTransport:
             plain: registers the connection.
             why: the error of the attempt with TLS.
         """
-        tcp = await _open_stream(address)
+        tcp = await self._open_stream(nursery, address)
         try:
             connection = await self._open(nursery, tcp, address, None)
         except ConnectionLost:
@@ -178,7 +189,13 @@ class LinkTransport(WebSocketTransport):
         return await open_link(nursery, stream, address, self._limits.frame_bytes_max)
 
 
-async def _open_stream(address: str) -> TcpStream:
+def _plugged(streams: StreamTransport) -> "PluggedStreams":
+    from cluster.net.plugged.streams import PluggedStreams  # noqa: PLC0415 - most clients use TCP
+
+    return PluggedStreams(streams)
+
+
+async def _open_tcp(address: str) -> TcpStream:
     try:
         return await take_over(connect_to(address))
     except ValueError as error:
@@ -201,7 +218,7 @@ async def _encrypted(tcp: TcpStream, trust: "Trust", address: str) -> "ByteStrea
         host, _ = parse_address(address)
         return await encrypted(tcp, trust.context_for(address), host)
     except (TlsFailed, trio.BrokenResourceError) as error:
-        raise ConnectionLost(f"cannot connect to {address}: {error}") from None
+        raise ConnectionLost(f"cannot connect to {address}: {tcp.trouble or error}") from None
 
 
 def _attempts(error: OSError) -> Sequence[BaseException]:

@@ -1,4 +1,4 @@
-"""The message about what names of seeds resolve to."""
+"""The messages about seeds whose addresses change."""
 
 from collections.abc import Sequence
 
@@ -11,3 +11,10 @@ class SeedStandsFor:
 
     seed: str
     addresses: Sequence[str]
+
+
+@attrs.frozen
+class SeedsFound:
+    """Tells `peers` the last answer of the seed source, without this node's own address."""
+
+    addresses: tuple[str, ...]

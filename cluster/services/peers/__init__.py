@@ -1,1 +1,1 @@
-"""The actors that connect to other nodes: `peers`, a link for each peer, and `seed_names`."""
+"""The actors that connect to other nodes: `peers`, a link for each peer, and two for seeds."""

@@ -46,7 +46,7 @@ from cluster.services.messages.peers import (
 )
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import MemberMet, RingChanged
-from cluster.services.messages.seed_names import SeedStandsFor
+from cluster.services.messages.seed_names import SeedsFound, SeedStandsFor
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.dial_failures import DialFailures
 from cluster.services.peers.link import Link, LinkOptions, weigh
@@ -178,7 +178,9 @@ class Peers(Behaviour[PeersMessage]):
             case _IntroduceAgain():
                 self._introduce_again(ctx)
             case _ if members is None:
-                pass  # This node has no address yet. Connections and verdicts are told again.
+                pass  # This node has no address yet. Connections, seeds and verdicts come again.
+            case SeedsFound():
+                await self._do(ctx, members.set_found_seeds(message.addresses))
             case LinkUp() | LinkDown() | LinkIsSelf() | LinkFails():
                 await self._on_link(ctx, members, message)
             case PeerConnection():

@@ -20,6 +20,7 @@ class CommandAccess:
     """The value for its `--tls-ca`; empty: the node has no TLS."""
     needs_certificate: bool = False
     needs_identity: bool = False
+    needs_transport: bool = False
 
 
 class IdleWarning:
@@ -73,6 +74,8 @@ class IdleWarning:
             needed.append("a token of scope admin in HYPERCACHE_TOKEN")
         if self._access.needs_certificate:
             needed.append("your certificate in HYPERCACHE_TLS_CERT and HYPERCACHE_TLS_KEY")
+        if self._access.needs_transport:
+            needed.append("the transport of the nodes in HYPERCACHE_TRANSPORT")
         return f" with {', and '.join(needed)}" if needed else ""
 
     def _command(self, address: str) -> str:

@@ -28,7 +28,7 @@ async def test_a_verifier_cannot_end_the_node(error):
             await whose_token(Fails(error), "secret", limiter)
 
 
-class Odd:
+class Odd(dict):
     """A verifier whose answer cannot be read."""
 
     def verify(self, _token):

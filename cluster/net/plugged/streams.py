@@ -1,0 +1,115 @@
+"""Dials and listens by a `StreamTransport`. Its failures end one attempt or one connection."""
+
+import errno
+import itertools
+import random
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, NoReturn, TypeAlias
+
+import trio
+
+from cluster.core.telemetry.metrics import Counter
+from cluster.errors import ConnectionLost
+from cluster.net.addresses import PORT_MAX, format_address, parse_address
+from cluster.net.dial_causes import NotListening
+from cluster.net.nurseries import plain_nursery
+from cluster.net.plugged.calls import TransportFailed, call
+from cluster.net.plugged.relay import adopt, close
+from cluster.net.tcp.accept_loop import PAUSE_S
+from cluster.net.tcp.stream import TcpStream
+from cluster.net.throttled_log import ThrottledLog
+from cluster.plugins import StreamTransport
+
+LISTEN_TIMEOUT_S: Final = 10.0
+FREE_PORTS: Final = range(49_152, PORT_MAX + 1)
+PORTS_TRIED_MAX: Final = 20
+"""In place of port 0, up to this many of `FREE_PORTS` are tried."""
+
+_CHANCE: Final = random.Random()  # noqa: S311 - no secret, and never simulated
+_Handle: TypeAlias = Callable[[TcpStream], Awaitable[None]]
+
+
+class PluggedStreams:
+    """Opens and accepts the streams of one transport."""
+
+    def __init__(self, transport: StreamTransport) -> None:
+        self._transport: Final = transport
+        self.name: Final = type(transport).__name__
+        self._log: Final = ThrottledLog()
+        self._accepted: Final = itertools.count(1)
+
+    async def dial(self, nursery: trio.Nursery, address: str) -> TcpStream:
+        """Open a stream that lasts no longer than the nursery. Raises `ConnectionLost`."""
+        try:
+            parse_address(address)  # it may come from another node
+            stream = await call(self._transport, "dial", address, returns=(trio.abc.Stream,))
+            return await adopt(nursery, stream, address, self._log_failure)
+        except (TransportFailed, OSError, ValueError) as error:
+            is_refused = isinstance(error.__cause__, ConnectionRefusedError)
+            kind = NotListening if is_refused else ConnectionLost
+            raise kind(f"cannot connect to {address}: {error}") from error
+
+    async def serve(
+        self, address: str, handle: _Handle, failures: Counter, task_status: trio.TaskStatus[str]
+    ) -> None:
+        """Run `handle` for each accepted stream, until cancelled; see `Transport.serve`."""
+        listener, bound = await self._listen(address)
+        async with trio.open_nursery() as nursery:
+            try:
+                task_status.started(bound)
+                await self._accept_all(listener, nursery, handle, failures)
+            finally:
+                await close(listener, self._log_failure)
+
+    async def _listen(self, address: str) -> tuple[trio.abc.Listener[Any], str]:
+        host, port = parse_address(address)
+        ports = [port] if port else _CHANCE.sample(FREE_PORTS, PORTS_TRIED_MAX)
+        kinds = (trio.abc.Listener,)
+        while True:
+            bound = format_address(host, ports.pop())
+            try:
+                listener = await call(
+                    self._transport, "listen", bound, returns=kinds, within_s=LISTEN_TIMEOUT_S
+                )
+            except TransportFailed as failure:
+                cause = failure.__cause__
+                is_taken = isinstance(cause, OSError) and cause.errno == errno.EADDRINUSE
+                if not is_taken:
+                    raise OSError(errno.EIO, f"cannot listen on {bound}: {failure}") from failure
+                if not ports:
+                    text = f"cannot listen on {bound}: address already in use"
+                    raise OSError(errno.EADDRINUSE, text) from failure
+            else:
+                return listener, bound
+
+    async def _accept_all(
+        self,
+        listener: trio.abc.Listener[Any],
+        nursery: trio.Nursery,
+        handle: _Handle,
+        failures: Counter,
+    ) -> NoReturn:
+        while True:
+            try:
+                stream = await call(listener, "accept", returns=(trio.abc.Stream,))
+            except TransportFailed as failure:
+                failures.value += 1
+                self._log_failure(failure)
+                await trio.sleep(PAUSE_S)
+            else:
+                nursery.start_soon(self._serve_one, stream, handle, failures)
+
+    async def _serve_one(self, stream: trio.abc.Stream, handle: _Handle, failures: Counter) -> None:
+        remote = format_address("transport", next(self._accepted) % PORT_MAX)
+        async with plain_nursery() as nursery:
+            try:
+                adopted = await adopt(nursery, stream, remote, self._log_failure)
+            except OSError as error:
+                failures.value += 1
+                self._log_failure(error)
+            else:
+                await handle(adopted)
+
+    def _log_failure(self, failure: Exception) -> None:
+        method = str(failure).partition(" ")[0]  # the rest may differ each time
+        self._log.say(method, f"the transport {self.name} fails: {failure}")

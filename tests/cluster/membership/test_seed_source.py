@@ -1,0 +1,105 @@
+"""Nodes that find each other by `--seed-source`, which may fail in any way."""
+
+import itertools
+import random
+import sys
+import threading
+
+import pytest
+import trio
+
+from actors import ActorSystem, ChildSpec, SupervisorSpec
+from actors.testing import Probe, running, virtual
+from chaos.simulated.cluster import PORT
+from cluster.core.membership.peer_directory import MemberEntry, PeerDirectory
+from cluster.environment import RealEnvironment
+from cluster.services.messages.seed_names import SeedsFound
+from cluster.services.peers import seed_poller
+from tests.cluster.kit.memory_cluster import ALL, QUIET, empty_cluster
+from tests.services.context import context_of
+
+OPTIONS = {"seed_source": f"{__name__}:Registry", **QUIET}
+FAILURES = "hypercache_dist_seed_source_failures_total"
+
+
+class Registry:
+    def seeds(self, _own):
+        return []
+
+
+@pytest.fixture
+def answer(monkeypatch):
+    return lambda seeds: monkeypatch.setattr(Registry, "seeds", staticmethod(seeds))
+
+
+@virtual()
+async def test_nodes_meet_once_they_are_named_and_stay_when_they_no_longer_are(answer):
+    async with empty_cluster() as cluster:
+        await cluster.start("n1", bootstrap_expect=1, **OPTIONS)
+        await cluster.start("n2", **OPTIONS)
+        await trio.sleep(20)
+        assert not cluster["n2"].node.serving.is_set(), "it has made a cluster of its own"
+        assert cluster.logged("n2", "--seed-source names no other node")
+        registered = []
+        answer(lambda own: registered.append(own) or registered)
+        await cluster.serving()
+        assert set(registered) == {f"n1:{PORT}", f"n2:{PORT}"}
+        answer(lambda _: [])
+        await trio.sleep(20)
+        assert await cluster.reachable("n1") == ["n1", "n2"]
+
+
+@virtual()
+@pytest.mark.parametrize(
+    ("seeds", "said"),
+    [
+        (lambda _: 1 / 0, "raised ZeroDivisionError: division by zero"),
+        (lambda _: map(sys.exit, ["late"]), "raised SystemExit: late"),
+        (lambda _: None, "returned NoneType, not a list"),
+        (lambda _: "n2:1", "returned str, not a list"),
+        (lambda _: itertools.count(), "returned int as an address"),
+        (lambda _: ["n2"], "returned a wrong address: 'n2' is no address"),
+    ],
+)
+async def test_the_last_answer_stays_while_the_source_fails(answer, seeds, said):
+    async with empty_cluster() as cluster:
+        answer(lambda _: [f"n2:{PORT}"])
+        await cluster.start("n1", bootstrap_expect=2, **OPTIONS)
+        await trio.sleep(0.5)
+        answer(seeds)
+        cluster["n1"].crash("peers")
+        await trio.sleep(4)
+        assert cluster.logged(f"n1 warning --seed-source: Registry.seeds {said}")
+        assert cluster["n1"].total(FAILURES) == 2
+        await cluster.start("n2", bootstrap_expect=2, **QUIET)
+        await cluster.serving()
+        async with cluster.client() as cache:
+            await cache.set("key", 1, consistency=ALL)
+
+
+def test_an_address_that_is_no_longer_named_is_no_longer_dialled():
+    members = PeerDirectory(MemberEntry("n1", "n1:1", 1, "", 1.0), ["fixed:1"])
+    assert members.set_found_seeds(["a:1"]).dial == ("fixed:1", "a:1")
+    assert members.set_found_seeds([]).hang_up == ("a:1",)
+
+
+async def test_a_call_that_hangs_is_left_behind(answer, mock_clock):
+    called, over, log, peers = threading.Event(), threading.Event(), [], Probe()
+    answer(lambda _: called.set() or over.wait(60))
+
+    async def own():
+        return "n1:1"
+
+    poller = ChildSpec("s", lambda: seed_poller.SeedPoller(context, Registry(), own, threads=True))
+    tree = SupervisorSpec("", (peers.spec("peers"), poller))
+    system = ActorSystem("n1", tree, rng=random.Random(1))
+    context = context_of(system.ref, RealEnvironment(1, None), log=log)
+    async with running(system):
+        assert await trio.to_thread.run_sync(called.wait, 60)
+        answer(lambda _: ["n2:1"])
+        mock_clock.jump(seed_poller.ANSWER_TIMEOUT_S)
+        await trio.testing.wait_all_tasks_blocked()
+        assert "Registry.seeds did not return within 10 s" in log[0][1]
+        mock_clock.jump(2)
+        assert await peers.wait_count(1) == [SeedsFound(("n2:1",))]
+    over.set()

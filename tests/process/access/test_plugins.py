@@ -1,0 +1,137 @@
+"""The examples of docs/plugins.md on real nodes, and plug-ins that fail while nodes run."""
+
+import contextlib
+import json
+import re
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+import trio
+from loguru import logger
+
+from cluster import local
+from cluster.client import connect
+from cluster.errors import InvalidValue, Timeout, Unavailable
+from cluster.gateway.access import token_verifier
+from cluster.launch import launch_cluster
+from docs.examples.plugins.unix_sockets import UnixSockets
+from tests.process.kit.breaking import ask_http, states_at, wait_until
+from tests.process.kit.raw import PATIENCE_S, UNHURRIED
+
+pytestmark = pytest.mark.process
+
+DOCS = Path(__file__).parents[3] / "docs"
+EXAMPLES = DOCS / "examples" / "plugins"
+PAGE = (DOCS / "plugins.md").read_text()
+WRAPPED = "tests.kit.transports:Wrapped,folder=."
+
+
+@pytest.fixture(autouse=True)
+def short_paths(tmp_path, monkeypatch):
+    """Work in the test's folder, since the path of a socket has at most 100 bytes."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(EXAMPLES))
+
+
+async def output_of(*arguments):
+    with trio.fail_after(3 * PATIENCE_S):
+        ended = await trio.run_process([sys.executable, *arguments], capture_stdout=True)
+    return ended.stdout.decode()
+
+
+async def test_all_four_examples_print_what_the_page_shows():
+    assert f"all_four.py\n{await output_of(EXAMPLES / 'all_four.py')}```" in PAGE
+
+
+@pytest.mark.nightly
+async def test_the_program_of_the_page_tries_a_transport():
+    [program] = re.findall(r"```python\n(import trio\n.*?)```", PAGE, re.DOTALL)
+    assert await output_of("-c", program) == "hello\n"
+
+
+async def test_nodes_outlive_a_failing_transport_and_serve_commands_and_http_by_it():
+    async def has_logged(node):
+        return "Pipe.send_all raised SystemExit: no settings" in node.log_path.read_text()
+
+    async def takes_writes(cache):
+        with contextlib.suppress(Unavailable, Timeout):
+            await cache.set("key", "value", consistency="ALL")
+            return True
+
+    async def reaches_all(node):
+        return set((await states_at(node)).values()) == {"alive"}
+
+    async with (
+        launch_cluster(2, options=[*UNHURRIED, "--transport", WRAPPED]) as cluster,
+        connect(*cluster.addresses, transport=UnixSockets("."), timeout=PATIENCE_S) as cache,
+    ):
+        first, second = cluster.nodes
+        await trio.Path("send_all").write_text("exits")
+        await wait_until(has_logged, first)
+        await trio.Path("send_all").write_text("")
+        await wait_until(takes_writes, cache)
+        await wait_until(reaches_all, second)
+        assert await ask_http(second, "/v1/cache/key") == (200, b"value")
+        options = "--target", first.ws, "--transport", "unix_sockets:UnixSockets,folder=."
+        assert await output_of("-m", "cluster", "get", "key", *options) == "value\n"
+        assert second.ws in await output_of("-m", "cluster", "status", *options)
+        for node in cluster.nodes:
+            assert await node.terminate() == 0
+            assert "Traceback" not in node.log_path.read_text()
+
+
+async def test_injected_faults_act_on_a_transport():
+    with local.nodes(2, chaos=True, membership="static", transport=WRAPPED) as cluster:
+        options = {"transport": UnixSockets("."), "direct": False, "timeout": PATIENCE_S}
+        async with connect(*cluster.addresses, consistency="ALL", **options) as cache:
+            await cache.set("key", 1)
+            with cluster.drop("n*", "n*", 1.0), pytest.raises((Timeout, Unavailable)):
+                await cache.set("key", 2, timeout=0.3)
+
+
+class Moody:
+    """A verifier and a serializer that do what their argument says."""
+
+    over = threading.Event()
+
+    def verify(self, token):
+        if token == "hangs":
+            self.over.wait(PATIENCE_S)
+        return {"good": {"id": "ada", "scopes": ["read", "write"]}, "returns": True}[token]
+
+    def dumps(self, value):
+        return {"good": b"{", "returns": 7}[value[0]]
+
+    loads = staticmethod(json.loads)
+
+
+async def test_a_failing_verifier_or_serializer_fails_one_call(monkeypatch, request):
+    log = []
+    handler = logger.add(log.append)
+    request.addfinalizer(lambda: logger.remove(handler))
+    await trio.Path("peer.secret").write_text("0123456789abcdef" * 4)
+    rules = f'peer.secret_file = "peer.secret"\nverifier.class = "{__name__}:Moody"'
+    await trio.Path("auth.toml").write_text(rules)
+
+    async def refused(how, said):
+        with pytest.raises(Unavailable, match=f"verifier does not answer: {said}"):
+            async with connect(node.address, token=f"Bearer {how}", timeout=PATIENCE_S):
+                pass
+        assert "audit: refused: the token verifier does not answer" in "".join(log)
+
+    with local.node(auth_file="auth.toml", log=True) as node:
+        options = {"token": "Bearer good", "serializer": Moody(), "timeout": PATIENCE_S}
+        async with connect(node.address, **options) as cache:
+            await refused("raises", "it raised KeyError")
+            await refused("returns", "it returned bool, not a mapping or None")
+            monkeypatch.setattr(token_verifier, "VERIFY_TIMEOUT_S", 0.01)
+            await refused("hangs", "no answer within")
+            Moody.over.set()
+            for how, said in (("raises", "'raises'"), ("returns", "its dumps returned int")):
+                with pytest.raises(InvalidValue, match=f"the serializer cannot store .*{said}"):
+                    await cache.set("key", [how])
+            await cache.set("key", ["good"])
+            with pytest.raises(InvalidValue, match="cannot be decoded: Expecting"):
+                await cache.get("key")
