@@ -11,11 +11,7 @@ from cluster.bench.load.workload import Access, Measurement
 from cluster.launch import launch_cluster
 
 FACTOR_MAX: Final[Mapping[Access, float]] = {Access.SET: 3.0, Access.GET: 2.0}
-BOUND_IN_FLIGHT: Final = 128
-"""Number of calls in flight for which the targets hold.
-
-With fewer, most of the time is spent between processes, and the baseline has only one.
-"""
+"""The targets, for single calls as for many in flight."""
 CELLS: Final = [
     Measurement(kind, in_flight, 0) for in_flight in (1, 32, 128) for kind in FACTOR_MAX
 ]
@@ -84,7 +80,7 @@ def _factor(cell: Measurement, product: SliceCounts, baseline: SliceCounts) -> F
         name=f"QUORUM {cell.title}: p95 by that of the in-process baseline",
         value=ours.p95_ms / theirs.p95_ms,
         unit="times",
-        bound=FACTOR_MAX[cell.kind] if cell.in_flight == BOUND_IN_FLIGHT else None,
+        bound=FACTOR_MAX[cell.kind],
         note=f"{ours.p95_ms:.2f} ms by {theirs.p95_ms:.2f} ms; p50 {ours.p50_ms:.2f} by "
         f"{theirs.p50_ms:.2f} ms",
     )

@@ -1,6 +1,7 @@
 """The report on key figures: its options, and that every figure is there."""
 
 import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,7 +9,7 @@ from cluster.bench import main as command
 from cluster.bench.findings import Figure, Findings
 from cluster.bench.main import kpi_job_of, main, make_kpi_parser
 from cluster.bench.measurements.kpi import KpiPlan, run_kpi
-from cluster.bench.measurements.kpi_latency import DIRECT, DIRECT_BUSY
+from cluster.bench.measurements.kpi_latency import CELLS, DIRECT, DIRECT_BUSY, _factor
 
 
 def plan(*arguments):
@@ -48,6 +49,15 @@ def test_a_missed_target_is_an_exit_code(value, code, monkeypatch, capsys):
     monkeypatch.setattr(command, "run_kpi", run)
     assert main(["kpi"]) == code
     assert ("missed" in capsys.readouterr().out) is bool(code)
+
+
+@pytest.mark.parametrize("cell", CELLS, ids=lambda cell: cell.title)
+def test_a_latency_is_judged_with_any_number_of_calls_in_flight(cell):
+    def side(p95_ms):
+        return SimpleNamespace(figures=lambda: SimpleNamespace(p95_ms=p95_ms, p50_ms=1.0))
+
+    assert _factor(cell, side(1.9), side(1.0)).met is True
+    assert _factor(cell, side(3.1), side(1.0)).met is False
 
 
 @pytest.mark.nightly
