@@ -19,12 +19,14 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final
 
+from actors._calls.handlers import handlers_of
 from actors._calls.search import Source, files_as_source
 from actors._errors import TraceFormatError
 from actors._trace_files.entries import Entry, Filter, entries_of, merged
 from actors._trace_files.reader import TraceReader
 from actors._views import calls as calls_view
 from actors._views import follow as follow_view
+from actors._views import handlers as handlers_view
 from actors._views import lines as lines_view
 from actors._views import perfetto as perfetto_view
 from actors._views import sequence as sequence_view
@@ -151,16 +153,49 @@ def _show(args: argparse.Namespace) -> int:
                 except perfetto_view.OutputError as error:
                     errors.append(str(error))
                 break
-    for message in dict.fromkeys(errors):
-        _tell(f"error: {message}")
     if (args.failed or args.slow or args.chains) and any(it.header.is_sampled for it in readers):
         warnings.append(
             "with --trace-sample below 1, quick calls and quick parts of calls are missing"
         )
+    return _conclude(args, readers, errors, warnings, is_found=bool(filled))
+
+
+def _show_handlers(args: argparse.Namespace) -> int:
+    """Show the handlers of the chain, or without one the work that can be followed."""
+    errors: list[str] = []
+    warnings: list[str] = []
+    with ExitStack() as stack:
+        readers = _open(args.files, stack, errors)
+    source = files_as_source([reader.path for reader in readers], errors, hops=True)
+    if any(reader.header.is_sampled for reader in readers):
+        warnings.append("with --trace-sample below 1, most handlers are missing")
+    meanings = (handlers_of(source, chain) for chain in args.chains)
+    found = next((each for each in meanings if each.steps), None)
+    if found is not None:
+        show = handlers_view.as_json_lines if args.json else handlers_view.table
+        _print(show(found.steps))
+        warnings += found.gaps
+    elif readers and not args.chains:
+        _print(handlers_view.work_lines(source(), as_json=args.json))
+    return _conclude(args, readers, errors, warnings, is_found=found is not None)
+
+
+def _conclude(
+    args: argparse.Namespace,
+    readers: list[TraceReader],
+    errors: list[str],
+    warnings: list[str],
+    *,
+    is_found: bool,
+) -> int:
+    """Print what has gone wrong, and return the exit status."""
+    for message in dict.fromkeys(errors):
+        _tell(f"error: {message}")
     for message in warnings:
         _tell(f"warning: {message}")
-    if not filled and _filters(args) and readers:
-        _tell(f"nothing found of {_filters(args)}; these files are of {', '.join(sorted(nodes))}")
+    if not is_found and _filters(args) and readers:
+        nodes = ", ".join(sorted({reader.header.node for reader in readers}))
+        _tell(f"nothing found of {_filters(args)}; these files are of {nodes}")
         return EXIT_BAD_FILE if errors else EXIT_NOTHING_FOUND
     return EXIT_BAD_FILE if errors else 0
 
@@ -205,8 +240,10 @@ def main(argv: list[str] | None = None) -> int:
     args = parse(argv)
     try:
         with ExitStack() as stack:
-            if args.slow or args.failed or args.tree or args.sequence:
+            if args.slow or args.failed or args.tree or args.sequence or args.handlers:
                 args.files = [_as_file(name, stack) for name in args.files]
+            if args.handlers:
+                return _show_handlers(args)
             return _follow(args) if args.follow else _show(args)
     except KeyboardInterrupt:
         return EXIT_INTERRUPTED

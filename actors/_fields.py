@@ -21,6 +21,8 @@ OUTCOME: Final = 12
 BYTES: Final = 13
 WIDTH: Final = 14
 
+HOP_KINDS: Final = frozenset({"read", "carry", "work", "lead"})
+"""The records of `_hops`, which only the view of handlers reads."""
 HOLD_NOTES: Final = frozenset({"Stall", "Silence", "Busy", "Watched"})
 REASON: Final = "Reason"
 """The type of a note whose outcome says why its call or request has failed."""

@@ -24,6 +24,7 @@ import trio
 
 from actors._fields import WIDTH
 from actors._fields import Record as Record  # noqa: PLC0414 - it is a part of this module's API
+from actors._hops import HopLog
 from actors._retention.kept import BLOCK_FIELDS, KeptCalls
 
 CAPACITY: Final = 100_000
@@ -79,6 +80,14 @@ class Kind(enum.StrEnum):
     DECISION = "decision"
     """An actor has decided what `type` says. `outcome` names the peers, with commas between them;
     `bytes` is the amount."""
+    READ = "read"
+    """A reader passes the work `cause_id` on with the next message; `outcome` names its peer."""
+    CARRY = "carry"
+    """The next message carries the work `cause_id`, for the peer in `outcome`."""
+    WORK = "work"
+    """The running handler does the work `cause_id`."""
+    LEAD = "lead"
+    """The work `cause_id` leads to the work `message_id`."""
 
 
 @attrs.frozen
@@ -138,6 +147,7 @@ class TraceLog:
         new_id: Returns the next message id, unique over all logs with different prefixes.
         clock: Returns seconds; the trio clock unless another was given.
         kept: The records of decisions and of slow and failed calls, which outlast the ring.
+        hops: Records which work each message carries; None unless a sink wants that.
     """
 
     def __init__(
@@ -169,6 +179,7 @@ class TraceLog:
         self.anchor_s = anchor_s
         self.clock = clock
         self.kept: Final = KeptCalls()
+        self.hops: HopLog | None = None
         self._ring: deque[Any] = deque(maxlen=capacity * WIDTH)
         self.append: Callable[[Record], None] = self._ring.extend
         self.next_seq: Callable[[], int] = itertools.count().__next__
@@ -178,9 +189,15 @@ class TraceLog:
         """Call the clock of the trio run directly, which is faster, unless `clock` was given."""
         if self.clock is trio.current_time:
             self.clock = clock
+        if self.hops is not None:
+            self.hops.clock = self.clock
 
-    def attach(self, sink: Callable[[Record], None]) -> None:
-        """Pass every record to a sink as well. It must neither wait nor raise."""
+    def attach(self, sink: Callable[[Record], None], *, hops: bool = False) -> None:
+        """Pass every record to a sink as well. It must neither wait nor raise.
+
+        With `hops`, it also gets the kinds `read`, `carry`, `work` and `lead`; the ring never does.
+        """
+        self.hops = HopLog(sink, self.next_seq, self.clock) if hops else None
         keep = self._ring.extend
 
         def append(record: Record) -> None:
@@ -191,6 +208,7 @@ class TraceLog:
 
     def detach(self) -> None:
         """Stop passing records to the sink; the ring continues."""
+        self.hops = None
         self.append = self._ring.extend
 
     def add(

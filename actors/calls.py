@@ -3,6 +3,7 @@
 # ruff: noqa: PLC0414 - only public modules have `__all__`
 
 from actors._calls.explanation import explain as explain
+from actors._calls.explanation import has_no_cause as has_no_cause
 from actors._calls.search import CallRecords as CallRecords
 from actors._calls.search import files_as_source as files_as_source
 from actors._calls.search import holds_between as holds_between
@@ -12,6 +13,7 @@ from actors._calls.search import with_silences as with_silences
 from actors._calls.structure import CallStructure as CallStructure
 from actors._fields import LEAVES_OUT as LEAVES_OUT
 from actors._fields import REASON as REASON
+from actors._hops import HopLog as HopLog
 from actors._views.calls import call_diagram as call_diagram
 from actors._views.calls import calls_in as calls_in
 from actors._views.calls import listed_calls as listed_calls

@@ -3,7 +3,7 @@
 Only the critical path counts: from the end of the call back to the answer that it waited for, to
 the sending of that request, and so on. A slow owner that the call did not need is never named.
 Each moment on this path gets the cause that a record shows for it. Without such a record, the text
-only says between which places the time passed, and that the cause is unknown.
+only says between which places the time passed and, if it was long, that the cause is unknown.
 """
 
 import itertools
@@ -26,12 +26,14 @@ from actors._calls.structure import (
 SAME_S: Final = 2e-6  # wall clocks as floats are no more exact
 PROMPT_S: Final = 0.001  # a step that follows an answer so soon is its effect
 NEXT_ROUND_S: Final = 0.02  # the same for a new round, which no timer begins so soon
-QUICK_S: Final = 0.01  # the time of a quicker failure is of no interest beside its reason
+QUICK_S: Final = 0.01  # a shorter time needs no cause, and is of no interest beside an error
 SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
 WAY_MIN_S: Final = 0.1  # in a shorter trip, no timer of a client is due that could show a stall
 UNKNOWN: Final = "(cause unknown)"
-INSIDE: Final = f"inside that node {UNKNOWN}"
+INSIDE: Final = "inside that node"
+ROUND_TRIP: Final = "the round trip from"
+NOT_SENT: Final = "nothing was sent yet"
 MISSING: Final = "its records are missing"
 OUTAGES: Final = ("it stood still for", "its own program", "no answer", "the connection")
 WAITS: Final = {
@@ -69,6 +71,11 @@ def fault_text(fault: CallEvent, length: str = "") -> str:
     return f"{verb}{length} (fault: {name})"
 
 
+def has_no_cause(part: str) -> bool:
+    """Whether a part of an explanation only says where the time has passed."""
+    return part.rpartition(": ")[2].startswith((INSIDE, ROUND_TRIP, NOT_SENT))
+
+
 def explain(call: CallStructure) -> str:
     """Return one line: the reason of a call's error, if it has one, and where its time went."""
     end = call.end
@@ -101,6 +108,8 @@ def _where_time_went(call: CallStructure) -> str:
             whom = " and ".join(name for name, its in part if its == why)
             count = sum(each.why == why for each in frames[part])
             counted = f"{count} frame{'s' * (count > 1)} {why}" if count else why
+            if seconds[part] >= QUICK_S and has_no_cause(why):
+                counted += f" {UNKNOWN}"
             causes.append(f"{whom}: {counted}" if why else whom)
         texts.append(f"{milliseconds(seconds[part])} for {', and for '.join(causes)}")
     if rest_s > SHARE_MIN * total_s:
@@ -308,7 +317,7 @@ class _CriticalPath:
         is_clear = all(self._conditions.has_run(each, *span) for each in (first.place, peer))
         if is_clear and not delay and leg.end_s - leg.begin_s >= WAY_MIN_S:
             return _Blame(f"the way between {first.place} and {peer}")
-        return _Blame(peer, f"the round trip from {first.place} {UNKNOWN}")
+        return _Blame(peer, f"{ROUND_TRIP} {first.place}")
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
         """Return the holds at a moment. One that ended long before the wait has not caused it."""
@@ -358,7 +367,7 @@ def _contended_until(work: PlaceWork) -> float:
 def _why_no_request(work: PlaceWork, at_s: float) -> str:
     if any(each.record.actor == work.place for each in work.events):  # a client
         if all(at_s < each.sends[0].end_s for each in work.exchanges.values()):
-            return f"nothing was sent yet {UNKNOWN}"
+            return NOT_SENT
         return "no request was under way"
     has_begin = any(it.record.kind == "call" or it.record.type in REQUESTS for it in work.events)
     return INSIDE if has_begin else MISSING
@@ -370,4 +379,4 @@ def _why_unknown(exchange: PeerExchange) -> str:
         return "the connection was lost" if exchange.answers else f"no answer reached {sender}"
     if exchange.work is None:
         return MISSING
-    return INSIDE if exchange.peer == sender else f"the round trip from {sender} {UNKNOWN}"
+    return INSIDE if exchange.peer == sender else f"{ROUND_TRIP} {sender}"

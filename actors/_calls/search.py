@@ -70,7 +70,9 @@ def with_silences(entries: Iterable[Entry]) -> Iterator[Entry]:
         yield entry
 
 
-def files_as_source(paths: Iterable[str | Path], errors: list[str]) -> Source:
+def files_as_source(
+    paths: Iterable[str | Path], errors: list[str], *, hops: bool = False
+) -> Source:
     """Return a source that reads files as far as they are good; each pass adds to `errors`."""
     names = list(paths)
 
@@ -78,7 +80,7 @@ def files_as_source(paths: Iterable[str | Path], errors: list[str]) -> Source:
         for name in names:
             try:
                 with TraceReader(name) as reader:
-                    entries = entries_of(reader, Filter(), errors)
+                    entries = entries_of(reader, Filter(hops=hops), errors)
                     yield from entries if reader.header.is_sampled else with_silences(entries)
             except (OSError, TraceFormatError) as error:
                 errors.append(str(error))

@@ -12,7 +12,7 @@ from typing import TypeAlias
 import attrs
 
 from actors._errors import TraceFormatError
-from actors._fields import ACTOR, CHAIN_ID, KIND, MESSAGE_ID, TYPE
+from actors._fields import ACTOR, CHAIN_ID, HOP_KINDS, KIND, MESSAGE_ID, TYPE
 from actors._trace import Record
 from actors._trace_files.reader import TraceReader
 
@@ -33,12 +33,16 @@ class Filter:
     carriers: bool = False
     """Whether to include the messages that carried the requests of the chain; see `with_carriers`.
     """
+    hops: bool = False
+    """Whether to include the records that say which work a message carries."""
 
     def of_file(self, node: str, records: Iterable[Record]) -> Iterable[Record]:
         """The records of one node that are shown."""
         if self.node is not None and node != self.node:
             deque(records, maxlen=0)  # read to the end: damage is reported
             return ()
+        if not self.hops:
+            records = (record for record in records if record[KIND] not in HOP_KINDS)
         if self.actor is not None or self.type is not None:
             records = self._of_actor_and_type(records)
         if self.chain is None:

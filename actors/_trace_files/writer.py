@@ -106,7 +106,9 @@ class TraceWriter:
 
     def sink(self, record: Record) -> None:
         """Take a record to be written; never waits."""
-        if self._sample is None or self._sample.takes(record):
+        if self._sample is None and len(self._buffer) < self._buffer_max:
+            self._buffer.append(record)  # the usual case, without another call
+        elif self._sample is None or self._sample.takes(record):
             self._add(record)
         if not self._is_woken:  # also for one that is left out: it may end a slow call
             self._is_woken = True
@@ -134,7 +136,7 @@ class TraceWriter:
         kept = self._trace.kept
         kept.sift()
         kept.on_notable = None if self._sample is None else self._add_notable
-        self._trace.attach(self.sink)
+        self._trace.attach(self.sink, hops=self._sample is None)
         try:
             task_status.started()
             await self._serve()
@@ -213,17 +215,17 @@ class TraceWriter:
                 self._file.close()  # by the writing thread, which may be stuck
 
     def _pack_slice(self) -> bytes:
-        buffer, pack = self._buffer, self._packer.pack
-        records = [buffer.popleft() for _ in range(min(SLICE, len(buffer)))]
-        packed = b"".join([pack(record) for record in records])
+        count = min(SLICE, len(self._buffer))
+        records = itertools.islice(iter(self._buffer.popleft, None), count)
+        packed = b"".join(map(self._packer.pack, records))
         if len(packed) > self._bytes_left:
             if self._bytes_left:
                 _LOG.warning("the trace %s is at its limit: the rest is not written", self.path)
             self._bytes_left = 0
-            self.dropped += len(records)
+            self.dropped += count
             return b""
         self._bytes_left -= len(packed)
-        self.written += len(records)
+        self.written += count
         return packed
 
     def _write_packed(self) -> None:

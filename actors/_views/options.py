@@ -31,6 +31,8 @@ def parse(argv: list[str] | None = None) -> argparse.Namespace:
         parser.error("--since is later than --until")
     if args.story and args.chain is not None:
         parser.error("--story is about nodes: for one request, use --tree")
+    if args.handlers and (args.actor or args.type or args.node):
+        parser.error("--handlers shows all nodes and actors: leave --actor, --type and --node out")
     return args
 
 
@@ -56,6 +58,10 @@ def _parser(name: str) -> argparse.ArgumentParser:
     view = parser.add_mutually_exclusive_group().add_argument
     view("--tree", action="store_true", help="one request as a tree; needs --chain")
     view("--sequence", action="store_true", help="one request in Mermaid; needs --chain")
+    view(
+        "--handlers", action="store_true",
+        help="the readers and actors that handle --chain; without it, list replays and repairs",
+    )  # fmt: skip
     view("--stats", action="store_true", help="statistics per actor")
     view(
         "--slow", type=_count, nargs="?", const=COUNT, metavar="N",

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, TypeAlias
 
-from actors.calls import calls_in, files_as_source, listed_calls, tree
+from actors.calls import calls_in, files_as_source, has_no_cause, listed_calls, tree
 from chaos.history.result import Run
 
 FAILED_MAX: Final = 200
@@ -21,8 +21,6 @@ CAUSES_MAX: Final = 8
 EXAMPLES_MAX: Final = 3
 """Most calls of one cause that are shown with their steps."""
 TREE_LINES_MAX: Final = 200
-UNKNOWN: Final = "(cause unknown)"
-"""How an explanation ends if no record shows why the time has passed."""
 
 _MEASUREMENT: Final = re.compile(r"(?<![\w.])(\d[\d,]*(?:\.\d+)?)(?= (?:ms|s|MB|frames?)\b)")
 _OPERATION: Final = re.compile(r"^\w+(?= at [A-Z]+\b)")
@@ -86,7 +84,7 @@ def _cause_of(call: ListedCall, faults: Sequence[str]) -> str:
     longest: str = call["why"].partition("; ")[0]
     if named := _faults_in(longest, faults):
         return f"held up by a fault: {named[0]}"
-    return "the traces show no cause of delay" if longest.endswith(UNKNOWN) else longest
+    return "the traces show no cause of delay" if has_no_cause(longest) else longest
 
 
 def _faults_in(explanation: str, faults: Sequence[str]) -> list[str]:

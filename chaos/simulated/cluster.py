@@ -404,7 +404,7 @@ class SimulatedCluster:
         """Keep all trace records of a node, if wanted. The sink does not affect the run."""
         if self._keep_records:
             life.records = deque(life.records or (), maxlen=RECORDS_KEPT)
-            life.node.system.trace.attach(life.records.append)
+            life.node.system.trace.attach(life.records.append, hops=True)
 
     def kill(self, name: str) -> Life:
         """End a node as SIGKILL does: its network is cut first, so that no cleanup gets out."""
@@ -554,8 +554,12 @@ class SimulatedCluster:
     # ------------------------------------------------------------------ what is left
 
     def trace(self) -> bytes:
-        """Return the trace rings of all lives, and the digest of all frames."""
-        rings = [repr(life.ring) for life in (*self.past, *self.lives.values())]
+        """Return the trace rings of all lives, and the digest of all frames.
+
+        The numbers of the records are left out: a run that keeps full traces has further records.
+        """
+        lives = *self.past, *self.lives.values()
+        rings = [repr([record[1:] for record in life.ring]) for life in lives]
         return "\n".join([*rings, self._carried.hexdigest()]).encode()
 
 

@@ -72,6 +72,8 @@ class RepairSession:
             first: partitions to repair first if there are too many differences for one session.
             limits: limits of the session; None for the default.
         """
+        self.id: Final = new_id()
+        """Its id in traces."""
         self.peer: Final = peer
         self.boot: Final = boot
         self.result: Final = SessionResult(wall_ms)

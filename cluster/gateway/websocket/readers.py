@@ -81,6 +81,7 @@ from cluster.gateway.websocket.cut_off_clients import CutOffClients
 from cluster.gateway.websocket.request_samples import RequestSamples
 from cluster.net.interface import Connection
 from cluster.services.decisions import SumsDue
+from cluster.services.hops import carry_to_client, carry_to_peer, read_from_client, read_from_peer
 from cluster.services.inboxes import ToReplicator
 from cluster.services.messages.anti_entropy import DigestHeard
 from cluster.services.messages.failure_detector import SwimHeard
@@ -502,6 +503,10 @@ class ClientReader:
         refuses = environment.is_buggified and environment.buggify(
             "door_refuses_clients", BUGGIFY_REFUSE_RATE
         )
+        if (hops := context.node.trace.hops) and not refuses:
+            began_at = turn.waited_until or turn.arrived_at
+            waited_s = began_at - turn.arrived_at
+            read_from_client(hops, self._session_id, messages, waited_s, now - began_at)
         if refuses or not context.replicator.tell(batch):
             flight.answered(answered)
             text = f"{context.node.node_id} is overloaded: try again later"
@@ -547,6 +552,8 @@ class ClientReader:
             if not isinstance(request, UNANSWERED)
         ]
         self._flight.begin(len(replies), 0)
+        if hops := self._context.node.trace.hops:
+            carry_to_client(hops, self._session_id, replies)
         self._tell_session(Replies(self._context.header, replies))
 
     def _tell_session(self, message: ControlRequest | Replies | SendRing) -> None:
@@ -578,6 +585,9 @@ class PeerReader:
         self._sender: Final = sender
         self._boot: Final = boot
         self._clock = 0
+        self._trace: Final = context.node.trace
+        self._began_at = 0.0
+        """When this turn has begun."""
         self._batch: ArrivedBatch | None = None
         """The messages of this turn that the replicator has yet to get."""
 
@@ -608,7 +618,10 @@ class PeerReader:
             turn_bytes += size_bytes
             self._traffic.frames_in.value += 1
             self._traffic.bytes_in.value += size_bytes
-            frame = self._codec.decode(data, environment.now(), environment.wall_ms)
+            now = environment.now()
+            if turn_frames == 1:
+                self._began_at = now
+            frame = self._codec.decode(data, now, environment.wall_ms)
             if size_bytes >= PEER_TURN_BYTES:  # decoding took a while: others first
                 await trio.lowlevel.checkpoint()
             await self._gather(frame, size_bytes)
@@ -669,8 +682,16 @@ class PeerReader:
         refuses = environment.is_buggified and environment.buggify(
             "door_refuses_peers", BUGGIFY_REFUSE_RATE
         )
+        if self._trace.hops and not refuses:
+            self._trace_reading(messages)
         if refuses or not self._context.replicator.tell(batch):
             self._refuse(messages)
+
+    def _trace_reading(self, messages: list[Any]) -> None:
+        """Tell a full trace what the next message to an actor brings."""
+        if hops := self._trace.hops:
+            took_s = self._context.node.environment.now() - self._began_at
+            read_from_peer(hops, self._sender, messages, took_s)
 
     def _pass_on(self, header: FrameHeader, message: Any) -> None:
         """Dispatch a message that is not for the replicator; drop it if its actor is off."""
@@ -678,6 +699,7 @@ class PeerReader:
         if isinstance(message, MembersUpdate):
             refs.peers.tell(MembersHeard(self._sender, header, message.members))
         elif isinstance(message, OrderedPart):
+            self._trace_reading([message])
             refs.ordered.hand_over(OrderedHeard(self._sender, message))
         elif isinstance(message, (Published, PublishedReply)):
             port = refs.control if refs.resp is None else refs.resp
@@ -685,6 +707,7 @@ class PeerReader:
             port.hand_over(ChannelsHeard(self._sender, self._boot, message, link))
         elif isinstance(message, (DigestReply, RecordsReply, Compared)):
             if refs.anti_entropy is not None:
+                self._trace_reading([message])
                 refs.anti_entropy.tell(DigestHeard(self._sender, self._boot, message, self._clock))
         elif isinstance(message, TransferReply):
             refs.rebalancer.tell(TransferHeard(self._sender, message))
@@ -718,6 +741,8 @@ class PeerReader:
                 answers.append(RegisterAccepted(message.round_id, boot, [], code))
         link = self._context.links.get(self._sender)
         if answers and link is not None:
+            if hops := self._trace.hops:
+                carry_to_peer(hops, self._sender, answers)
             link.tell(Outgoing(self._context.header, answers))
 
 

@@ -15,6 +15,7 @@ import trio
 
 from actors import Behaviour, Context, Ref, Reply
 from cluster.core.messages.operations import FailureCode, Refused, Settled
+from cluster.core.messages.ordered import OrderedPart
 from cluster.core.reserved_keys import DATABASES
 from cluster.core.ring.ring import RingView
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
@@ -25,6 +26,7 @@ from cluster.redis.core.ordered.confirmations import WARY_S, PopConfirmations
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.head import VALUE_BYTES_MIN, head_of
 from cluster.redis.core.ordered.packing import UnpackError
+from cluster.redis.core.ordered.parts import batch_of
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.flows import (
     Flow,
@@ -538,7 +540,9 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     def _on_replies(self, _: _Context, replies: Replies) -> None:
         self._core.on_store_replies(replies.replies, replies.disk_s)
 
-    def _on_heard(self, _: _Context, heard: OrderedHeard) -> None:
+    def _on_heard(self, ctx: _Context, heard: OrderedHeard) -> None:
+        if (hops := self._node.trace.hops) and (batch := batch_of(heard.part)):
+            hops.work(batch, "OrderedPart", ctx.path)
         try:
             self._core.on_part(heard.sender, heard.part)
         except UnpackError as error:
@@ -578,7 +582,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         while self._session_id:
             for node, parts in self._core.run().items():
                 if link := self._links.get(node):
-                    link.hand_over(Outgoing(_HEADER, parts, has_parts=len(parts) > 1))
+                    self._send_parts(node, link, parts)
             requests = self._scheduler.take_requests()
             if not requests:
                 self._log_and_arm(ctx)
@@ -587,10 +591,19 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if self._ended:
             ended = TransactionsEnded([*self._ended])
             self._ended.clear()
+            if hops := self._node.trace.hops:
+                for each in ended.transactions or ():
+                    hops.carry(each.chain, "outcome")
             self._tell_port(ended)
         if self._drained and not self._open and not any(x.is_leaving for x in self._used.values()):
             self._drained.send(None)
             self._drained = None
+
+    def _send_parts(self, node: str, link: Ref[Outgoing], parts: list[OrderedPart]) -> None:
+        if hops := self._node.trace.hops:
+            for batch in filter(None, map(batch_of, parts)):
+                hops.carry(batch, "OrderedPart", node)
+        link.hand_over(Outgoing(_HEADER, parts, has_parts=len(parts) > 1))
 
     def _tell_port(self, message: TransactionsEnded | CheckClients) -> None:
         """Send a message even if the port's mailbox is full. They are few: each is waited for."""

@@ -199,6 +199,9 @@ class OrderedAccess:
             chains.append(chain)
         self.confirmed.clear()
         self._shared.clear()
+        if hops := node.trace.hops:
+            for chain in chains:
+                hops.carry(chain, "Transaction")
         if not ordered_ref(node).hand_over(FromPort(messages)):
             full = Overloaded("the mailbox of the actor `ordered` is full: nothing was done")
             self._take_outcomes([EndedTransaction(chain, full) for chain in chains])

@@ -36,6 +36,7 @@ from cluster.services.anti_entropy.metrics import AntiEntropyMetrics
 from cluster.services.anti_entropy.repair_actions import RepairActions
 from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.following import FollowedPeers, FollowedRing
+from cluster.services.hops import REPAIR, carry_to_peer
 from cluster.services.inboxes import ToAntiEntropy
 from cluster.services.messages.anti_entropy import (
     Burst,
@@ -243,6 +244,8 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     async def _carry_out(self, ctx: _Context, node: str, actions: list[Action]) -> None:
         """Carry out the actions of a session. If it has ended, process its result."""
         session = self._under_way[node].session
+        if hops := self._node.trace.hops:
+            hops.work(session.id, f"comparison with {node}", ctx.path)
         await self._repair_actions.do(ctx, session, actions)
         if session.has_ended:
             self._ended(ctx, node)
@@ -344,6 +347,8 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             self._in_doubt.discard(node)
             return
         self._in_doubt.add(node)
+        if hops := self._node.trace.hops:
+            hops.lead(0, under_way.session.id, REPAIR, node)
         add(ctx, "pulls newer records from", node, result.pulled)
         add(ctx, "pushes newer records to", node, result.pushed)
         if result.outcome != "repaired":
@@ -397,6 +402,8 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     def _send(self, ctx: _Context, node: str, message: Question | Compared) -> None:
         peer = self._peers.up.get(node)
         if peer is not None and self._ring.view is not None:
+            if hops := self._node.trace.hops:
+                carry_to_peer(hops, node, [message])
             ctx.tell(peer.link, Outgoing(self._ring.header, [message]))
 
     # ------------------------------------------------------------------ peers and ring

@@ -21,6 +21,7 @@ from cluster.core.messages.digests import Question
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.storage.memory.limit import NoRoomError
 from cluster.core.values import CoreError
+from cluster.services.hops import REPAIR, write_ids
 from cluster.services.messages.replicator import (
     Deliver,
     Delivered,
@@ -64,6 +65,8 @@ class RepairActions:
         while actions and not session.has_ended:
             action, *actions = actions
             if isinstance(action, AskPeer):
+                if hops := self._node.trace.hops:
+                    hops.lead(session.id, action.request.exchange_id)
                 self._send(ctx, session.peer, action.request)
             elif isinstance(action, AskOwn):
                 actions += await self._ask_own(ctx, session, action)
@@ -92,6 +95,9 @@ class RepairActions:
     ) -> list[Action]:
         """Ask the local replicator a session's question. Returns the next actions."""
         asked = DigestQuestion(session.peer, action.request, session.ring)
+        if hops := self._node.trace.hops:
+            hops.lead(session.id, action.request.exchange_id)
+            hops.carry(session.id, type(action.request).__name__)
         try:
             answer = await ctx.ask(self._node.refs.replicator, asked, timeout_s=OWN_TIMEOUT_S)
         except AskError as error:
@@ -104,6 +110,10 @@ class RepairActions:
     ) -> list[Action]:
         """Have the local replicator merge records of the peer. Returns the next actions."""
         merge = MergeRecords(action.keys, action.records, session.ring)
+        if hops := self._node.trace.hops:
+            for write in write_ids(action.records):
+                hops.lead(write, session.id)
+            hops.carry(session.id, f"{REPAIR} from {session.peer}")
         try:
             new_count = await ctx.ask(self._node.refs.replicator, merge, timeout_s=OWN_TIMEOUT_S)
         except AskError as error:
@@ -132,6 +142,7 @@ class RepairActions:
             origin=Origin.REPAIR,
             timeout_s=DELIVER_TIMEOUT_S,
             ring=session.ring,
+            session_id=session.id,
         )
         if ctx.tell(self._node.refs.replicator, deliver):
             self._pushes[token] = session.peer

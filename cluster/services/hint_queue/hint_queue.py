@@ -20,6 +20,7 @@ from cluster.core.telemetry.spans import Attribute
 from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.hint_queue.metrics import HintMetrics
+from cluster.services.hops import write_ids
 from cluster.services.inboxes import ToHintQueue
 from cluster.services.messages.anti_entropy import MarkDirty
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, HintStatus, WaitDrained
@@ -156,6 +157,9 @@ class HintQueue(Behaviour[HintQueueMessage]):
         )
         if len(keys) > SLICE_KEYS:
             rest = Missed(missed.node_id, keys[SLICE_KEYS:], records[SLICE_KEYS:])
+            if hops := self._node.trace.hops:
+                for write in write_ids(rest.records[:SLICE_KEYS]):
+                    hops.carry(write, f"{rest.node_id} lacks the write")
             if not ctx.tell(ctx.ref, rest):
                 self._hints.refuse(rest.node_id, rest.keys)
 

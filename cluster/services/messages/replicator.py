@@ -115,6 +115,7 @@ class Deliver:
         origin: the reason for the delivery.
         timeout_s: seconds for the whole delivery, resends included.
         ring: digest of the ring by which the receiver owns the keys; None: any ring.
+        session_id: the repair session that it is a part of, for the trace; 0: none.
     """
 
     reply_to: "Ref[Delivered]"
@@ -125,6 +126,7 @@ class Deliver:
     origin: Origin
     timeout_s: float
     ring: int | None = None
+    session_id: int = 0
 
 
 @attrs.frozen

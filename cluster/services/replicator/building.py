@@ -39,7 +39,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     copies = coordinator.copies
     dispatcher = Dispatcher(coordinator, ledger, tombstone_ttl_ms=options.tombstone_ttl_ms)
     voting = dispatcher.voting
-    mail = PeerMail(coordinator)
+    mail = PeerMail(coordinator, node.trace)
 
     # These parts look after the local copies.
     readiness = Readiness(coordinator, voting, options.on_serving)
@@ -53,7 +53,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     # These parts send the output, and measure it.
     pushes = Pushes(
         coordinator.pusher,
-        node.new_id,
+        node.trace,
         partitions=options.partitions,
         hint_queue=node.refs.hint_queue,
         anti_entropy=node.refs.anti_entropy,
@@ -85,10 +85,11 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
             node.refs.journal,
             held,
             time,
+            node.trace,
             on_saved=recovering.on_saved,
             send_released=outbox.send_released,
         )
-    clients = ClientFrames(dispatcher, mail, reply_routes, metrics, spans, reserved)
+    clients = ClientFrames(dispatcher, mail, reply_routes, metrics, spans, reserved, node.trace)
     peers = PeerFrames(
         node,
         dispatcher,

@@ -313,6 +313,9 @@ class DigestAnswers:
         work_left = SLICE_RECORDS
         while self._waiting and work_left > 0:
             work_before = self._work_done
+            question = self._waiting[0].question
+            if (hops := self._node.trace.hops) and not isinstance(question, GetDigests):
+                hops.work(question.exchange_id, type(question).__name__, ctx.path)
             can_answer = self._rebuild_for(self._waiting[0], work_left)
             if can_answer:
                 asked = self._waiting.popleft()

@@ -28,6 +28,7 @@ from cluster.core.replicator.common.output import Effects, NodeReply, NodeReques
 from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
+from cluster.services.hops import turn_id
 
 HELD_MAX_S: Final = 60.0
 """How long replies are held: as long as a request may take."""
@@ -67,6 +68,8 @@ class ReplyBatch:
         on_disk_s = min(took_s, disk_s - self.disk_s)
         rest_s = took_s - on_disk_s
         for chain, cause in self.requests():
+            if trace.hops:
+                trace.hops.lead(cause, turn_id(trace, self.turn))
             if rest_s >= TRACED_S:
                 trace.add(
                     "wait", actor, "journal", chain=chain, cause=cause, took=rest_s, ago=on_disk_s

@@ -2,9 +2,10 @@
 
 from typing import Any, Final
 
-from actors import Ref
+from actors import Ref, TraceLog
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.following import FollowedPeers, FollowedRing
+from cluster.services.hops import carry_to_peer
 from cluster.services.messages.front_door import ToSession
 from cluster.services.messages.link import Outgoing
 from cluster.wire.client_messages import FrameHeader
@@ -20,7 +21,8 @@ class PeerMail:
     as one `Outgoing`.
     """
 
-    def __init__(self, coordinator: Coordinator) -> None:
+    def __init__(self, coordinator: Coordinator, trace: TraceLog) -> None:
+        self._trace: Final = trace
         self._coordinator: Final = coordinator
         self.peers: Final = FollowedPeers()
         self.ring: Final = FollowedRing()
@@ -44,6 +46,8 @@ class PeerMail:
         """Pass a message to the link of a peer, if the peer is reachable."""
         peer = self.peers.up.get(node)
         if peer is not None:
+            if self._trace.hops:
+                carry_to_peer(self._trace.hops, node, message.messages)
             peer.link.hand_over(message)
 
 

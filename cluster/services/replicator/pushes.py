@@ -5,15 +5,16 @@ The actors that repair copies are told which owners missed writes, and which wri
 completing.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any, Final
 
-from actors import Context, Ref
+from actors import Context, Ref, TraceLog
 from actors.tracing import Kind
 from cluster.core.replicator.common.output import Effects
 from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.requests.push import Pusher
 from cluster.core.values import NodeId, partition_of, partition_shift
+from cluster.services.hops import begin_delivery, name_of, write_ids
 from cluster.services.messages.replicator import Deliver, Delivered, Missed, UncertainWrites
 from cluster.services.node_context import NodeContext
 
@@ -34,7 +35,7 @@ class Pushes:
     def __init__(
         self,
         pusher: Pusher,
-        new_id: Callable[[], int],
+        trace: TraceLog,
         *,
         partitions: int,
         hint_queue: Ref[Missed] | None,
@@ -44,13 +45,13 @@ class Pushes:
 
         Args:
             pusher: sends the records.
-            new_id: makes numbers that are unique in this node.
+            trace: the node's trace, which also makes the ids of deliveries.
             partitions: number of partitions of the ring.
             hint_queue: is told of missed writes; None: it is switched off.
             anti_entropy: is told of those, and of writes that ended without completing.
         """
         self._pusher: Final = pusher
-        self._new_id: Final = new_id
+        self._trace: Final = trace
         self._shift: Final = partition_shift(partitions)
         self._hint_queue: Final = hint_queue
         self._anti_entropy: Final = anti_entropy
@@ -61,7 +62,9 @@ class Pushes:
 
     def deliver(self, ctx: Context[Any], delivery: Deliver) -> None:
         """Begin a delivery."""
-        delivery_id = self._new_id()
+        delivery_id = self._trace.new_id()
+        if self._trace.hops:
+            begin_delivery(self._trace.hops, ctx.path, delivery_id, delivery)
         self._under_way[delivery_id] = delivery
         self._pusher.deliver(
             delivery_id,
@@ -89,6 +92,8 @@ class Pushes:
         """Tell the requester of a delivery how it has ended; of failures, only the first."""
         delivery = self._under_way.pop(done.request_id)
         failure = next(iter(done.failures.values())) if done.failures else None
+        if self._trace.hops:
+            self._trace.hops.carry(done.request_id, name_of(delivery), delivery.node_id)
         delivery.reply_to.tell(
             Delivered(
                 token=delivery.token,
@@ -107,6 +112,9 @@ class Pushes:
         for node, missed in output.missed.items():
             partitions = untold.pop(node, {})  # those of earlier reports go along
             report = Missed(node, missed.keys, missed.records, tuple(partitions))
+            if hops := self._trace.hops:
+                for subject in (*missed.chains, *write_ids(missed.records)):
+                    hops.carry(subject, f"{node} lacks the write")
             if not actor.tell(report):
                 partitions.update(dict.fromkeys(self._partitions(missed.keys)))
                 untold[node] = partitions

@@ -88,7 +88,7 @@ def test_a_fault_at_an_owner_that_was_not_needed_is_not_blamed(story):
     story.trip("n2", 0, 4, 8)
     story.trip("n3", 0, 300, 301)
     story.fault(0, "n1>n3", "delayed: one", 0.3)
-    assert story.end(8) == "waited 8.0 ms for n2: the round trip from n1 (cause unknown)"
+    assert story.end(8) == "waited 8.0 ms for n2: the round trip from n1"
 
 
 def test_a_hedge_blames_the_owner_that_did_not_answer(story):

@@ -46,7 +46,7 @@ def test_the_file_is_as_long_as_it_should_be(million):
     "view",
     [
         (), ("--json",), ("--stats",), ("--slow",), ("--chain", "5", "--tree"),
-        ("--chain", "5", "--sequence"), ("--type", "T"), ("--perfetto", "out.json"),
+        ("--chain", "5", "--sequence"), ("--type", "ReplicaWrite"), ("--perfetto", "out.json"),
     ],
     ids=" ".join,
 )  # fmt: skip

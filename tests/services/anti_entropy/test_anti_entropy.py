@@ -356,4 +356,4 @@ def test_a_question_names_the_ring_and_the_peer(world):
     ring = RingView(1, MEMBERS, 256, 3)
     assert outgoing.header.digest == ring.digest
     assert not outgoing.urgent
-    assert asked == [DigestQuestion("n2", DigestRequest(1, 0, []), ring.digest)]
+    assert asked == [DigestQuestion("n2", DigestRequest(2, 0, []), ring.digest)]

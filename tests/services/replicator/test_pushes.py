@@ -2,6 +2,7 @@
 
 import attrs
 
+from actors import TraceLog
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.replicator.common.output import Effects, UnackedWrites
 from cluster.core.replicator.common.request import DELIVER, PendingRequest, RequestStage
@@ -38,10 +39,11 @@ class RepairActor:
 class World:
     def __init__(self):
         self.pusher, self.repair_actors = FakePusher(), [RepairActor("/a"), RepairActor("/b")]
-        numbers = iter(range(100, 200))
+        trace = TraceLog("n1", prefix=0)
+        trace.new_id = iter(range(100, 200)).__next__
         self.pushes = Pushes(
             self.pusher,
-            lambda: next(numbers),
+            trace,
             partitions=PARTITIONS,
             hint_queue=self.repair_actors[0],
             anti_entropy=self.repair_actors[1],

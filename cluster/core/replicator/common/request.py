@@ -124,8 +124,8 @@ class PendingRequest:
 
     @property
     def chain(self) -> int:
-        """The id of this request in the trace."""
-        return chain_of(self.session_id, self.request_id)
+        """The id of this request in the trace. The ids of a node's own requests are unique."""
+        return chain_of(self.session_id, self.request_id) if self.session_id else self.request_id
 
     @property
     def verb(self) -> str:

@@ -139,14 +139,14 @@ class DirectOwner:
             return ReplicaWriteReply(message.request_id, self._settings.boot, [], refused)
         return replica.write_checked(message.request_id, keys, records)
 
-    def report_missed(self, message: DirectMissed, *, same_ring: bool) -> None:
+    def report_missed(self, message: DirectMissed, *, same_ring: bool) -> list[bytes]:
         """Report the local records of keys as missed by the owners that a client names.
 
         They are then repaired as if this node had coordinated the write. Coordinators that own no
-        copy ask for this, too.
+        copy ask for this, too. Returns the records.
         """
         if not same_ring or self._bad_keys(message.keys):
-            return
+            return []
         records = self._copies.table.get_many(message.keys)
         for key, record in zip(message.keys, records, strict=True):
             if record is not None:
@@ -154,6 +154,7 @@ class DirectOwner:
                 for node in owners:
                     if node in message.nodes and node != self._settings.node_id:
                         self._output.missed(node, [key], [record])
+        return list(filter(None, records))
 
     # ------------------------------------------------------------------ what is refused
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any, Final
 
-from actors import Context
+from actors import Context, TraceLog
 from cluster.core.messages.operations import (
     AboutRequests,
     ClientRequest,
@@ -14,6 +14,7 @@ from cluster.core.messages.operations import (
     chain_of,
 )
 from cluster.core.replicator.dispatch import Dispatcher
+from cluster.services.hops import work_on_missed
 from cluster.services.messages.replicator import (
     ClientBatch,
     ClientGone,
@@ -36,6 +37,7 @@ class ClientFrames:
         metrics: ReplicatorMetrics,
         spans: RequestSpans | None,
         reserved: ReservedReplies | None,
+        trace: TraceLog,
     ) -> None:
         self._dispatcher: Final = dispatcher
         self._direct: Final = dispatcher.direct
@@ -47,6 +49,7 @@ class ClientFrames:
         self._metrics: Final = metrics
         self._spans: Final = spans
         self._reserved: Final = reserved
+        self._trace: Final = trace
 
     def serve(
         self, ctx: Context[Any], batch: ClientBatch, before_change: Callable[[], None]
@@ -73,7 +76,8 @@ class ClientFrames:
                 if not self._serve_direct(ctx, session_id, request, same_ring=same_ring):
                     unanswered += 1
             elif isinstance(request, DirectMissed):
-                self._direct.report_missed(request, same_ring=same_ring)
+                records = self._direct.report_missed(request, same_ring=same_ring)
+                work_on_missed(self._trace.hops, ctx.path, records)
             else:
                 to_coordinate.append(request)
         if self._spans is not None:

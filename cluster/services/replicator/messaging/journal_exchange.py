@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import attrs
 
-from actors import Context, Ref
+from actors import Context, Ref, TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.turns import (
     ChangesSaved,
@@ -17,6 +17,7 @@ from cluster.core.journal.turns import (
 )
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.ring.ring import RingView
+from cluster.services.hops import turn_id
 from cluster.services.inboxes import ToJournal
 from cluster.services.messages.front_door import RootsChanged
 from cluster.services.messages.ring_keeper import RingChanged, VoteCast
@@ -46,6 +47,7 @@ class JournalExchange:
         journal: Ref[ToJournal],
         held: HeldReplies,
         time: BatchTime,
+        trace: TraceLog,
         *,
         on_saved: Callable[[], None],
         send_released: Callable[[Context[Any], ReplyBatch, float], None],
@@ -57,6 +59,7 @@ class JournalExchange:
             journal: the actor that writes to the disk.
             held: the replies that wait for the disk.
             time: the clocks of the current batch of mail.
+            trace: the node's trace.
             on_saved: called when the ledger has taken a report, before any reply leaves.
             send_released: sends replies whose wait is over; it also gets `ChangesSaved.disk_s`.
         """
@@ -64,6 +67,9 @@ class JournalExchange:
         self._journal: Final = journal
         self._held: Final = held
         self._time: Final = time
+        self._trace: Final = trace
+        self._turn = 0
+        """The turn that has begun last."""
         self._timer: Final = Timer(_AnswerDue())
         self._on_saved: Final = on_saved
         self._send_released: Final = send_released
@@ -105,6 +111,10 @@ class JournalExchange:
             return
         self._open_question = None
         answer = self._ledger.answer(asked.question, self._time.now, self._time.wall_ms)
+        if answer.start is not None:
+            self._turn = answer.start.turn
+        if self._trace.hops and answer.portions:
+            self._trace.hops.carry(turn_id(self._trace, self._turn), "records to save")
         self._journal.tell_control(answer, cause=asked.message_id)
 
     def on_timer(self) -> None:

@@ -10,6 +10,7 @@ from actors import Context
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest, Output
 from cluster.core.replicator.requests.reply_cache import without_values
+from cluster.services.hops import carry_to_client, lead_to_writes
 from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.node_context import NodeContext
@@ -54,6 +55,7 @@ class ReplicatorOutbox:
         """
         assert reserved is None or held is not None, "replies wait only for a disk"
         self._node: Final = node
+        self._trace: Final = node.trace
         self._time: Final = time
         self._output: Final = output
         self._mail: Final = mail
@@ -109,7 +111,7 @@ class ReplicatorOutbox:
         """Send answers and replies that have waited for the disk, and trace that wait."""
         header = self._mail.header()
         waited_s = self._time.now - batch.at
-        batch.trace_wait(self._node.trace, ctx.path, waited_s, disk_s)
+        batch.trace_wait(self._trace, ctx.path, waited_s, disk_s)
         for node, answers in batch.answers.items():
             self._mail.send(node, Outgoing(header, answers))
         self._send_replies(header, batch.replies, waited_s)
@@ -124,9 +126,7 @@ class ReplicatorOutbox:
         """Send each peer its requests. Its answers go along, and are taken out of `answers`."""
         # The trace shows first how long requests have waited for others on the same register.
         for chain, took_s in output.contention.items():
-            self._node.trace.add(
-                "wait", ctx.path, "contention", chain=chain, cause=chain, took=took_s
-            )
+            self._trace.add("wait", ctx.path, "contention", chain=chain, cause=chain, took=took_s)
         if self._spans is not None:
             self._spans.sent(output.sends, self._time.now)
         for node, requests in output.sends.items():
@@ -142,6 +142,8 @@ class ReplicatorOutbox:
         """Hand each connected session its replies, which have waited `disk_s` for the disk."""
         for session_id, replies in by_session.items():
             session = self._reply_routes.get(session_id)
+            if self._trace.hops and session is not None:
+                carry_to_client(self._trace.hops, session_id, replies)
             if session is not None and not session.hand_over(
                 Replies(header, replies, disk_s=disk_s)
             ):
@@ -158,6 +160,8 @@ class ReplicatorOutbox:
             self._pushes.tell(output)
             record_missed(self._node, ctx, output)
         for done in output.finished:
+            if self._trace.hops:
+                lead_to_writes(self._trace.hops, done)
             chain = done.chain
             outcome = done.outcome
             keys = len(done.keys)  # traced in the field `bytes`

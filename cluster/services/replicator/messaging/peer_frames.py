@@ -15,6 +15,7 @@ from cluster.core.messages.paxos import (
 from cluster.core.messages.popularity import PopularKeys
 from cluster.core.replicator.common.output import NodeRequest
 from cluster.core.replicator.dispatch import Dispatcher
+from cluster.services.hops import work_on_missed
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import (
     PeerBatch,
@@ -118,7 +119,8 @@ class PeerFrames:
     ) -> None:
         """Take a peer's report of writes that an owner missed, or its question for digests."""
         if isinstance(message, DirectMissed):
-            self._dispatcher.direct.report_missed(message, same_ring=same_ring)
+            records = self._dispatcher.direct.report_missed(message, same_ring=same_ring)
+            work_on_missed(self._node.trace.hops, ctx.path, records)
         else:
             self._digests.ask(ctx, batch.sender, message, batch.header.digest)
 

@@ -5,6 +5,7 @@ from unittest.mock import Mock, call
 
 import pytest
 
+from actors import TraceLog
 from cluster.core.messages.operations import (
     Delete,
     DirectMissed,
@@ -38,7 +39,9 @@ class Door:
         self.coordinator.submit.return_value = 0
         self.unanswered = []
         mail = SimpleNamespace(ring=SimpleNamespace(header=FrameHeader(0, 1, RING)))
-        self.frames = ClientFrames(self.cores, mail, ReplyRoutes(), Mock(), None, None)
+        self.frames = ClientFrames(
+            self.cores, mail, ReplyRoutes(), Mock(), None, None, TraceLog("n1", prefix=0)
+        )
 
     def send(self, *requests, connection=1, ring=RING):
         header = FrameHeader(0, 1, ring)

@@ -1,5 +1,6 @@
 from types import SimpleNamespace
 
+from actors import TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.turns import BeginTurn, ChangesSaved
 from cluster.core.replicator.common.batch_time import BatchTime
@@ -26,6 +27,7 @@ class Journal:
             self,
             self.held,
             self.time,
+            TraceLog("n1", prefix=0),
             on_saved=lambda: self.events.append("saved"),
             send_released=lambda _ctx, batch, _disk_s: self.events.append(batch.replies),
         )

@@ -2,6 +2,7 @@ from itertools import count
 from types import SimpleNamespace
 from unittest.mock import Mock
 
+from actors import TraceLog
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
@@ -21,7 +22,7 @@ def flush_request_and_answer(held):
     frames = []
     settings = Settings(node_id="n1", boot=1)
     coordinator = Coordinator(settings, HybridClock(500), RecordTable(256), count().__next__)
-    mail = PeerMail(coordinator)
+    mail = PeerMail(coordinator, TraceLog("n1", prefix=0))
     link = SimpleNamespace(hand_over=lambda frame: frames.append(frame.messages))
     mail.peers.add(PeerUp("n2", 1, link))
     outbox = ReplicatorOutbox(

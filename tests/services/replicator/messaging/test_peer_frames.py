@@ -5,6 +5,7 @@ from unittest.mock import ANY, Mock, call
 
 import pytest
 
+from actors import TraceLog
 from cluster.core.messages.digests import DigestRequest
 from cluster.core.messages.operations import DirectMissed, ReplicaWrite, ReplicaWriteReply
 from cluster.core.messages.transfer import WarmBitsHeard
@@ -28,10 +29,12 @@ class Peers:
         self.dispatcher = self.parts.dispatcher
         self.dispatcher.serve.return_value = ACK
         self.parts.recovering.on_peer.return_value = ["page"]
-        self.mail = PeerMail(None)
+        self.mail = PeerMail(None, TraceLog("n1", prefix=0))
         self.mail.ring.header = FrameHeader(0, 3, RING)
         self.frames = PeerFrames(
-            SimpleNamespace(refs=SimpleNamespace(ring_keeper="ring_keeper")),
+            SimpleNamespace(
+                refs=SimpleNamespace(ring_keeper="ring_keeper"), trace=TraceLog("n1", prefix=0)
+            ),
             self.dispatcher,
             mail=self.mail,
             outbox=self.parts.outbox,

@@ -1,0 +1,315 @@
+"""Finds the readers and handlers that have worked on one call, or on what it has led to.
+
+Only ids decide what belongs to it, never nearness in time. A message counts if a hop names it
+(`_hops`), if it has the chain, or if its handler has made a record about the call.
+"""
+
+import itertools
+import math
+from collections import OrderedDict
+from collections.abc import Iterable
+from typing import Final
+
+import attrs
+
+from actors._calls.search import LINKS, RECORDS_MAX, Source, span_of
+from actors._fields import (
+    ACTOR,
+    CAUSE_ID,
+    CHAIN_ID,
+    HOP_KINDS,
+    KIND,
+    MESSAGE_ID,
+    OUTCOME,
+    QUEUE_LEN,
+    SEQ,
+    TOOK,
+    TYPE,
+    WAITED,
+    Record,
+    is_end,
+    subject_of,
+)
+from actors._trace_files.entries import Entry
+from actors._trace_files.writer import DROPPED
+
+PASSES_MAX: Final = 20
+TRIP_MIN_S: Final = 2e-5  # keeps an arrival behind the handler of the link that has sent it
+READER: Final = "(reader)"
+UNHANDLED: Final = "not handled in this trace"
+
+_IN_HANDLERS: Final = frozenset({"work", "note", "wait", "attempt", "answer", "decision"})
+_ENDINGS: Final = frozenset({"drop", "dead", "fail"})
+_OF_MESSAGES: Final = _ENDINGS | {"send", "deliver", "handle"}
+_CLIENT: Final = ""
+"""Nodes do not name the client at the other end of a connection."""
+
+
+@attrs.define(eq=False)
+class HandlerStep:
+    """The work of one reader or handler, or a step of the caller, or a fault.
+
+    Attributes:
+        at_s: When it began, on the wall clock.
+        node: The node or client on whose clock that is.
+        actor: The path of the actor, `READER`, or empty.
+        message: The type of the message.
+        waited_s: In the mailbox, or for the reader's turn; None if that does not apply.
+        took_s: In the handler or reader; likewise.
+        about: What the message carried of this call.
+        ending: Empty, unless the message was lost or its handler failed.
+    """
+
+    at_s: float
+    node: str
+    actor: str = ""
+    message: str = ""
+    waited_s: float | None = None
+    took_s: float | None = None
+    about: list[str] = attrs.field(factory=list)
+    ending: str = ""
+
+
+@attrs.frozen
+class HandlerSteps:
+    """The steps in order of time, and a sentence for each reason why some may be missing."""
+
+    steps: list[HandlerStep]
+    gaps: list[str]
+
+
+def handlers_of(source: Source, chain: int) -> HandlerSteps:
+    """Return the steps of a chain. The source has to include hops."""
+    subjects = _Subjects(chain)
+    for _ in range(PASSES_MAX):  # a link may be recorded after the records that it leads to
+        known = subjects.count
+        search = _Search(subjects)
+        search.read(source())
+        if subjects.count == known:
+            break
+    if subjects.count != known or max(subjects.count, len(search.steps)) >= RECORDS_MAX:
+        search.gaps.add("this chain leads to too much work: only a part of it is shown")
+    shifts = search.crossings.shifts()
+    for step in search.steps:
+        step.at_s += shifts.get(step.node, 0.0)
+    return HandlerSteps(sorted(search.steps, key=lambda step: step.at_s), sorted(search.gaps))
+
+
+class _Subjects:
+    """The ids that a chain leads to.
+
+    A round may take the keys of other requests to other nodes. So it counts only together with a
+    node to which it has taken this one.
+    """
+
+    def __init__(self, chain: int) -> None:
+        self.chain: Final = chain
+        self._anywhere: Final = {chain}
+        self._rounds: Final[set[tuple[int, str]]] = set()
+
+    @property
+    def count(self) -> int:
+        return len(self._anywhere) + len(self._rounds)
+
+    def include(self, node: str, record: Record) -> bool:
+        """Whether a record is about one of them."""
+        subject = subject_of(record)
+        if subject in self._anywhere:
+            return True
+        places = record[ACTOR].split(">") if record[KIND] == "fault" else (node, record[OUTCOME])
+        return any((subject, place) in self._rounds for place in places)
+
+    def follow(self, node: str, record: Record) -> None:
+        """Add what an included record leads to."""
+        kind = record[KIND]
+        link = record[MESSAGE_ID]
+        if self.count >= RECORDS_MAX:
+            return
+        if link and (kind == "lead" or kind in LINKS):
+            self._anywhere.add(link)
+        elif kind == "note" and link:
+            self._rounds.add((link, record[OUTCOME]))
+        elif kind == "note" and record[CHAIN_ID] and record[CAUSE_ID]:  # at a replica
+            self._rounds.add((record[CAUSE_ID], node))
+
+
+class _Crossings:
+    """When each subject first left one place for another, and when it first arrived there."""
+
+    def __init__(self) -> None:
+        self._sent: Final[dict[tuple[int, str, str], tuple[float, str]]] = {}
+        self._arrived: Final[dict[tuple[int, str, str], tuple[float, str]]] = {}
+
+    def add(self, entry: Entry, place: str) -> None:
+        record = entry[2]
+        kind = record[KIND]
+        own = place if kind in HOP_KINDS or record[ACTOR].startswith("/") else _CLIENT
+        if kind in {"carry", "attempt"}:
+            times = self._sent
+            way = record[MESSAGE_ID] or record[CAUSE_ID], own, record[OUTCOME]
+        elif kind in {"read", "answer"} and record[TYPE] != "lost":
+            times = self._arrived
+            way = record[CAUSE_ID], record[OUTCOME], own
+        else:
+            return
+        times[way] = min(times.get(way, (math.inf, place)), (span_of(entry)[0], place))
+
+    def shifts(self) -> dict[str, float]:
+        """Return the least delay for each clock by which nothing arrives before it has left."""
+        trips = [(self._sent[way], end) for way, end in self._arrived.items() if way in self._sent]
+        shifts = {place: 0.0 for _, place in itertools.chain(*trips)}
+        for _ in range(len(shifts)):
+            for (sent_s, source), (arrived_s, target) in trips:
+                if source != target:
+                    least_s = sent_s + shifts[source] + TRIP_MIN_S - arrived_s
+                    shifts[target] = max(shifts[target], least_s)
+        return shifts
+
+
+class _Search:
+    """One pass through all records."""
+
+    def __init__(self, subjects: _Subjects) -> None:
+        self.steps: Final = OrderedDict[HandlerStep, None]()
+        self.gaps: Final[set[str]] = set()
+        self.crossings: Final = _Crossings()
+        self._subjects: Final = subjects
+        self._messages: Final[dict[int, HandlerStep]] = {}
+        self._in_hand: Final[dict[str, Entry]] = {}
+        """By actor, the delivery of the message that it handles."""
+        self._unclaimed: Final[dict[int, Entry]] = {}
+        """By waiting message, the reading that has brought it, if that names no subject."""
+        self._reading: Entry | None = None
+        """Such a reading of the next message."""
+        self._hops: list[Entry] = []
+        """The included hops that name the next message."""
+        self._has_caller = False
+
+    def read(self, entries: Iterable[Entry]) -> None:
+        for entry in entries:
+            _, node, record = entry
+            if record[KIND] in _OF_MESSAGES:
+                self._on_message(entry)
+            elif record[KIND] == "read" and not record[CAUSE_ID]:
+                self._reading = entry
+            elif record[KIND] == "start":
+                self._in_hand.pop(record[ACTOR], None)  # an earlier boot was killed in a handler
+            elif record[TYPE] == DROPPED:
+                self.gaps.add(f"{node} could not write all records: steps may be missing")
+                self._hops = []
+                self._in_hand.clear()
+            elif len(self.steps) < RECORDS_MAX and self._subjects.include(node, record):
+                self._subjects.follow(node, record)
+                self._on_included(entry)
+
+    def _add(self, step: HandlerStep) -> None:
+        self.steps[step] = None
+
+    def _on_included(self, entry: Entry) -> None:
+        _, node, record = entry
+        kind = record[KIND]
+        actor = record[ACTOR]
+        place = node if actor[:1] in {"", "/"} or kind == "fault" else actor
+        if not self._has_caller or place == node:
+            self.crossings.add(entry, place)
+        if kind == "read":
+            self._add(_step_of_reader(entry))
+        if kind in {"read", "carry"}:
+            self._hops.append(entry)
+        elif kind == "call":
+            self._on_call(entry, place)
+        elif kind == "fault":
+            verb, _, name = record[OUTCOME].partition(": ")
+            about = [f"{verb} (fault: {name})"]
+            self._add(HandlerStep(span_of(entry)[0], node, actor, record[TYPE], about=about))
+        elif kind in _IN_HANDLERS and actor in self._in_hand:
+            self._on_work(entry, self._in_hand[actor])
+
+    def _on_work(self, entry: Entry, delivery: Entry) -> None:
+        """Add the handler that made a record, and a reader that could not tell its subject."""
+        _, node, record = entry
+        if record[SEQ] < delivery[2][SEQ]:
+            return  # a sampled file gets the records of a slow call later
+        reading = self._unclaimed.pop(delivery[2][MESSAGE_ID], None)
+        if reading and delivery[2][MESSAGE_ID] not in self._messages:
+            wall_s, _, hop = reading
+            claimed = *hop[:CAUSE_ID], record[CAUSE_ID], 0, record[TYPE], *hop[QUEUE_LEN:]
+            self._add(_step_of_reader((wall_s, node, claimed)))
+            self.crossings.add((wall_s, node, claimed), node)
+        step = self._step_of(delivery)
+        if not step.about and record[KIND] in {"work", "note"} and not is_end(record):
+            step.about.append(record[TYPE])
+
+    def _on_call(self, entry: Entry, place: str) -> None:
+        """Add the begin and the end of the call, once: a client may have told several nodes."""
+        record = entry[2]
+        if self._has_caller:
+            return
+        self._has_caller = True
+        begin_s, end_s = span_of(entry)
+        actor = "" if record[ACTOR] == place else record[ACTOR]
+        begin = HandlerStep(begin_s, place, actor, record[TYPE], about=["is called"])
+        self._add(begin)
+        self.steps.move_to_end(begin, last=False)
+        about = [f"returns: {record[OUTCOME]}"]
+        self._add(HandlerStep(end_s, place, actor, record[TYPE], about=about))
+
+    def _on_message(self, entry: Entry) -> None:
+        _, node, record = entry
+        kind = record[KIND]
+        if kind == "send" and self._reading:
+            self._unclaimed[record[MESSAGE_ID]] = self._reading
+        elif kind != "deliver":
+            self._unclaimed.pop(record[MESSAGE_ID], None)
+        self._reading = None
+        if kind == "deliver":
+            self._in_hand[record[ACTOR]] = entry
+        elif kind in {"handle", "fail"}:
+            self._in_hand.pop(record[ACTOR], None)
+        elif self._hops and record[OUTCOME] != "drop_old":  # that one only makes room
+            if texts := [_text_of(hop) for _, place, hop in self._hops if place == node]:
+                self._step_of(entry).about = list(dict.fromkeys(texts))
+            self._hops = []
+        if step := self._messages.get(record[MESSAGE_ID]):
+            _update(step, entry)
+            if kind == "deliver":  # steps of the same moment keep the order of their handlers
+                self.steps.move_to_end(step)
+        elif record[CHAIN_ID] == self._subjects.chain and len(self.steps) < RECORDS_MAX:
+            self._step_of(entry)
+
+    def _step_of(self, entry: Entry) -> HandlerStep:
+        """Return the step of the message that a record is about; add it if it is new."""
+        wall_s, node, record = entry
+        step = self._messages.get(record[MESSAGE_ID])
+        if step is None:
+            step = HandlerStep(wall_s, node, record[ACTOR], record[TYPE], ending=UNHANDLED)
+            _update(step, entry)
+            self._messages[record[MESSAGE_ID]] = step
+            self._add(step)
+        return step
+
+
+def _step_of_reader(entry: Entry) -> HandlerStep:
+    wall_s, node, hop = entry
+    about = [f"from {hop[OUTCOME] or 'the client'}"]
+    return HandlerStep(wall_s - hop[TOOK], node, READER, hop[TYPE], hop[WAITED], hop[TOOK], about)
+
+
+def _update(step: HandlerStep, entry: Entry) -> None:
+    wall_s, _, record = entry
+    kind = record[KIND]
+    if kind == "deliver":
+        step.at_s = wall_s
+        step.waited_s = record[WAITED]
+    elif kind == "handle":
+        step.took_s = record[TOOK]
+    if step.ending == UNHANDLED and kind == "handle":
+        step.ending = ""
+    elif step.ending == UNHANDLED and kind in _ENDINGS:
+        step.ending = f"{kind}: {record[OUTCOME]}"
+
+
+def _text_of(hop: Record) -> str:
+    if not hop[OUTCOME]:
+        return hop[TYPE]
+    return f"{hop[TYPE]} {'from' if hop[KIND] == 'read' else 'for'} {hop[OUTCOME]}"

@@ -1,0 +1,114 @@
+"""Tells a full trace which work the messages of actors carry, for `python -m actors --handlers`.
+
+Requests, rounds, deliveries and comparisons have ids already. A written record is known by its
+stamp, which hints and repairs keep. So a write leads to them on any node, and no frame has to carry
+another id.
+"""
+
+from collections.abc import Iterable
+from typing import Any, Final
+
+import xxhash
+
+from actors import TraceLog
+from actors.calls import HopLog
+from cluster.core.messages.operations import (
+    UNANSWERED,
+    DirectWrite,
+    Origin,
+    ReplicaReadReply,
+    ReplicaWrite,
+    ReplicaWriteReply,
+    chain_of,
+)
+from cluster.core.replicator.common.request import PendingRequest
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.services.messages.replicator import Deliver
+
+HINT_REPLAY: Final = "hint replay"
+REPAIR: Final = "repair"
+
+_DIRECT_REPLIES: Final = (ReplicaReadReply, ReplicaWriteReply)
+_BACKGROUND: Final = (Origin.HINT, Origin.REPAIR)
+
+
+def write_ids(records: Iterable[bytes]) -> Iterable[int]:
+    """Return an id for each different stamp among these records or stamps."""
+    stamps = {record[:STAMP_BYTES]: None for record in records if record}
+    return map(xxhash.xxh3_64_intdigest, stamps)
+
+
+def turn_id(trace: TraceLog, turn: int) -> int:
+    """Return the id of a turn of a node's journal."""
+    return xxhash.xxh3_64_intdigest(f"{trace.node} {trace.boot_id} {turn}".encode())
+
+
+def _id_between_nodes(message: Any) -> int:
+    """Return the id of the round or exchange of a message; 0 if it belongs to none."""
+    return getattr(message, "round_id", 0) or getattr(message, "exchange_id", 0)
+
+
+def read_from_client(
+    hops: HopLog, session_id: int, requests: Iterable[Any], waited_s: float, took_s: float
+) -> None:
+    """Record the requests that the reader of a client passes on with its next message."""
+    for request in requests:
+        chain = 0 if type(request) in UNANSWERED else chain_of(session_id, request.request_id)
+        hops.read(chain, type(request).__name__, "", waited_s, took_s)
+        if type(request) is DirectWrite:
+            for write in write_ids(request.records):
+                hops.lead(chain, write)
+
+
+def read_from_peer(hops: HopLog, peer: str, messages: Iterable[Any], took_s: float) -> None:
+    """Record what the reader of a peer passes on with its next message. It waits for no turn."""
+    for message in messages:
+        hops.read(_id_between_nodes(message), type(message).__name__, peer, 0.0, took_s)
+
+
+def carry_to_client(hops: HopLog, session_id: int, replies: Iterable[Any]) -> None:
+    """Record the replies that the next message takes to a session."""
+    for reply in replies:
+        number = reply.round_id if type(reply) in _DIRECT_REPLIES else reply.request_id
+        hops.carry(chain_of(session_id, number), type(reply).__name__)
+
+
+def carry_to_peer(hops: HopLog, peer: str, messages: Iterable[Any]) -> None:
+    """Record what the next message takes to a link, and which writes it delivers late."""
+    for message in messages:
+        if subject := _id_between_nodes(message):
+            hops.carry(subject, type(message).__name__, peer)
+        if type(message) is ReplicaWrite and message.origin in _BACKGROUND:
+            delivery = next(filter(None, message.chains), subject)  # a read repair has none
+            for write in write_ids(message.records):
+                hops.lead(write, delivery)
+
+
+def work_on_missed(hops: HopLog | None, actor: str, records: Iterable[bytes]) -> None:
+    """Record that an actor handles a report that an owner has missed these records."""
+    if hops is None:
+        return
+    for write in write_ids(records):
+        hops.work(write, "DirectMissed", actor)
+
+
+def name_of(delivery: Deliver) -> str:
+    """Return what a delivery is for."""
+    return HINT_REPLAY if delivery.origin is Origin.HINT else REPAIR
+
+
+def begin_delivery(hops: HopLog, actor: str, delivery_id: int, delivery: Deliver) -> None:
+    """Record that an actor begins a delivery, on its own or as a part of a comparison."""
+    hops.work(delivery_id, f"{name_of(delivery)} for {delivery.node_id}", actor)
+    if delivery.session_id:
+        hops.lead(delivery_id, delivery.session_id)
+        hops.lead(delivery.session_id, delivery_id)
+    else:
+        hops.lead(0, delivery_id, name_of(delivery), delivery.node_id)
+
+
+def lead_to_writes(hops: HopLog, done: PendingRequest) -> None:
+    """Record the stamps under which a coordinator has written the keys of a request."""
+    if done.stamp or done.restamped:
+        for write in write_ids([done.stamp, *(done.restamped or {}).values()]):
+            hops.lead(done.chain, write)
