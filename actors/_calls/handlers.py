@@ -12,7 +12,9 @@ from typing import Final
 
 import attrs
 
+from actors._calls.explanation import fault_text
 from actors._calls.search import LINKS, RECORDS_MAX, Source, span_of
+from actors._calls.structure import CallEvent
 from actors._fields import (
     ACTOR,
     CAUSE_ID,
@@ -36,6 +38,7 @@ from actors._trace_files.writer import DROPPED
 PASSES_MAX: Final = 20
 TRIP_MIN_S: Final = 2e-5  # keeps an arrival behind the handler of the link that has sent it
 READER: Final = "(reader)"
+NETWORK: Final = "(network)"
 UNHANDLED: Final = "not handled in this trace"
 
 _IN_HANDLERS: Final = frozenset({"work", "note", "wait", "attempt", "answer", "decision"})
@@ -52,7 +55,7 @@ class HandlerStep:
     Attributes:
         at_s: When it began, on the wall clock.
         node: The node or client on whose clock that is.
-        actor: The path of the actor, `READER`, or empty.
+        actor: The path of the actor, `READER`, `NETWORK`, or empty.
         message: The type of the message.
         waited_s: In the mailbox, or for the reader's turn; None if that does not apply.
         took_s: In the handler or reader; likewise.
@@ -92,7 +95,8 @@ def handlers_of(source: Source, chain: int) -> HandlerSteps:
     shifts = search.crossings.shifts()
     for step in search.steps:
         step.at_s += shifts.get(step.node, 0.0)
-    return HandlerSteps(sorted(search.steps, key=lambda step: step.at_s), sorted(search.gaps))
+    steps = sorted(search.steps, key=lambda step: (step.at_s, step.actor == NETWORK))
+    return HandlerSteps(steps, sorted(search.gaps))
 
 
 class _Subjects:
@@ -219,9 +223,7 @@ class _Search:
         elif kind == "call":
             self._on_call(entry, place)
         elif kind == "fault":
-            verb, _, name = record[OUTCOME].partition(": ")
-            about = [f"{verb} (fault: {name})"]
-            self._add(HandlerStep(span_of(entry)[0], node, actor, record[TYPE], about=about))
+            self._add(_step_of_fault(entry))
         elif kind in _IN_HANDLERS and actor in self._in_hand:
             self._on_work(entry, self._in_hand[actor])
 
@@ -293,6 +295,16 @@ def _step_of_reader(entry: Entry) -> HandlerStep:
     wall_s, node, hop = entry
     about = [f"from {hop[OUTCOME] or 'the client'}"]
     return HandlerStep(wall_s - hop[TOOK], node, READER, hop[TYPE], hop[WAITED], hop[TOOK], about)
+
+
+def _step_of_fault(entry: Entry) -> HandlerStep:
+    """Return a fault at the end that has recorded it; a simulation has a file of its own for it."""
+    _, node, record = entry
+    ends = record[ACTOR].split(">")
+    place = node if node in ends else ends[0]
+    fault = CallEvent.of(entry)
+    about = [f"{record[ACTOR]} {fault_text(fault)}"]
+    return HandlerStep(fault.begin_s, place, NETWORK, record[TYPE], about=about)
 
 
 def _update(step: HandlerStep, entry: Entry) -> None:

@@ -347,7 +347,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             self._in_doubt.discard(node)
             return
         self._in_doubt.add(node)
-        if hops := self._node.trace.hops:
+        if (hops := self._node.trace.hops) and (result.pulled or result.pushed):
             hops.lead(0, under_way.session.id, REPAIR, node)
         add(ctx, "pulls newer records from", node, result.pulled)
         add(ctx, "pushes newer records to", node, result.pushed)
