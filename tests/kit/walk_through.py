@@ -6,6 +6,7 @@
 
 Commands are `python -m MODULE ...`, and run in this process. Runs are simulated, so ids and times
 change only with the code. Then `REWRITE_MANUAL=1 pytest ...` puts the new ones into the page.
+`REWRITE_MANUAL=all` also replaces an output without `...` whose words have changed.
 """
 
 import contextlib
@@ -19,6 +20,7 @@ import sys
 import textwrap
 
 BLOCK = re.compile(r"^( *)```(python|console)\n(.*?)^\1```$", re.MULTILINE | re.DOTALL)
+STEP = re.compile(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", re.MULTILINE)
 ID = r"\b[0-9a-f]{12,16}\b"
 FIGURE = rf"{ID}|\d+(?:\.\d+)?"
 
@@ -72,6 +74,8 @@ def check_walk_through(page, folder, *, start=""):
         commands.append(command)
         real = output_of(command)
         new = with_real_figures(step[2], real)
+        if new is None and os.environ.get("REWRITE_MANUAL") == "all" and "..." not in step[2]:
+            new = real
         assert new is not None, f"{page}: `{command}` prints\n{real}"
         ids.update(zip(re.findall(ID, step[2]), re.findall(ID, new), strict=True))
         return f"$ {command}\n{new}"
@@ -79,7 +83,7 @@ def check_walk_through(page, folder, *, start=""):
     def renew(block):
         indent, language, body = block[1], block[2], textwrap.dedent(block[3])
         if language == "console":
-            body = re.sub(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", play, body, flags=re.MULTILINE)
+            body = STEP.sub(play, body)
         elif name := re.match(r"# (\w+\.py)\n", body):
             (folder / name[1]).write_text(body)
             sys.modules.pop(name[1].removesuffix(".py"), None)  # as in a new process
