@@ -20,6 +20,7 @@ import trio
 
 from cluster.core.telemetry.calls import Call
 from cluster.net.interface import Transport
+from cluster.unix import IS_UNIX
 
 __all__ = ["random_stream"]
 
@@ -156,8 +157,8 @@ class MachineClock(trio.abc.Clock):
 
     current_time = staticmethod(
         time.perf_counter
-        if isinstance(time.perf_counter, BuiltinFunctionType)  # else a test has frozen it
-        else partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+        if not IS_UNIX or isinstance(time.perf_counter, BuiltinFunctionType)
+        else partial(time.clock_gettime, time.CLOCK_MONOTONIC)  # a test has frozen the other one
     )
 
     def start_clock(self) -> None:
@@ -169,9 +170,9 @@ class MachineClock(trio.abc.Clock):
 
 
 def _wall_clock() -> Callable[[], int]:
-    """Return the machine's wall clock in nanoseconds, also where tests can freeze or move it."""
+    """Return the machine's wall clock in nanoseconds, on Unix even if tests freeze or move it."""
     machine = sys.modules.get("time_machine")
-    if machine is None and "freezegun" not in sys.modules:
+    if not IS_UNIX or (machine is None and "freezegun" not in sys.modules):
         return time.time_ns
     real = machine.escape_hatch.time if machine and machine.escape_hatch.is_travelling() else time
     elapsed_ns = partial(time.clock_gettime_ns, time.CLOCK_MONOTONIC)

@@ -11,7 +11,6 @@ new one under the same name.
 
 import contextlib
 import errno
-import fcntl
 import io
 import itertools
 import logging
@@ -327,6 +326,8 @@ def _open(path: Path) -> io.FileIO:
     A pipe without a reader is refused, since opening it would wait. A file that another process
     writes is refused, too: two traces in one file would be unreadable.
     """
+    if not hasattr(os, "O_NONBLOCK"):
+        raise OSError(errno.ENOSYS, "a TraceWriter needs Linux or macOS: use write_ring")
     # Without a buffer; and not emptied before it is known to be ours.
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK
     file = io.FileIO(os.open(path, flags, 0o666), "wb")
@@ -342,6 +343,8 @@ def _open(path: Path) -> io.FileIO:
 
 
 def _lock(file: io.FileIO) -> None:
+    import fcntl  # noqa: PLC0415 - readers import this module, also on Windows
+
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

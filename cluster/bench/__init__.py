@@ -18,3 +18,7 @@ The folder `growth` has `--growth`: the cost of a key by the number of nodes. Th
 They share the load generators (`load`), the nodes and their counters (`nodes`), the stack that the
 product is compared with (`bare`), and figures with their bounds (`findings`, `results`, `report`).
 """
+
+from cluster.unix import require_unix
+
+require_unix("the benchmark")

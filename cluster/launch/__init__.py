@@ -30,6 +30,7 @@ from loguru import logger
 from cluster.errors import ClusterError
 from cluster.process.service_manager import EXIT_UNSAVED
 from cluster.process.starting import STOPPED_WITHIN_S, kept_port, node_environment
+from cluster.unix import require_unix
 
 __all__ = ["LaunchError", "LocalCluster", "NodeProcess", "launch_cluster"]
 
@@ -296,6 +297,7 @@ async def launch_cluster(
     Raises:
         LaunchError: a node ended or was not ready in time; all nodes are ended then.
     """
+    require_unix("a node")
     assert nodes >= 1, "a cluster has at least one node"
     where = list(binds) if binds is not None else [("127.0.0.1:0", "127.0.0.1:0")] * nodes
     assert len(where) == nodes, "one pair of addresses per node"

@@ -12,7 +12,6 @@ A cleaner of old files may delete a locked file. So the directory itself is lock
 `users.lock`, and `journal` like `node.lock`. Release 0.2.0 knows only the files.
 """
 
-import fcntl
 import json
 import os
 import shlex
@@ -23,6 +22,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.errors import ConfigError
+from cluster.unix import IS_UNIX
+
+if IS_UNIX:
+    import fcntl
 
 USERS_LOCK: Final = "users.lock"
 NODE_LOCK: Final = "node.lock"

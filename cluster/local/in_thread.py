@@ -20,6 +20,7 @@ from cluster.errors import ConfigError, WrongContext
 from cluster.local.flags import FREE_PORT, flags_of, redis_url, texts_of
 from cluster.net.simulation.fault_rules import CLIENTS, FaultRule, FaultTally, Hosts, names
 from cluster.process.starting import kept_port
+from cluster.unix import require_unix
 
 if TYPE_CHECKING:
     from cluster.assembly.boots import ProgramFaults
@@ -107,7 +108,7 @@ class ThreadNode:
     def _begin(self) -> None:
         """Start the thread, and wait until the node listens."""
         self._check_process()
-        _refuse_gevent()
+        _check_system()
         from cluster.local.node_thread import NodeThread  # noqa: PLC0415 - fails under gevent
 
         self.close()
@@ -301,7 +302,7 @@ def nodes(count: int = 3, *, log: bool = False, **options: object) -> ThreadClus
     """
     if count < 1:
         raise ConfigError(f"a cluster has at least one node, not {count}")
-    _refuse_gevent()
+    _check_system()
     from cluster.assembly.boots import ProgramFaults  # noqa: PLC0415 - fails under gevent
 
     made: list[ThreadNode] = []
@@ -336,7 +337,8 @@ def _config_of(options: Mapping[str, object], name: str = "{node}") -> Config:
     return load(flags, {}, defaults=_DEFAULTS)
 
 
-def _refuse_gevent() -> None:
+def _check_system() -> None:
+    require_unix("a node")
     monkey = sys.modules.get("gevent.monkey")
     if monkey is not None and monkey.is_anything_patched():
         raise WrongContext(

@@ -5,7 +5,6 @@ or be patched by gevent. `keeper` runs the node, `standby` replaces a keeper tha
 `directory` explains the files.
 """
 
-import fcntl
 import json
 import os
 import subprocess
@@ -21,10 +20,15 @@ from cluster.client.drivers import host
 from cluster.client.methods.error_log import warn
 from cluster.errors import ConfigError, NodeFailed
 from cluster.local import directory as files
-from cluster.local import standby
 from cluster.local.flags import OPTIONAL_PORTS, redis_url, texts_of
 from cluster.parsing.option_table import release
 from cluster.process.starting import node_environment
+from cluster.unix import IS_UNIX, require_unix
+
+if IS_UNIX:
+    import fcntl
+
+    from cluster.local import standby
 
 START_TIMEOUT_S: Final = 120.0
 END_TIMEOUT_S: Final = 60.0
@@ -266,6 +270,7 @@ def shared(directory: str | os.PathLike[str], **options: object) -> SharedNode:
     Raises:
         ConfigError: no directory is named, or an option is one that the directory decides.
     """
+    require_unix("a node")
     if not os.fspath(directory):
         raise ConfigError("shared needs the path of a directory, not an empty text")
     texts = texts_of(options)

@@ -16,8 +16,11 @@ from typing import Final
 import trio
 from loguru import logger
 
-STOPS: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP})
-HARMLESS: Final = frozenset({signal.SIGUSR1, signal.SIGUSR2})
+from cluster.unix import IS_UNIX
+
+STOPS: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP} if IS_UNIX else ())
+HARMLESS: Final = frozenset({signal.SIGUSR1, signal.SIGUSR2} if IS_UNIX else ())
+"""Both are empty on Windows, where commands import this module but do not use it."""
 
 AGAIN_S: Final = 1.0
 """A stop signal counts as a second one only if it comes this much later. Earlier, it is the same

@@ -5,7 +5,6 @@ aside.
 """
 
 import argparse
-import fcntl
 import os
 import signal
 import stat
@@ -53,6 +52,10 @@ from cluster.parsing.values import between, one_of, path, whole
 from cluster.services.journal.file_rights import copy_rights
 from cluster.services.journal.paged_file import PagedFile
 from cluster.services.journal.syncing import sync_directory, sync_file
+from cluster.unix import IS_UNIX, require_unix
+
+if IS_UNIX:
+    import fcntl
 
 STREAM: Final = "-"
 """In place of a file: standard output or input."""
@@ -159,6 +162,7 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
             raise ConfigError("export: a terminal cannot show this; name a FILE, or use a pipe")
         await _write_keys(shell, arguments, shell.output.data, kind, place := Place())
         return _lacks(shell, lacking_databases(place.incomplete), "exported")
+    require_unix("export: a FILE", "in cmd.exe, use hypercache export - > FILE")
     if arguments.resume and kind != BINARY:
         raise ConfigError(f"export: --resume needs --format {BINARY}; begin a {kind} file again")
     path = _new_file(arguments.file, replace=arguments.force)
@@ -440,6 +444,8 @@ def _read(shell: Shell, name: str) -> Iterator[tuple[Stored, bool]]:
 
 async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
     name = arguments.to_file
+    if name is not None:
+        require_unix("restore: --to-file", "run it on the machine of the node")
     if name is not None and (name == STREAM or await trio.Path(name).exists()):
         raise ConfigError(f"restore: --to-file needs the name of a new file, not {name}")
     wall_ms = int(shell.wall_s() * 1000)

@@ -42,6 +42,7 @@ from cluster.process.output import output_in_threads
 from cluster.process.service_manager import EXIT_UNSAVED
 from cluster.process.signals import STOPS, receive_signals
 from cluster.redis.port.parsing import check_parser
+from cluster.unix import require_unix
 
 HOST: Final = "127.0.0.1"
 NODES_MAX: Final = 16
@@ -135,6 +136,7 @@ async def run(arguments: argparse.Namespace) -> int:
     Raises:
         ConfigError: an option is bad, a port is taken, or the machine lacks `HOST`.
     """
+    require_unix("a node")
     _check_loopback()
     binds = pick_binds(arguments.nodes, arguments.base_port)
     resp, no_resp = pick_resp(arguments.nodes, arguments.base_port, is_required=arguments.resp)

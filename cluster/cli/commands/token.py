@@ -28,6 +28,7 @@ from cluster.parsing.text_file import read_text
 from cluster.parsing.values import new_path
 from cluster.services.journal.file_rights import copy_rights
 from cluster.services.journal.syncing import sync_directory, sync_file
+from cluster.unix import require_unix
 
 SECRET_FILE: Final = "peer.secret"  # noqa: S105 - the name of the file
 SECRET_BYTES: Final = 32
@@ -102,6 +103,7 @@ async def run(arguments: argparse.Namespace) -> int:
         _check(f'{entry}\n[peer]\nsecret_file = "x"\n')
         write(sys.stderr, f"for the --auth-file of the nodes:\n\n{entry}\n")
     else:
+        require_unix("token: --file", "leave it out, and add the printed entry to the file")
         write(sys.stderr, _add(path, entry))
     write(sys.stdout, token + "\n")
     return DONE

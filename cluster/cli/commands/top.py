@@ -8,7 +8,6 @@ import argparse
 import os
 import signal
 import sys
-import termios
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Final
@@ -33,6 +32,10 @@ from cluster.core.messages.operations import FailureDetail
 from cluster.errors import ClusterError, Forbidden, InvalidValue, Unauthorized, Unavailable
 from cluster.management.diagnosis.answers import ALIVE, Answer, SurveyedMember
 from cluster.process.signals import STOPS, receive_signals
+from cluster.unix import IS_UNIX
+
+if IS_UNIX:
+    import termios
 
 QUIT: Final = ("q", "\x03", "\x04")
 """Keys that end it: also Ctrl-C and Ctrl-D, since the terminal passes them on."""
@@ -61,6 +64,9 @@ async def _top(shell: Shell, arguments: argparse.Namespace) -> int:
         output.table(PIPED_COLUMNS, piped_rows(view, arguments.sort))
     elif arguments.once:
         output.line(page(view, arguments.sort))
+    elif not IS_UNIX:
+        output.line(page(view, arguments.sort))
+        output.remark("the live view needs Linux or macOS: use the console in a browser")
     else:
         await _Watch(shell, view, arguments.sort).run()
     return DONE

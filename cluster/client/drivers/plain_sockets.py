@@ -6,7 +6,6 @@ one thread at a time may call it, while others send.
 
 import contextlib
 import errno
-import os
 import select
 import socket
 from collections import deque
@@ -18,7 +17,9 @@ from cluster.client.drivers import host
 from cluster.client.drivers.limits import ATTEMPT_S
 from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns_threads import LookupResult, SocketAddress, find
+from cluster.net.tcp.error_texts import text_of
 from cluster.net.tcp.keep_alive import keep_alive
+from cluster.net.tcp.polling import READABLE, WRITABLE, SelectPoll
 
 if TYPE_CHECKING:
     from cluster.client.drivers.client_connections import ClientConnections
@@ -29,8 +30,6 @@ RECEIVE_BYTES: Final = 120 * 1024
 """Size of a read. Buffers from 128 KiB on cost a system call each."""
 _UNDER_WAY: Final = (0, errno.EINPROGRESS, errno.EWOULDBLOCK)
 _WAITS_MAX_S: Final = 60.0
-_CONNECTED, _SENDABLE = select.POLLOUT, select.POLLOUT
-_READABLE: Final = select.POLLIN
 _GONE: Final = "dropped by the other side or the network"
 
 
@@ -54,7 +53,7 @@ class _SocketConnection:
         self.unsent = bytearray()
 
 
-_Polled: TypeAlias = tuple["select.poll", dict[int, _SocketConnection], float]
+_Polled: TypeAlias = tuple["select.poll | SelectPoll", dict[int, _SocketConnection], float]
 """The argument of a wait: the poll object, the lines by file descriptor, and the time limit."""
 
 
@@ -136,7 +135,7 @@ class PlainSockets:
         known, self._polled = self._polled, None  # a signal handler may wait meanwhile, too
         if known is None or known[0] != self._changes:
             known = self._changes, self._to_poll()
-            known[1][0].register(bell, _READABLE)
+            known[1][0].register(bell, READABLE)
         poll, lines, next_at = known[1]
         wait_s = 0.0
         if until:
@@ -157,7 +156,7 @@ class PlainSockets:
         return bool(self._found) or until <= host.now() or bool(poll.poll(0))
 
     def _to_poll(self) -> _Polled:
-        poll = select.poll()
+        poll = select.poll() if hasattr(select, "poll") else SelectPoll()
         lines: dict[int, _SocketConnection] = {}
         until = inf
         for connection in list(self._by_address.values()):
@@ -167,8 +166,8 @@ class PlainSockets:
                 until = 0.0
             elif sock is not None and (number := sock.fileno()) >= 0:
                 lines[number] = connection
-                wants = _READABLE if connection.is_up else _CONNECTED
-                poll.register(number, wants | _SENDABLE if connection.unsent else wants)
+                wants = READABLE if connection.is_up else WRITABLE
+                poll.register(number, wants | WRITABLE if connection.unsent else wants)
         return poll, lines, until
 
     def wake_waiter(self) -> None:
@@ -188,11 +187,11 @@ class PlainSockets:
             if not connection.is_up:
                 self._connected(connection, connections)
                 continue
-            if what & _SENDABLE and connection.unsent:
+            if what & WRITABLE and connection.unsent:
                 self._send_rest(connection, connections)
                 if self._by_address.get(connection.address) is not connection:
                     continue
-            if what & ~_SENDABLE:
+            if what & ~WRITABLE:
                 self._read(connection, connections)
         known = self._polled
         if known is None or known[0] != self._changes or known[1][2] <= host.now():
@@ -352,4 +351,4 @@ def _ended(connection: _SocketConnection, reason: str) -> str:
 
 
 def _reason_of(number: int) -> str:
-    return os.strerror(number).lower()
+    return text_of(number).lower()

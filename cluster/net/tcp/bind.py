@@ -14,6 +14,7 @@ from typing import Any, Final, TypeAlias
 import trio
 
 from cluster.net.addresses import format_address, parse_address
+from cluster.net.tcp.error_texts import reason_of
 
 ATTEMPTS_MAX: Final = 16
 """Most free ports to try until one is free at every address of a name."""
@@ -119,13 +120,6 @@ def is_taken(address: str) -> bool:
             if error.errno == errno.EADDRINUSE:
                 return True
     return False
-
-
-def reason_of(error: OSError) -> str:
-    """The system's text for an error; trio's own text repeats the address."""
-    if isinstance(error, socket.gaierror) or not error.errno:  # a lookup has numbers of its own
-        return error.strerror or str(error)
-    return os.strerror(error.errno)
 
 
 def fix_of(error: OSError, option: str) -> str:

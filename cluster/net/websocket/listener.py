@@ -23,7 +23,8 @@ from cluster.net.interface import (
     OnError,
 )
 from cluster.net.tcp.accept_loop import Listeners, turned_away
-from cluster.net.tcp.bind import open_listeners, reason_of
+from cluster.net.tcp.bind import open_listeners
+from cluster.net.tcp.error_texts import reason_of
 from cluster.net.tcp.stream import TcpStream
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.websocket.accepted_opening import Refusal, accepting, full, read_request

@@ -28,8 +28,8 @@ from cluster.net.interface import (
     OnError,
 )
 from cluster.net.nurseries import plain_nursery
-from cluster.net.tcp.bind import reason_of
 from cluster.net.tcp.dns import connect_to
+from cluster.net.tcp.error_texts import reason_of
 from cluster.net.tcp.stream import TcpStream, take_over
 from cluster.net.websocket.connection import WebSocketConnection
 from cluster.net.websocket.dialled_opening import ClientWebSocket

@@ -5,7 +5,6 @@ Everything that may wait for a disk is done in a thread.
 
 import contextlib
 import errno
-import fcntl
 import os
 import re
 import time
@@ -19,6 +18,10 @@ from cluster.errors import ConfigError
 from cluster.services.journal.paged_file import PagedFile
 from cluster.services.journal.syncing import sync_directory, sync_file
 from cluster.services.journal.threads import in_thread
+from cluster.unix import IS_UNIX
+
+if IS_UNIX:
+    import fcntl
 
 T = TypeVar("T")
 

@@ -1,9 +1,13 @@
 """Makes files and their names survive a power cut."""
 
 import errno
-import fcntl
 import os
 from pathlib import Path
+
+from cluster.unix import IS_UNIX
+
+if IS_UNIX:
+    import fcntl
 
 REFUSALS = frozenset((errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY))
 """The errors by which a file system says that it does not offer a kind of sync."""

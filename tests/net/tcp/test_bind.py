@@ -7,7 +7,8 @@ import pytest
 import trio
 
 from cluster.net.addresses import format_address
-from cluster.net.tcp.bind import fix_of, open_listeners, reason_of
+from cluster.net.tcp.bind import fix_of, open_listeners
+from cluster.net.tcp.error_texts import reason_of
 from tests.kit.sockets import further_loopbacks, is_address_here
 
 
