@@ -10,7 +10,7 @@ import sys
 import pytest
 
 CLIENT = {
-    "cluster": ["errors"],
+    "cluster": ["errors", "plugins"],
     "cluster.client": ["entry", "trio", "values"],
     "cluster.client.methods": [
         "arguments", "atomic", "cache", "calls", "data", "lease", "lock",
@@ -45,7 +45,7 @@ OTHERS = [
 ]  # fmt: skip
 """Modules that a program without trio does not need."""
 
-MODULES_MAX = 110
+MODULES_MAX = 113
 """The most modules of this project in a client without trio. Each delays the start of every
 program.
 """
