@@ -70,7 +70,7 @@ class NoReply(ActorError):
 
 
 class NotAnAsk(ActorError):
-    """`reply`, `fail` or `take_reply` was called while no unanswered ask is being handled."""
+    """An actor tried to answer while it handles no unanswered ask."""
 
 
 class OfferInHandler(ActorError):

@@ -40,7 +40,7 @@ class Askable(Protocol[M_co, R_co]):
 
 
 class Reply(Generic[R]):
-    """The answer to one ask, to be given now or kept for later (`Context.take_reply`).
+    """The answer to one ask, to be given now or kept for later (`Context.answer_later`).
 
     Attributes:
         deadline: When the asker gives up, in seconds on the trio clock.

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from actors._errors import NotAnAsk
 from actors._messaging.current_actor import ACTIVE, Active, origin
 from actors._messaging.ref import ASK_TIMEOUT_S, Ref
-from actors._messaging.reply import Askable, Reply
+from actors._messaging.reply import Askable, Reply, Request
 
 if TYPE_CHECKING:
     from actors._runtime.behaviour import ChildSpec
@@ -95,8 +95,23 @@ class Context(Generic[M_contra]):
 
     # Answering.
 
+    def answer(self, _request: Request[R], value: R, /) -> None:
+        """Answer the request being handled. Type checkers take the type of `value` from it.
+
+        Raises:
+            NotAnAsk: If it was not asked, or was answered.
+        """
+        self.reply(value)
+
+    def answer_later(self, _request: Request[R], /) -> Reply[R]:
+        """Take the reply slot of the request being handled. Raises as `answer` does.
+
+        If the incarnation ends before it has answered, the ask ends with it.
+        """
+        return self.take_reply()
+
     def reply(self, value: object) -> None:
-        """Answer the ask being handled.
+        """Answer the ask being handled, as `answer` does, but with a value of any type.
 
         Raises:
             NotAnAsk: If there is none, or it was answered.
@@ -108,10 +123,7 @@ class Context(Generic[M_contra]):
         self._slot().fail(error)
 
     def take_reply(self) -> Reply[Any]:
-        """Take the reply slot of the ask being handled, to answer later. Raises as `reply` does.
-
-        If the incarnation ends before that, the ask ends with it.
-        """
+        """Take the reply slot, as `answer_later` does, but for a value of any type."""
         slot = self._slot()
         slot.taken = True
         self._cell.kept[slot.message_id] = slot

@@ -44,7 +44,7 @@ class HistoryKeeper(Behaviour[HistoryMessage]):
         """Take a sample, or answer with the samples."""
         match message:
             case GetHistory():
-                ctx.reply(self._history.after(message.after))
+                ctx.answer(message, self._history.after(message.after))
             case _Take():
                 self._history.take((self._wall_ms() + EARLY_MS) // STEP_MS, ctx.now())
                 self._wait(ctx)

@@ -7,7 +7,7 @@ A decision is a phrase whose subject is the node, and which the names of peers c
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Final, Never
 
 import attrs
 
@@ -29,7 +29,7 @@ class Decision:
 
 def record_decision(
     trace: TraceLog,
-    actor: Context[Any] | Ref[Any],
+    actor: Context[Never] | Ref[Never],
     what: str,
     peers: Iterable[str] = (),
     amount: int = 0,
@@ -83,7 +83,7 @@ class DecisionSums:
         if self._sums:
             ctx.set_timer("decisions", SUM_S, SumsDue())
 
-    def flush(self, ctx: Context[Any]) -> None:
+    def flush(self, ctx: Context[Never]) -> None:
         """Record the sums now, as when the work that they count has ended."""
         for (what, peer), repeats in self._sums.items():
             if repeats.amount:

@@ -1,7 +1,7 @@
 """What every actor of a node is given: ids, environment, metrics, log, and refs to other actors."""
 
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Never, Protocol
 
 import attrs
 
@@ -56,7 +56,7 @@ class NodeContext:
 
     def announce(
         self,
-        actor: Context[Any] | Ref[Any],
+        actor: Context[Never] | Ref[Never],
         level: str,
         text: str,
         *decisions: Decision,

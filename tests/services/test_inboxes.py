@@ -1,4 +1,4 @@
-"""mypy refuses a message to the wrong actor, and an actor that lacks a handler."""
+"""mypy refuses a message to the wrong actor, a wrong answer, and an actor that lacks a handler."""
 
 import re
 import subprocess
@@ -47,7 +47,18 @@ async def send(ctx: Context[RingChanged], refs: NodeRefs) -> None:
     refs.ring_keeper.tell_control(Republish(ctx.ref))
     refs.peers.tell_control(Republish(ctx.ref))  # refused
     Timer(DialNow()).set(ctx, 1.0)  # refused
+    status = await refs.ring_keeper.ask(GetRing())
+    ctx.answer(GetRing(), status)
+    ctx.answer(GetRecovery(), status)  # refused
+    ctx.answer_later(GetRing()).send(status)
+    ctx.answer_later(GetRing()).send(None)  # refused
 """
+
+
+def test_the_actors_of_a_node_answer_only_in_ways_that_mypy_checks():
+    untyped = re.compile(r"\bctx\.(reply|take_reply)\(")
+    sources = (ROOT / "cluster").rglob("*.py")
+    assert [path for path in sources if untyped.search(path.read_text())] == []
 
 
 def test_mypy_refuses_wrong_messages_and_missing_handlers(tmp_path):

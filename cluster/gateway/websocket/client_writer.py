@@ -289,7 +289,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             case CloseSlowClient():
                 return None if self._is_cut_off else self._cut_off(ctx)
             case WriteAndClose():
-                return self._part(ctx, message.reason)
+                return self._part(ctx, message)
             case HangUp():
                 ctx.stop()
             case _:
@@ -405,7 +405,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         ctx.stop()
         await self._connection.aclose(CUT_OFF, CLOSE_REFUSED)
 
-    async def _part(self, ctx: _Context, reason: str) -> None:
+    async def _part(self, ctx: _Context, message: WriteAndClose) -> None:
         """Write every answer and then, as the very last message, that no other answers follow."""
         if self._large or self._encoded_bytes:
             await self._write_large(ctx)
@@ -413,13 +413,13 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             Refused(each, FailureCode.INTERNAL, "the connection ended before there was an answer")
             for each in self._asked
         ]
-        if reason:
+        if reason := message.reason:
             count = self._outbox.put_count + len(refused) + 1
             refused.append(Refused(NO_REQUEST, FailureCode.DRAINING, reason, message_count=count))
         self._outbox.put(_NO_HEADER, refused, ctx.now())
         await self._outbox.write(self._connection)
         ctx.stop()
-        ctx.reply(None)
+        ctx.answer(message, None)
 
     # ------------------------------------------------------------------ control
 

@@ -283,20 +283,20 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 message.outcome.unwrap()
             case Drain():
                 self._reader_context.draining = True
-                ctx.reply(None)
+                ctx.answer(message, None)
             case DisconnectClients():
                 ctx.start_task(
-                    self._disconnect_clients, ctx.take_reply(), message.idle, name="part"
+                    self._disconnect_clients, ctx.answer_later(message), message.idle, name="part"
                 )
             case GetHotKeys():
-                ctx.reply(self._reader_context.samples.keys.top(ctx.now(), message.limit))
+                ctx.answer(message, self._reader_context.samples.keys.top(ctx.now(), message.limit))
             case KeysUsed():
                 hot_keys = self._reader_context.samples.keys
                 hot_keys.note(message.keys, ctx.now(), 1, is_write=message.is_write)
             case GetClients():
-                ctx.reply(self._connected_clients(ctx.now()))
+                ctx.answer(message, self._connected_clients(ctx.now()))
             case GetClientAddresses():
-                ctx.reply(self._addresses.of_chains(message.chains))
+                ctx.answer(message, self._addresses.of_chains(message.chains))
             case SumsDue():
                 self._decisions.on_due(ctx)
             case _:

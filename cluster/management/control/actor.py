@@ -22,7 +22,7 @@ class ControlActor(Behaviour[ToControl]):
         match message:
             case AnswerTopic():
                 self._open[message] = trio.CancelScope()
-                ctx.start_task(self._answer, message, ctx.take_reply())
+                ctx.start_task(self._answer, message, ctx.answer_later(message))
             case ChannelsHeard():
                 self._api.channels.take(message)
             case AbandonTopic():

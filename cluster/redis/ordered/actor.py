@@ -8,7 +8,7 @@ import random
 from collections.abc import Awaitable, Callable, Sequence
 from functools import cached_property, partial
 from math import inf
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Any, Final, TypeAlias, TypeVar, assert_never
 
 import attrs
 import trio
@@ -124,6 +124,7 @@ class _Check:
 
 OrderedActorMessage: TypeAlias = ToOrdered | KeysListed | Refused | _Due | _Check
 _Context: TypeAlias = Context[OrderedActorMessage]
+R = TypeVar("R")
 
 
 class OrderedActor(Behaviour[OrderedActorMessage]):
@@ -329,17 +330,17 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             case ReadPages():
                 self._on_read_pages(ctx, message)
             case ListDatabases():
-                self._read(ctx.take_reply(), used_databases(self._core.common))
+                self._read(ctx.answer_later(message), used_databases(self._core.common))
             case GetQueues():
                 self._on_get_queues(ctx, message)
             case ReadEventSetting():
-                self._read(ctx.take_reply(), self._core.event_setting())
+                self._read(ctx.answer_later(message), self._core.event_setting())
             case StoreEventSetting():
                 self._on_store_event_setting(ctx, message)
             case SurveyEvents():
-                self._read(ctx.take_reply(), self._core.survey_events())
+                self._read(ctx.answer_later(message), self._core.survey_events())
             case TakeEvents():
-                self._events.take(ctx.take_reply())
+                self._events.take(ctx.answer_later(message))
             case PeerUp():
                 self._on_up(ctx, message)
             case PeerDown():
@@ -402,7 +403,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._confirmations(pop.database).on_receipt(pop.ticket, is_delivered=pop.is_delivered)
 
     def _on_run(self, ctx: _Context, run: RunTransaction) -> None:
-        reply = ctx.take_reply()
+        reply = ctx.answer_later(run)
         if error := self._refusal_by_peers(run):
             reply.fail(error)
         else:
@@ -480,14 +481,16 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         for sender in self._used.values():
             sender.wake_pops()
 
-    def _on_drain(self, ctx: _Context, _: Drain) -> None:
+    def _on_drain(self, ctx: _Context, drain: Drain) -> None:
         """Refuse further transactions, hand over, and then answer."""
-        self._is_draining, self._drained = True, ctx.take_reply()
+        self._is_draining = True
+        self._drained = ctx.answer_later(drain)
         for sender in self._used.values():
             sender.drain()
 
     def _on_read_head(self, ctx: _Context, read: ReadHead) -> None:
-        reply, flow = ctx.take_reply(), self._core.store(read.database).read_head()
+        reply = ctx.answer_later(read)
+        flow = self._core.store(read.database).read_head()
         if not (read.keep_s or read.backup):
             self._read(reply, flow)
             return
@@ -503,16 +506,16 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._run_for_asker(RunTransaction(read.database, keep), reply, answer)
 
     def _on_read_pages(self, ctx: _Context, read: ReadPages) -> None:
-        self._read(ctx.take_reply(), self._core.store(read.database).load(read.ids))
+        self._read(ctx.answer_later(read), self._core.store(read.database).load(read.ids))
 
     def _on_get_queues(self, ctx: _Context, get: GetQueues) -> None:
         if get.has_records or self._used:
-            self._read(ctx.take_reply(), self._core.queues())
+            self._read(ctx.answer_later(get), self._core.queues())
         else:
-            ctx.reply([])
+            ctx.answer(get, [])
 
     def _on_store_event_setting(self, ctx: _Context, store: StoreEventSetting) -> None:
-        reply = ctx.take_reply()
+        reply = ctx.answer_later(store)
 
         def answer() -> Flow[None]:
             try:
@@ -526,7 +529,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         else:
             self._core.common.start(answer())
 
-    def _read(self, reply: Reply[Any], flow: Flow[Any]) -> None:
+    def _read(self, reply: Reply[R], flow: Flow[R]) -> None:
         def answer() -> Flow[None]:
             try:
                 reply.send((yield from flow))

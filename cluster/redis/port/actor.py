@@ -195,14 +195,16 @@ class RedisActor(Behaviour[ToRedisPort]):
             case TransactionsEnded() | CheckClients():
                 self._services.ordered.take(message)
             case Drain():
-                self._drained = ctx.take_reply()
+                self._drained = ctx.answer_later(message)
                 self._accepting.cancel("the node stops")
             case CloseSlowClient():
                 self._local.lose()
             case GetClients():
-                ctx.reply(self._connected_clients(ctx.now()))
+                ctx.answer(message, self._connected_clients(ctx.now()))
             case GetSlowRequests():
-                ctx.reply(self._services.reports.log.slow.slowest(self._services.wall_ms()))
+                ctx.answer(
+                    message, self._services.reports.log.slow.slowest(self._services.wall_ms())
+                )
             case AnswerTopic():
                 self._answer_topic(ctx, message)
             case PeerUp():
@@ -212,7 +214,7 @@ class RedisActor(Behaviour[ToRedisPort]):
 
     def _answer_topic(self, ctx: Context[ToRedisPort], message: AnswerTopic) -> None:
         try:
-            ctx.reply(self._services.publisher.channels.answer(message.given))
+            ctx.answer(message, self._services.publisher.channels.answer(message.given))
         except Exception as error:  # noqa: BLE001 - it is raised in the asker
             ctx.fail(error)
 

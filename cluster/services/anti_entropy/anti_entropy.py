@@ -15,7 +15,7 @@ A crash of this actor loses only marks: peers are then compared soon, and comple
 """
 
 from collections.abc import Sequence
-from typing import Final, TypeAlias, assert_never
+from typing import Final, Never, TypeAlias, assert_never
 
 import attrs
 
@@ -399,7 +399,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             under_way.session.end(outcome, reason)
             self._ended(ctx, node)
 
-    def _send(self, ctx: _Context, node: str, message: Question | Compared) -> None:
+    def _send(self, ctx: Context[Never], node: str, message: Question | Compared) -> None:
         peer = self._peers.up.get(node)
         if peer is not None and self._ring.view is not None:
             if hops := self._node.trace.hops:
@@ -486,7 +486,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 reached.append(node)
             else:
                 away.append(node)
-        self._syncs.add(ctx.take_reply(), now + message.wait_s, reached, away)
+        self._syncs.add(ctx.answer_later(message), now + message.wait_s, reached, away)
 
     def _report(self, row: SyncRow, syncs: Sequence[ForcedSync]) -> None:
         """Report a result to its requesters.

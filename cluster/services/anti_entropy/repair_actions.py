@@ -5,7 +5,7 @@ the peer sends something that is not a record; a later session continues the rep
 """
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final, Never
 
 from actors import AskError, AskFailed, Context
 from cluster.core.anti_entropy.digest_queries import (
@@ -42,7 +42,7 @@ class RepairActions:
     def __init__(
         self,
         node: NodeContext,
-        send: Callable[[Context[Any], str, Question], None],
+        send: Callable[[Context[Never], str, Question], None],
         on_refused: Callable[[], None],
     ) -> None:
         """Start without deliveries.

@@ -117,7 +117,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 for verdict in self._verdicts.values():
                     message.to.tell_control(_as_message(verdict), cause=ctx.message_id)
             case Leave():
-                self._leaving.append(ctx.take_reply())
+                self._leaving.append(ctx.answer_later(message))
                 self._carry_out(ctx, self._swim.leave(ctx.now()))
             case _Wake():
                 self._timer.fired()

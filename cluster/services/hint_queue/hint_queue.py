@@ -117,7 +117,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
             case Republish():
                 self._told = None  # `settled` publishes
             case GetHints():
-                ctx.reply(self._status(ctx.now()))
+                ctx.answer(message, self._status(ctx.now()))
             case WaitDrained():
                 self._on_wait(ctx, message)
             case _Tick():
@@ -184,10 +184,10 @@ class HintQueue(Behaviour[HintQueueMessage]):
     def _on_wait(self, ctx: _Context, message: WaitDrained) -> None:
         """Answer once the hints for a peer are delivered; forget callers that gave up."""
         if self._hints.is_drained(message.node_id):
-            ctx.reply(None)
+            ctx.answer(message, None)
             return
         self._waiting = [(node, reply) for node, reply in self._waiting if reply.open]
-        self._waiting.append((message.node_id, ctx.take_reply()))
+        self._waiting.append((message.node_id, ctx.answer_later(message)))
 
     # ------------------------------------------------------------------ what follows
 

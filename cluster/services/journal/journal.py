@@ -204,7 +204,7 @@ class Journal(Behaviour[ToJournal]):
                     upkeep.saved.failure,
                     upkeep.set_aside_bytes,
                 )
-                ctx.reply(JournalStatus(*status))
+                ctx.answer(message, JournalStatus(*status))
             case Republish():
                 message.to.tell_control(upkeep.saved, cause=ctx.message_id)
             case _:

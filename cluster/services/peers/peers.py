@@ -170,11 +170,11 @@ class Peers(Behaviour[PeersMessage]):
             case Republish():
                 self._tell_again(ctx, message.to)
             case GetIntroduction():
-                ctx.reply(self._introduction(message.address))
+                ctx.answer(message, self._introduction(message.address))
             case GetMembers():
-                ctx.reply(self._statuses())
+                ctx.answer(message, self._statuses())
             case GetUnreachable():
-                ctx.reply(self._all_silent())
+                ctx.answer(message, self._all_silent())
             case _IntroduceAgain():
                 self._introduce_again(ctx)
             case _ if members is None:

@@ -366,12 +366,12 @@ class DigestAnswers:
 
     def ask_own(self, ctx: Context[DigestTimer], asked: DigestQuestion) -> None:
         """Queue a question of this node's anti-entropy."""
-        answer = ctx.take_reply().send
+        answer = ctx.answer_later(asked).send
         self._enqueue(ctx, _Asked(asked.node_id, asked.request, asked.ring, answer))
 
     def get_digests(self, ctx: Context[DigestTimer], asked: GetDigests) -> None:
         """Queue a question for all roots, or for the leaves of one partition."""
-        answer = ctx.take_reply().send
+        answer = ctx.answer_later(asked).send
         self._enqueue(ctx, _Asked(asker="", question=asked, ring=None, answer=answer))
 
     def get_root_sums(self, ctx: Context[DigestTimer], asked: GetRootSums) -> None:
@@ -388,4 +388,4 @@ class DigestAnswers:
             for node, shared in asked.partitions.items()
             if digests.are_exact(shared) and to_purge.isdisjoint(shared)
         }
-        ctx.reply(sums)
+        ctx.answer(asked, sums)

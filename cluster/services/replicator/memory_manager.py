@@ -5,7 +5,7 @@ records have to be evicted, and publishes the metrics of memory, evicted and exp
 also records refused writes and evictions for the node's story.
 """
 
-from typing import Any, Final
+from typing import Final, Never
 
 import attrs
 
@@ -163,14 +163,14 @@ class MemoryManager:
                 "line is logged once",
             )
 
-    def list_evictions(self, ctx: Context[Any], question: GetEvictions) -> None:
+    def list_evictions(self, ctx: Context[Never], question: GetEvictions) -> None:
         """Answer with a page of recent evictions, and the number after which the next one begins.
 
         Evictions are numbered from 1. The evictor remembers only the most recent ones.
         """
         evictor = self.evictor
         if evictor is None:
-            ctx.reply(EvictionPage([], 0))
+            ctx.answer(question, EvictionPage([], 0))
             return
         now = ctx.now()
         oldest_kept = next(iter(evictor.recent), 1)
@@ -180,4 +180,4 @@ class MemoryManager:
         for number in numbers:
             key, marker, evicted_at = evictor.recent[number]
             page.append(Eviction(key, marker[:STAMP_BYTES], now - evicted_at))
-        ctx.reply(EvictionPage(page, numbers[-1] if numbers else evictor.evicted))
+        ctx.answer(question, EvictionPage(page, numbers[-1] if numbers else evictor.evicted))

@@ -6,7 +6,7 @@ completing.
 """
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final, Never
 
 from actors import Context, Ref, TraceLog
 from actors.tracing import Kind
@@ -19,7 +19,7 @@ from cluster.services.messages.replicator import Deliver, Delivered, Missed, Unc
 from cluster.services.node_context import NodeContext
 
 
-def record_missed(node: NodeContext, ctx: Context[Any], output: Effects) -> None:
+def record_missed(node: NodeContext, ctx: Context[Never], output: Effects) -> None:
     """Add to the trace of each write the owners that have missed it."""
     what = "gives up writing to" if node.refs.hint_queue is None else "asks for a hint for"
     for owner, missed in output.missed.items():
@@ -60,7 +60,7 @@ class Pushes:
         """By actor that repairs copies, then by node: partitions of which the node missed a write
         that the actor's full mailbox did not take."""
 
-    def deliver(self, ctx: Context[Any], delivery: Deliver) -> None:
+    def deliver(self, ctx: Context[Never], delivery: Deliver) -> None:
         """Begin a delivery."""
         delivery_id = self._trace.new_id()
         if self._trace.hops:

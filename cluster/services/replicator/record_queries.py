@@ -1,6 +1,6 @@
 """Answers questions about a replicator's own records, and merges records that an owner has sent."""
 
-from typing import Any, Final
+from typing import Final, Never
 
 import attrs
 
@@ -18,6 +18,7 @@ from cluster.services.messages.replicator import (
     CountKeys,
     FindLargeKeys,
     GetRecord,
+    GetReplicatorStatistics,
     LargeKeys,
     MergeRecords,
     RecordPage,
@@ -48,11 +49,11 @@ class RecordQueries:
         self._voting: Final = voting
         self._counter: Final = KeyCounter(self._copies.table)
 
-    def get_record(self, ctx: Context[Any], message: GetRecord) -> None:
+    def get_record(self, ctx: Context[Never], message: GetRecord) -> None:
         """Answer with the record of a key, if the table has one."""
-        ctx.reply(self._copies.table.get(message.key))
+        ctx.answer(message, self._copies.table.get(message.key))
 
-    def scan_keys(self, ctx: Context[Any], message: ScanKeys) -> None:
+    def scan_keys(self, ctx: Context[Never], message: ScanKeys) -> None:
         """Answer with a page of keys."""
         try:
             page = scan(
@@ -67,12 +68,12 @@ class RecordQueries:
         except CoreError as error:
             ctx.fail(error)  # a mistake of the sender, not of this actor
             return
-        ctx.reply(RecordPage(page.keys, page.cursor, *self._state_of_copies()))
+        ctx.answer(message, RecordPage(page.keys, page.cursor, *self._state_of_copies()))
 
-    def count_keys(self, ctx: Context[Any], message: CountKeys) -> None:
+    def count_keys(self, ctx: Context[Never], message: CountKeys) -> None:
         """Answer with the number of keys in some partitions."""
         counts = self._counter.count(message.selection, message.partition, self._time.wall_ms)
-        ctx.reply(CountedKeys(counts, *self._state_of_copies()))
+        ctx.answer(message, CountedKeys(counts, *self._state_of_copies()))
 
     def _state_of_copies(self) -> tuple[int, bool, int]:
         """The epoch of the ring, whether any copy is recovering, and the copies that vote."""
@@ -82,7 +83,7 @@ class RecordQueries:
         voting = self._voting.copies.current & ~recovering
         return epoch, bool(recovering), voting
 
-    def find_large_keys(self, ctx: Context[Any], message: FindLargeKeys) -> None:
+    def find_large_keys(self, ctx: Context[Never], message: FindLargeKeys) -> None:
         """Answer with the largest records of some partitions."""
         keys, next_partition = largest(
             self._copies.table,
@@ -91,9 +92,9 @@ class RecordQueries:
             wall_ms=self._time.wall_ms,
             over=message.over,
         )
-        ctx.reply(LargeKeys(keys, next_partition))
+        ctx.answer(message, LargeKeys(keys, next_partition))
 
-    def merge_records(self, ctx: Context[Any], message: MergeRecords) -> None:
+    def merge_records(self, ctx: Context[Never], message: MergeRecords) -> None:
         """Merge records that anti-entropy has fetched from another owner."""
         view = self._routes.view
         # The message names the digest of the ring that it was made for; None: any ring.
@@ -101,11 +102,11 @@ class RecordQueries:
             ctx.fail(OtherRingError("the ring has changed: who owns what is compared anew"))
             return
         try:
-            ctx.reply(self._replica.merge_requested(message.keys, message.records))
+            ctx.answer(message, self._replica.merge_requested(message.keys, message.records))
         except CoreError as error:
             ctx.fail(error)  # a mistake of the peer, not of this actor
 
-    def statistics(self, ctx: Context[Any]) -> None:
+    def statistics(self, ctx: Context[Never], message: GetReplicatorStatistics) -> None:
         """Answer with the counters of all parts, and two of its own.
 
         Returns:
@@ -115,7 +116,8 @@ class RecordQueries:
         """
         of_table = attrs.asdict(self._copies.table.statistics())
         record_count = of_table.pop("records")
-        ctx.reply(
+        ctx.answer(
+            message,
             {
                 **attrs.asdict(self._coordinator.counters),
                 **self._coordinator.gauges(),
@@ -125,5 +127,5 @@ class RecordQueries:
                 "records": record_count,
                 **{f"records_{name}": value for name, value in of_table.items()},
                 "clock_refused": self._clock.refused,
-            }
+            },
         )

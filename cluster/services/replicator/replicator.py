@@ -290,23 +290,23 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case FindLargeKeys():
                 parts.queries.find_large_keys(ctx, message)
             case GetReplicatorStatistics():
-                parts.queries.statistics(ctx)
+                parts.queries.statistics(ctx, message)
             case GetDigests():
                 parts.digests.get_digests(ctx, message)
             case GetEvictions():
                 parts.memory.list_evictions(ctx, message)
             case GetPurging():
-                ctx.reply(parts.digests.purging_status())
+                ctx.answer(message, parts.digests.purging_status())
             case GetRecovery():
-                ctx.reply(parts.recovering.status())
+                ctx.answer(message, parts.recovering.status())
             case AcknowledgeLoss():
-                ctx.reply(parts.recovering.recovery.judge.acknowledge_loss())
+                ctx.answer(message, parts.recovering.recovery.judge.acknowledge_loss())
             case SlowRequest():
                 parts.metrics.slow.add(message)
             case GetSlowRequests():
-                ctx.reply(parts.metrics.slow.slowest(self._time.wall_ms))
+                ctx.answer(message, parts.metrics.slow.slowest(self._time.wall_ms))
             case WaitIdle():
-                self._idle_waiters.append(ctx.take_reply())
+                self._idle_waiters.append(ctx.answer_later(message))
             case _:
                 assert_never(message)
 

@@ -366,9 +366,11 @@ class RingAgreement:
             wanted = None
             refused = str(error)
         if wanted is None:
-            ctx.reply(ChangeAnswer(refused, 0 if ring is None else ring.epoch))
+            ctx.answer(message, ChangeAnswer(refused, 0 if ring is None else ring.epoch))
             return
-        self._pending_change = _PendingChange(ctx.take_reply(), wanted, ctx.now() + DECIDE_S)
+        self._pending_change = _PendingChange(
+            ctx.answer_later(message), wanted, ctx.now() + DECIDE_S
+        )
         self.register.propose(wanted)
         self._go_on(ctx)
 

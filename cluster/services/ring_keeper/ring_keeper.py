@@ -201,11 +201,11 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             case Republish():
                 self._republish(ctx, message.to)
             case GetRing():
-                ctx.reply(self._status(ctx))
+                ctx.answer(message, self._status(ctx))
             case ChangeRing() | CancelChange() | ReturnToRing():
                 agreement.on_change_request(ctx, message)
             case WaitRingHeard():
-                agreement.wait_end(ctx.take_reply())
+                agreement.wait_end(ctx.answer_later(message))
             case _ if state is None:
                 pass  # This node has no address yet. `_on_bound` asks for all news again.
             case MemberMet():

@@ -1,7 +1,7 @@
 """Takes the frames of clients, for this node as a coordinator or as an owner on the direct path."""
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final, Never
 
 from actors import Context, TraceLog
 from cluster.core.messages.operations import (
@@ -52,7 +52,7 @@ class ClientFrames:
         self._trace: Final = trace
 
     def serve(
-        self, ctx: Context[Any], batch: ClientBatch, before_change: Callable[[], None]
+        self, ctx: Context[Never], batch: ClientBatch, before_change: Callable[[], None]
     ) -> None:
         """Serve the direct requests of a frame at once, and then submit the others together.
 
@@ -89,7 +89,7 @@ class ClientFrames:
 
     def _serve_direct(
         self,
-        ctx: Context[Any],
+        ctx: Context[Never],
         session_id: int,
         request: DirectRead | DirectWrite,
         *,
@@ -109,7 +109,7 @@ class ClientFrames:
         return True
 
     def _submit(
-        self, ctx: Context[Any], batch: ClientBatch, requests: list[ClientRequest | AboutRequests]
+        self, ctx: Context[Never], batch: ClientBatch, requests: list[ClientRequest | AboutRequests]
     ) -> int:
         """Give requests to the coordinator. Returns how many will get no reply of their own."""
         session_id = batch.session_id

@@ -5,7 +5,7 @@ roots belong to other actors, and pass through here to be saved together with th
 """
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final, Never
 
 import attrs
 
@@ -50,7 +50,7 @@ class JournalExchange:
         trace: TraceLog,
         *,
         on_saved: Callable[[], None],
-        send_released: Callable[[Context[Any], ReplyBatch, float], None],
+        send_released: Callable[[Context[Never], ReplyBatch, float], None],
     ) -> None:
         """Start without a question.
 
@@ -96,7 +96,7 @@ class JournalExchange:
 
     # ------------------------------------------------------------------ turns
 
-    def keep_question(self, ctx: Context[Any], question: JournalQuestion) -> None:
+    def keep_question(self, ctx: Context[Never], question: JournalQuestion) -> None:
         """Keep a question until the batch of mail ends, so the journal never sees half of one."""
         self._open_question = _OpenQuestion(question, ctx.message_id)
 
@@ -121,7 +121,7 @@ class JournalExchange:
         """Note that the timer has fired; `answer_question` follows."""
         self._timer.fired()
 
-    def on_saved(self, ctx: Context[Any], report: ChangesSaved) -> None:
+    def on_saved(self, ctx: Context[Never], report: ChangesSaved) -> None:
         """Note what the journal has saved, and send the replies that waited for it."""
         self._ledger.note_saved(report)
         self._on_saved()

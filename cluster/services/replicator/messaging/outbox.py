@@ -4,7 +4,7 @@ Requests go to peers, answers to the peers that asked, and replies to clients. A
 may have to wait for the disk (`held_replies`); requests never do.
 """
 
-from typing import Any, Final
+from typing import Any, Final, Never
 
 from actors import Context
 from cluster.core.replicator.common.batch_time import BatchTime
@@ -77,7 +77,7 @@ class ReplicatorOutbox:
         if reserved is None or not reserved.hold_answer(node, request, answer, self._time.now):
             self._mail.answer(node, answer)
 
-    def flush(self, ctx: Context[Any]) -> None:
+    def flush(self, ctx: Context[Never]) -> None:
         """Send all output that has gathered, except for that which has to wait for the disk."""
         mail = self._mail
         output = self._output.take_effects()
@@ -107,7 +107,7 @@ class ReplicatorOutbox:
         for node, remaining in answers.items():  # those that did not go along with requests
             mail.send(node, Outgoing(header, remaining))
 
-    def send_released(self, ctx: Context[Any], batch: ReplyBatch, disk_s: float) -> None:
+    def send_released(self, ctx: Context[Never], batch: ReplyBatch, disk_s: float) -> None:
         """Send answers and replies that have waited for the disk, and trace that wait."""
         header = self._mail.header()
         waited_s = self._time.now - batch.at
@@ -118,7 +118,7 @@ class ReplicatorOutbox:
 
     def _send_requests(
         self,
-        ctx: Context[Any],
+        ctx: Context[Never],
         output: Effects,
         answers: dict[str, list[Any]],
         header: FrameHeader,
@@ -154,7 +154,7 @@ class ReplicatorOutbox:
             if self._spans is not None:
                 self._spans.answered(session_id, replies, self._time.now)
 
-    def _report(self, ctx: Context[Any], output: Effects) -> None:
+    def _report(self, ctx: Context[Never], output: Effects) -> None:
         """Tell the actors that repair copies what they need, and count finished requests."""
         if output.delivered or output.missed or output.doubtful or self._pushes.untold:
             self._pushes.tell(output)

@@ -1,6 +1,6 @@
 """Wakes the replicator for deadlines and resends, for eviction, and to remove expired values."""
 
-from typing import Any, Final
+from typing import Final, Never
 
 import attrs
 
@@ -71,7 +71,7 @@ class ReplicatorTimers:
         is_late = self._node.environment.buggify("replicator_ticks_late")
         return BUGGIFIED_LATE_S if is_late else 0.0
 
-    def tick(self, ctx: Context[Any]) -> None:
+    def tick(self, ctx: Context[Never]) -> None:
         """Run the coordinator's deadlines and resends, and have silent peers probed."""
         self._tick.fired()
         self._coordinator.tick()
