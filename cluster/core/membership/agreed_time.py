@@ -41,6 +41,9 @@ ring members and the latest requests are kept."""
 DOUBT_SHARE_MAX: Final = 0.25
 """Largest possible error of a member's clock that is accepted, as a part of the allowed offset."""
 
+NO_CLOCK: Final = 0
+"""The reading from a release that does not send its clock."""
+
 REPEATED_S: Final = 60.0
 """A request that leaves again after more than this time is a new one with the same number: its
 sender has restarted its count."""
@@ -114,15 +117,16 @@ class AgreedTime:
             self.on_reading(node, their_ms, asked_at)
 
     def on_reading(self, node: NodeId, their_ms: int, sent_at: float) -> None:
-        """Take the clock of a member's machine, read at some time between `sent_at` and now.
-
-        A clock of 0 comes from a release that does not send its clock.
-        """
+        """Take the clock of a member's machine, read at some time between `sent_at` and now."""
+        if their_ms == NO_CLOCK:
+            self._is_compared = True
+            return
         now = self._now()
-        doubt_ms = (now - sent_at) * 500
-        if not their_ms or abs(their_ms - self._machine_ms()) <= 2 * doubt_ms + self._offset_max_ms:
+        round_trip_ms = (now - sent_at) * 1000
+        if abs(their_ms - self._machine_ms()) <= round_trip_ms + self._offset_max_ms:
             self._is_compared = True  # a reading that is too inexact to use shows this much
-        if not their_ms or doubt_ms > DOUBT_SHARE_MAX * self._offset_max_ms:
+        doubt_ms = round_trip_ms / 2
+        if doubt_ms > DOUBT_SHARE_MAX * self._offset_max_ms:
             return
         seen = _Seen(their_ms - sent_at * 1000 - doubt_ms, doubt_ms, now)
         known = self._seen.get(node)
