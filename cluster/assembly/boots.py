@@ -290,7 +290,8 @@ def _warn_of_excess(config: Config, ledger: JournalLedger) -> None:
     if (limit := ledger.found.limit) is not None and limit.evicted:
         logger.warning(
             "--memory-max is too low for the records in {}: the oldest were evicted while they "
-            "were loaded, {} in all",
+            "were loaded, {} in all; if most other owners have more than twice the memory, they "
+            "keep them",
             config.data_dir, limit.evicted,
         )  # fmt: skip
     held_bytes = ledger.loaded.held_bytes

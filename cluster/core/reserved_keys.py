@@ -5,7 +5,8 @@
   (`storage.scanning`).
 * **Never evicted**, and no watermark stands for them (`storage.memory.watermarks`).
 * **Always admitted**, since a database needs new pages before it can free old ones. Its leader
-  learns by *room keys* when to stop growing (`storage.memory.limit`).
+  learns by *room keys* when to stop growing. Only an undersized node refuses them
+  (`storage.memory.limit`).
 * **On the disk** before a node answers about them (`services.replicator.held_replies`).
 
 They share no round with other keys, which thus neither wait for a disk nor pass a memory limit.

@@ -75,6 +75,10 @@ class JournalLedger:
         has_urgent_state: whether a vote or a report waits for the state that the next turn takes.
         is_strict: whether nothing is acknowledged before it is on the disk.
         complete_at: time at which a copy was last completed with records of other owners.
+        trimmed: the partitions that did not fit into the memory when they were loaded. Their
+            watermarks would evict the missing records at all owners. So they are neither given to
+            these nor saved again, until recovery has discarded them or called `evict_trimmed`.
+        found_bytes: the size of the journal when the node started.
     """
 
     unsaved: Unsaved
@@ -100,6 +104,8 @@ class JournalLedger:
     awaited_turn: int = 0
     has_urgent_state: bool = False
     is_strict: bool = False
+    trimmed: set[int] = attrs.field(factory=set)
+    found_bytes: int = 0
     _portions: Iterator[Portion] = attrs.field(factory=lambda: iter(()))
     _asked: JournalQuestion | None = None
     _answer: ChangesToSave | None = None
@@ -155,10 +161,11 @@ class JournalLedger:
             unsaved.note_partitions(range(table.partitions))
         again_from, begins_again = asked.again_from, False
         is_busy = bool(held.reserved) and self.turn < self.awaited_turn + BUSY_TURNS
+        journal_bytes = asked.journal_bytes - (self.found_bytes if self.trimmed else 0)
         if unsaved.partitions == table.partitions:
             again_from, begins_again = table.partitions, True
         elif again_from is None and is_due(
-            asked.journal_bytes, *sizes, is_full=asked.is_full, is_busy=is_busy
+            journal_bytes, *sizes, is_full=asked.is_full, is_busy=is_busy
         ):
             again_from, begins_again = 0, True
         if again_from is not None:
@@ -255,7 +262,7 @@ class JournalLedger:
         saved = () if self.found is None else self.found.watermarks.values()
         return max(map(len, saved), default=0) // READING_BYTES
 
-    def attach(self, table: RecordTable, clock: HybridClock, now: float = 0.0) -> None:
+    def attach(self, table: RecordTable, clock: HybridClock) -> None:
         """Restore the state `found` to an empty table and its clock, and follow their changes.
 
         No stamp that is made from now on is below one of an earlier boot, even if the wall clock
@@ -273,20 +280,32 @@ class JournalLedger:
                 for partition, readings in found.watermarks.items():
                     table.restore_watermarks(partition, readings)
                 if found.limit is not None:
-                    self._take_evictions(found.limit, table, now)
+                    self._take_trimmed(found.limit, table)
         self.table, self.clock = table, clock
         table.unsaved = self.unsaved
 
-    def _take_evictions(self, limit: LoadedLimit, table: EvictingTable, now: float) -> None:
+    def _take_trimmed(self, limit: LoadedLimit, table: EvictingTable) -> None:
         """Let watermarks stand for the records that were dropped while the journal was loaded."""
         watermarks = limit.take_watermarks()
         for partition, readings in watermarks.items():
             table.watermarks.restore(partition, readings)
-        if limit.evicted:  # the values must not come back after a restart with a higher limit
-            self.unsaved.note_partitions(watermarks)
+        self.trimmed = set(watermarks)
+
+    def evict_trimmed(self, now: float) -> None:
+        """Let the records count as evicted that the `trimmed` partitions lack."""
+        if not self.trimmed:
+            return
+        table = self.table
+        limit = None if self.found is None else self.found.limit
+        assert limit is not None, "it has trimmed them"
+        assert isinstance(table, EvictingTable), "it has taken their watermarks"
+        evicted = limit.evicted_in(self.trimmed)
+        if evicted:  # the values must not come back after a restart with a higher limit
+            self.unsaved.note_partitions(sorted(self.trimmed))
+        self.trimmed.clear()
         missing = [key for key in limit.recent if table.get(key) is None]
         gone = [key for key in missing if table.watermarks.marker(key)]
-        table.evictions.count += limit.evicted - len(gone)
+        table.evictions.count += evicted - len(gone)
         for key in gone:
             table.evictions.note(key, table.watermarks.marker(key), now)
         limit.recent.clear()

@@ -12,7 +12,7 @@ state takes too much memory, some partitions are left to a further pass over the
 import struct
 from array import array
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import accumulate
 from typing import Final
 
@@ -96,6 +96,10 @@ class LoadedLimit:
     def evicted(self) -> int:
         """How many values were dropped."""
         return self._evicted.total()
+
+    def evicted_in(self, partitions: Iterable[int]) -> int:
+        """How many values of these partitions were dropped."""
+        return sum(self._evicted[each] for each in partitions)
 
     def note_added(
         self, keys: Sequence[bytes], records: Sequence[bytes], held: Sequence[dict[bytes, bytes]]

@@ -34,6 +34,7 @@ def obstacles(
     warming: set[NodeId],
     hints: Mapping[NodeId, int],
     *,
+    without_room: frozenset[NodeId] = frozenset(),
     has_disk: bool = False,
     disk_failure: str = "",
 ) -> list[str]:
@@ -48,12 +49,13 @@ def obstacles(
         warming: the nodes that are recovering copies. They do not count, whichever copies these
             are.
         hints: how many hints the node keeps, by the peer that missed the writes.
+        without_room: the undersized nodes that refuse new keys. They do not count either.
         has_disk: whether the node keeps its records on a disk.
         disk_failure: why that does not take its changes; empty if it does.
     """
     found = []
     if view is not None and view.member(node) is not None:
-        found = _missing(node, view, reachable, warming)
+        found = _missing(node, view, reachable, warming, without_room)
         if has_disk and found == [ONLY_COPY]:
             found = [SAVED_COPY]
         if view.is_changing and node not in view.removed:
@@ -66,7 +68,11 @@ def obstacles(
 
 
 def _missing(
-    node: NodeId, view: RingView, reachable: set[NodeId], warming: set[NodeId]
+    node: NodeId,
+    view: RingView,
+    reachable: set[NodeId],
+    warming: set[NodeId],
+    without_room: frozenset[NodeId],
 ) -> list[str]:
     """List the reasons for which the node's copies are needed."""
     copies = len(view.table.rows[0])
@@ -76,6 +82,7 @@ def _missing(
     spare = copies - 1 - view.quorum_size  # other owners that may be missing
     names = {each.owner_id: each.id for each in view.members}
     unfit = {owner for owner in names if owner not in reachable or owner in warming}
+    unfit |= without_room.intersection(names)
     unfit.discard(node)
     if len(unfit) <= spare:
         return found  # the usual case, which keeps this check cheap
@@ -86,7 +93,9 @@ def _missing(
             needed.update(names[owner] for owner in lacking)
     if away := needed - reachable:
         found.append(f"{_listed(away)} cannot be reached")
-    if recovering := needed & reachable:
+    if small := needed & reachable & without_room:
+        found.append(f"the memory of {_listed(small)} is too small to take its place")
+    if recovering := (needed & reachable) - without_room:
         found.append(f"copies are being recovered at {_listed(recovering)}")
     return found
 

@@ -59,7 +59,8 @@ class DigestReply:
         warming: level 0: which of these partitions do not vote yet at this node: a bit for each,
             the lowest of the first byte first; empty if none.
         hinted: level 0: partitions whose comparison must not count for purging: all, while the
-            journal of this node is behind. Up to 0.5.0 also those for which it keeps hints.
+            journal of this node is behind, or it is undersized and refuses records. Up to 0.5.0
+            also those for which it keeps hints.
         refused: the `FailureCode` if the request was refused, else 0.
         interval_ms: level 0: this node begins a comparison within this time after its copies have
             changed; 0: it does not promise that.

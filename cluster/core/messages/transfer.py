@@ -120,6 +120,8 @@ class WarmBits:
         epoch: epoch of the ring that is changing; 0 if none is. The message names it since it may
             leave after a later ring was adopted, for which nothing has been pulled yet.
         disk: the state of the sender's journal as one item; empty if it has none.
+        memory_bytes: the sender's `--memory-max`, or else the highest that fits its machine; 0 up
+            to release 0.5.0.
     """
 
     version: int
@@ -128,6 +130,7 @@ class WarmBits:
     unsynced: bytes = b""
     epoch: int = 0
     disk: list[DiskNews] = attrs.field(factory=list)
+    memory_bytes: int = 0
 
 
 @attrs.frozen

@@ -88,7 +88,7 @@ class DigestResponder:
         *,
         reply_bytes_max: int = 1 << 21,
         warming: Callable[[], int] = lambda: 0,
-        is_disk_behind: Callable[[], bool] = bool,
+        is_behind: Callable[[], bool] = bool,
         interval_ms: int = 0,
         purges_early: bool = False,
     ) -> None:
@@ -100,7 +100,7 @@ class DigestResponder:
             table: its records.
             reply_bytes_max: most bytes of one answer, at most half a frame.
             warming: returns the partitions whose local copy is not complete yet, as a bitmap.
-            is_disk_behind: whether the journal of this node is too far behind for purging.
+            is_behind: whether the journal or memory of this node lacks too much for purging.
             interval_ms: the interval of this node's own comparisons; 0: it begins none.
             purges_early: whether this node purges tombstones early if all owners do.
         """
@@ -109,7 +109,7 @@ class DigestResponder:
         self._table: Final = table
         self._bytes_max: Final = reply_bytes_max
         self._which_are_warming: Final = warming
-        self._is_disk_behind: Final = is_disk_behind
+        self._is_behind: Final = is_behind
         self._interval_ms: Final = interval_ms
         self._purges_early: Final = purges_early
         self._shared: dict[NodeId, list[int]] = {}
@@ -230,7 +230,7 @@ class DigestResponder:
             question,
             sums=sums,
             warming=warming,
-            hinted=list(shared) if self._is_disk_behind() else [],
+            hinted=list(shared) if self._is_behind() else [],
             interval_ms=self._interval_ms,
             purges_early=self._purges_early,
         )

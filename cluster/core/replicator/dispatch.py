@@ -144,6 +144,11 @@ class Dispatcher:
 
     def merge_page(self, sender: NodeId, page: TransferReply, epoch: int) -> str:
         """Merge a page that was pulled at this epoch. Returns why it was not; empty if it was."""
+        if self.recovery.has_trimmed_copies:  # their watermarks would evict the pulled records
+            return (
+                "the journal of this node does not fit into its --memory-max, and it has yet to "
+                "hear how much memory the other owners have"
+            )
         reason = self.recovery.receiver.merge(sender, page, epoch)
         if not reason:
             self.recovery.accept_writes(sender)

@@ -548,6 +548,7 @@ class ControlApi(ControlAccess):
             {each.id for each in members if each.state == STATE_ALIVE},
             {peer for peer, partitions in voting.peers.items() if partitions},
             hints.targets,
+            without_room=voting.without_room,
             has_disk=disk is not None,
             disk_failure="" if disk is None else _trouble(disk, self._config.fsync_interval_s),
         )

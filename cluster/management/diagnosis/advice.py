@@ -70,6 +70,15 @@ def with_restarts(situation: Situation, advice: str, only: Sequence[str] = ()) -
     return f"{advice}; {stopping}, by hypercache drain {node}"
 
 
+def for_too_small(situation: Situation) -> str:
+    """Return the advice about owners without room for their copies. Waiting would not help."""
+    small = named(situation.too_small, ", ")
+    return (
+        f"give {small} the --memory-max of the other nodes; to lower it on all nodes, at most "
+        "halve it in each round of restarts"
+    )
+
+
 def keep_running(situation: Situation) -> str:
     """Warn against stopping the nodes that may hold the last copies; empty if there are none."""
     last = situation.last_copies

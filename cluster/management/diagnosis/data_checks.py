@@ -6,7 +6,7 @@ records.
 
 import shlex
 from collections.abc import Iterator, Sequence
-from statistics import median_high, median_low
+from statistics import median_high
 from typing import Final
 
 from cluster.client.control.answers import copies_per_key
@@ -17,6 +17,7 @@ from cluster.management.diagnosis.advice import (
     as_consequence,
     for_late_disks,
     for_replacing,
+    for_too_small,
     joined,
     when_settled,
     with_restarts,
@@ -40,8 +41,6 @@ EVICTED_SHARE_MAX: Final = 0.1
 """Share of all keys that may be evicted in an hour; if more are, memory is too small."""
 MEMORY_SHARE_MAX: Final = 0.9
 """Share of `--memory-max` in use above which there is a warning."""
-LOW_LIMIT_SHARE: Final = 0.8
-"""Share of the usual `--memory-max` below which the limit of a node counts as the cause."""
 EXPIRY_LOOK_S: Final = 7 * DAY_S
 """Time before a certificate expires at which there is a warning."""
 EXPIRY_WRONG_S: Final = 2 * DAY_S
@@ -148,11 +147,12 @@ def _memory(situation: Situation) -> Finding:
     nodes = situation.nodes
     evicted = sum(each.metric("evicted_total") for each in nodes)
     share = _evicted_share(nodes)
-    full = [each for each in nodes if _is_nearly_full(each)]
+    too_small = situation.too_small
+    full = [each for each in nodes if _is_nearly_full(each) or each.id in too_small]
     refused = sum(each.in_an_hour("full_refusals_total") for each in full)
     seen = [
         f"{each.id} uses {size_text(memory_of(each.status))} of "
-        f"{size_text(each.status['memory_max'])}"
+        f"{size_text(int(each.memory_size_bytes))}"
         + (f", {size_text(gone)} of it for keys that are gone" if (gone := _gone(each)) else "")
         for each in full
     ]
@@ -170,10 +170,10 @@ def _memory(situation: Situation) -> Finding:
     advice = f"let values live shorter (--ttl); {with_restarts(situation, more)}"
     if any(map(_gone, full)):
         advice = f"keys that are gone are purged within minutes while all owners run; else {advice}"
-    if full and all(_has_low_limit(each, nodes) for each in full):
+    if full and {each.id for each in full} <= set(situation.low_limits):
         small = [each.id for each in full]
         headline = nodes_that(small, "has too low a memory limit", "have too low a memory limit")
-        advice = _for_low_limits(situation, small)
+        advice = for_too_small(situation) if too_small else _for_low_limits(situation, small)
     return judged(
         "there is memory for all values",
         named(seen),
@@ -182,12 +182,6 @@ def _memory(situation: Situation) -> Finding:
         headline=headline,
         is_warning=refused < 1 and share < EVICTED_SHARE_MAX,
     )
-
-
-def _has_low_limit(node: NodeAnswers, nodes: Sequence[NodeAnswers]) -> bool:
-    """Whether the limit of a node is well below that of most owners."""
-    limits = [each.status.get("memory_max", 0) for each in nodes if each.is_owner]
-    return bool(node.status["memory_max"] < LOW_LIMIT_SHARE * median_low(limits or [0]))
 
 
 def _for_low_limits(situation: Situation, small: Sequence[str]) -> str:

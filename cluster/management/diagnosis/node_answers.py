@@ -5,6 +5,7 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.core.storage.memory.sizing import memory_max_within
 from cluster.core.telemetry.history import Sample
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
@@ -151,6 +152,12 @@ class NodeAnswers:
     def metric(self, name: str, **labels: str) -> float:
         """Return the sum of the series with these labels; 0 if the node has no such metric."""
         return float(sum(each["value"] for each in self._series(name, **labels)))
+
+    @property
+    def memory_size_bytes(self) -> float:
+        """Its `--memory-max`, or else the highest that fits its machine; 0 if it names neither."""
+        container_bytes = int(self.metric("container_memory_bytes"))
+        return float(self.status.get("memory_max") or memory_max_within(container_bytes))
 
     def in_an_hour(self, name: str) -> float:
         """Return the average growth of a counter per hour; for a younger node, its value so far."""

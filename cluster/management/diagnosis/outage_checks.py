@@ -251,6 +251,8 @@ def _for_waiting(situation: Situation) -> str:
         return advice.joined(
             advice.for_late_disks(situation, stuck), advice.keep_running(situation)
         )
+    if situation.too_small:
+        return advice.joined(advice.for_too_small(situation), advice.keep_running(situation))
     if recovering := situation.recovering:
         waiting = f"wait until the copies of {named(recovering, ', ')} are complete again"
         return advice.joined(waiting, advice.keep_running(situation))

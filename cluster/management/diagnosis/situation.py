@@ -8,11 +8,14 @@ advise from that alone.
 
 import enum
 from collections.abc import Iterator, Mapping, Sequence
+from math import inf
+from statistics import median_low
 from typing import Any, Final
 
 import attrs
 
 from cluster.client.control.answers import copies_per_key
+from cluster.core.owners.memory_sizes import LARGER_FACTOR
 from cluster.core.values import quorum
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
@@ -24,6 +27,8 @@ SUSPECT: Final = "suspect"
 DEAD: Final = "dead"
 BEHIND_S: Final = 30.0
 """Age of changes that are not on the disk from which on that is wrong."""
+LOW_LIMIT_SHARE: Final = 0.8
+"""Share of the usual `--memory-max` below which the limit of a node counts as low."""
 CRASHES_MIN: Final = 2
 """With this many recent crashes, a member is taken to crash again."""
 
@@ -212,6 +217,31 @@ class Situation:
     def failing_disks(self) -> list[str]:
         """The ids of the nodes whose disks take no changes: a ring change would wait for them."""
         return [each.id for each in self.nodes if (each.status.get("disk") or {}).get("failure")]
+
+    @property
+    def low_limits(self) -> list[str]:
+        """The ids of the nodes whose `--memory-max` is well below that of most owners."""
+        return [each.id for each in self._with_memory_below(LOW_LIMIT_SHARE)]
+
+    @property
+    def too_small(self) -> list[str]:
+        """The ids of the undersized owners that lack copies, since they have no room for them."""
+        recovering = self.recovering
+        return [
+            each.id
+            for each in self._with_memory_below(1 / LARGER_FACTOR)
+            if each.id in recovering and each.metric("full_refusals_total")
+        ]
+
+    def _with_memory_below(self, share: float) -> list[NodeAnswers]:
+        """Return the nodes that have less than this share of the memory of most other owners."""
+        sizes = {each.id: each.memory_size_bytes or inf for each in self.nodes}
+        owners = [each.id for each in self.nodes if each.is_owner]
+
+        def usual_beside(node_id: str) -> float:
+            return median_low([sizes[each] for each in owners if each != node_id] or [0.0])
+
+        return [each for each in self.nodes if sizes[each.id] < share * usual_beside(each.id)]
 
     @property
     def late_disks(self) -> list[str]:

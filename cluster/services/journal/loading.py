@@ -103,6 +103,7 @@ async def load_journal(
     if upkeep.last in upkeep.sizes:
         await files.sync(upkeep.last)
     ledger.found = replay
+    ledger.found_bytes = sum(size_bytes for _, size_bytes in sizes)
     ledger.saved = upkeep.saved = ChangesSaved(ceiling=replay.ceiling)
     _check_ring(ledger.ring_found, replication_factor)
     _note_gaps(upkeep, replay, damaged, warn)

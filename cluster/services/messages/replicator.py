@@ -378,6 +378,7 @@ class RecoveryStatus:
         peers: number of recovering partitions by node, as last reported.
         without_quorum: partitions whose keys cannot be used at `QUORUM` now.
         loss: the writes that may be lost; None: there are none, or that was acknowledged.
+        without_room: the undersized peers that have no room for new keys.
     """
 
     warming: int
@@ -385,6 +386,7 @@ class RecoveryStatus:
     peers: dict[str, int]
     without_quorum: int = 0
     loss: PossibleLoss | None = None
+    without_room: frozenset[str] = frozenset()
 
 
 @attrs.frozen

@@ -20,6 +20,7 @@ from cluster.core.backoff import ExponentialBackoff
 from cluster.core.rebalancer.pace import MovePace
 from cluster.core.rebalancer.pulls import SOURCES_MAX, Pulls
 from cluster.core.rebalancer.wanted import Pulled
+from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.services.decisions import Decision, DecisionSums, SumsDue, record_decision
 from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.inboxes import ToRebalancer
@@ -113,6 +114,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """Partitions with a possible loss of records that is not logged yet."""
         self._losses_told = 0
         """How many log lines there were about losses since copies were last complete."""
+        self._unmerged_lines: Final = LogThrottle()
         self._decisions: Final = DecisionSums(node.trace)
         self._total = 0
         self._began_at = 0.0
@@ -303,8 +305,10 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         if node is None:
             return  # requested before pulling started over, or before this actor crashed
         if message.reason:
-            text = f"a page of {node} could not be merged: {message.reason}"
-            self._node.log("warning", text, peer=node)
+            repeats = self._unmerged_lines.suffix(node, ctx.now())
+            if repeats is not None:
+                text = f"a page of {node} could not be merged: {message.reason}{repeats}"
+                self._node.log("warning", text, peer=node)
             self._decisions.add(ctx, "cannot merge pages of", node, 1)
         self._pulls.learn_roots(message.roots, message.sums)
         pulled = self._pulls.merged(node, ctx.now(), ok=not message.reason, is_idle=message.is_idle)

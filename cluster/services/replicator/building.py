@@ -119,7 +119,9 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
         digests=digests,
         recovering=recovering,
         memory=memory,
-        memory_watch=MemoryWatch(node, time, copies, options.machine),
+        memory_watch=MemoryWatch(
+            node, time, copies, options.machine, dispatcher.recovery.follow_size
+        ),
         popular=popular,
         followers=followers,
         queries=queries,
@@ -141,7 +143,7 @@ def _build_coordinator(node: NodeContext, options: ReplicatorOptions) -> Coordin
         saved_slots=0 if ledger is None else ledger.watermark_slots,
     )
     if ledger is not None:
-        ledger.attach(table, clock, node.environment.now())
+        ledger.attach(table, clock)
     memory_limit = make_memory_limit(
         table,
         settings.memory_max,

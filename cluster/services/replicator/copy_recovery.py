@@ -73,6 +73,10 @@ _COUNTERS: Final = {
         "copies_superseded",
         "Replicas that were discarded and pulled again, since the others had gone on without them.",
     ),
+    "copies_too_large": (
+        "copies_too_large",
+        "Replicas on the disk that were discarded, since only the other nodes have room for them.",
+    ),
 }
 
 
@@ -486,6 +490,7 @@ class CopyRecovery:
             peers=self._recovering_at_peers(),
             without_quorum=self._without_quorum(),
             loss=self.recovery.judge.loss,
+            without_room=self.recovery.peers_without_room(),
         )
 
     def _recovering_at_peers(self) -> dict[str, int]:
@@ -521,12 +526,17 @@ class CopyRecovery:
         if isinstance(message, TransferRead):
             self._save_soon()  # the boot of the peer is saved before it gets a page
         attempt_before = self.recovery.attempt
+        superseded_before = self.recovery.counters.copies_superseded
         answers = self._dispatcher.serve_recovery(sender, batch.boot, message, same_ring=same_ring)
         if isinstance(message, WarmBits):
             if same_ring:
                 self._tell_peer_has_ring(ctx, sender)
             if self.recovery.attempt != attempt_before:  # it rises when copies are discarded
-                self._on_discarded(ctx, sender)
+                if self.recovery.counters.copies_superseded != superseded_before:
+                    self._report_superseded(ctx, sender)
+                else:
+                    self._report_too_large(ctx)
+                self._pull_discarded(ctx)
             self._take_peer_progress(batch, message)
             self._on_change()
         return answers
@@ -548,14 +558,24 @@ class CopyRecovery:
                 TargetProgress(report.epoch, batch.sender, batch.boot, unsynced, waits_for_disk)
             )
 
-    def _on_discarded(self, ctx: Context[RecoveryTimer], peer: str) -> None:
-        """Report that local copies were discarded for those of a peer, and pull them again."""
+    def _report_superseded(self, ctx: Context[RecoveryTimer], peer: str) -> None:
+        """Report that local copies were discarded for those of a peer."""
         text = (
             f"{peer} has gone on without the last writes of this node: its copies of these "
             "partitions are pulled again, so that those writes do not come back"
         )
         decision = Decision("discards copies in favour of those of", [peer])
         self._node.announce(ctx, "warning", text, decision, kind="recovery", peer=peer)
+
+    def _report_too_large(self, ctx: Context[RecoveryTimer]) -> None:
+        text = (
+            "the copies on the disk do not fit, and are set aside; the other owners have room and "
+            "keep all values: give this node their --memory-max"
+        )
+        decision = Decision("discards copies that do not fit into its memory")
+        self._node.announce(ctx, "warning", text, decision, kind="memory")
+
+    def _pull_discarded(self, ctx: Context[RecoveryTimer]) -> None:
         self._tell_rebalancer(ctx)
         self._tell_progress()
         self._plan_freeing(ctx)

@@ -134,6 +134,7 @@ class DigestAnswers:
         self._time: Final = coordinator.time
         self._routes: Final = coordinator.routes
         self._table: Final = table
+        self._copies: Final = coordinator.copies
         self._answer: Final = mail.answer
         self._journal: Final = options.journal
         self._compared: dict[str, float] = {}
@@ -144,7 +145,7 @@ class DigestAnswers:
             table,
             reply_bytes_max=settings.reply_bytes_max,
             warming=lambda: voting.incomplete,
-            is_disk_behind=self._is_disk_behind,
+            is_behind=lambda: self._is_disk_behind() or self._is_memory_behind(),
             interval_ms=options.sync_interval_ms,
             purges_early=bool(settings.memory_max),
         )
@@ -273,6 +274,10 @@ class DigestAnswers:
     def _is_disk_behind(self) -> bool:
         """Whether no owner may purge: a crash of this node could undo a purged delete."""
         return self._journal is not None and self._journal.is_behind(self._node.environment.now())
+
+    def _is_memory_behind(self) -> bool:
+        limit = self._copies.memory_limit
+        return limit is not None and limit.stays_behind(self._time.now)
 
     def purging_status(self) -> PurgingStatus:
         """Return what waits to be purged, and for which comparisons."""

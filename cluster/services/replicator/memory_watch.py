@@ -7,6 +7,7 @@ A node with `--memory-max` adapts that limit to the size of its process. A node 
 to measure; there, buggify pretends now and then that the container is full.
 """
 
+from collections.abc import Callable
 from math import inf
 from typing import Final
 
@@ -51,9 +52,18 @@ class MemoryWatch:
     """
 
     def __init__(
-        self, node: NodeContext, time: BatchTime, copies: OwnCopies, machine: MachineMemory | None
+        self,
+        node: NodeContext,
+        time: BatchTime,
+        copies: OwnCopies,
+        machine: MachineMemory | None,
+        on_size: Callable[[int], None],
     ) -> None:
-        """Watch a table, given the memory of its process; None: only buggify limits that."""
+        """Watch a table, given the memory of its process; None: only buggify limits that.
+
+        After each measurement, `on_size` gets the size of the node (`owners.memory_sizes`).
+        """
+        self._on_size: Final = on_size
         self._node: Final = node
         self._time: Final = time
         self._copies: Final = copies
@@ -70,10 +80,12 @@ class MemoryWatch:
         limit = self._copies.memory_limit
         if machine is None:
             self._simulate_container()
-        elif limit is None or isinstance(limit, ContainerLimit):
+            return
+        if limit is None or isinstance(limit, ContainerLimit):
             self._watch_container(machine)
         else:
             self._adapt_memory_max(machine, limit)
+        self._on_size(machine.size_bytes())
 
     def _simulate_container(self) -> None:
         """In a simulation, let buggify choose whether the container is full."""

@@ -124,7 +124,7 @@ async def test_a_full_owner_refuses_room_keys_and_takes_pages(eviction, full):
     async with empty_cluster() as cluster:
         for name in NAMES:
             options = {
-                "memory_max_bytes": LIMIT * (1 if name in full else 10),
+                "memory_max_bytes": LIMIT * (1 if name in full else 2),
                 "eviction": eviction,
             }
             await cluster.start(name, seeds=NAMES, bootstrap_expect=3, **options, **SMALL)

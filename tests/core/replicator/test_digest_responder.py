@@ -94,7 +94,7 @@ def test_a_warming_copy_is_never_equal_and_says_so():
 
 def test_no_comparison_counts_while_the_disk_is_behind():
     assert World().ask(0, []).hinted == []
-    assert World(is_disk_behind=lambda: True).ask(0, []).hinted == list(SHARED)
+    assert World(is_behind=lambda: True).ask(0, []).hinted == list(SHARED)
 
 
 def test_each_level_leads_to_the_next_and_to_the_key():

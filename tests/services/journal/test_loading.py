@@ -308,6 +308,7 @@ async def restarted(*portions):
     )
     table = make_table(PARTITIONS, LIMIT, evicts=True)
     journal.ledger.attach(table, HybridClock(500))
+    journal.ledger.evict_trimmed(0.0)
     return table, journal.ledger
 
 

@@ -22,7 +22,8 @@ Owners may have different limits or weights, so a node may be the only one that 
 others do not begin, it draws from all partitions that it holds. Otherwise it would evict the
 popular records that it decides for, while unread ones stay in the other partitions. It does the
 same for the writes that wait at it, of which no other node knows, once half of its own share is
-gone. And it evicts in the partitions of others if it stays a twentieth above its limit.
+gone. And it evicts in the partitions of others if it stays a twentieth above its limit. But an
+undersized node (`owners.memory_sizes`) evicts nothing, and makes no watermarks.
 
 During a ring change, only current owners decide, and they send the markers to the target owners,
 too. A target owner that still pulls its copy accepts the records whatever its limit is. Otherwise a
@@ -197,7 +198,7 @@ class Evictor:
             self._follow_limit()
         held = memory_limit.held_bytes
         if held <= memory_limit.bytes_max:
-            memory_limit.has_victims = True
+            memory_limit.has_victims = memory_limit.evicts
         if held > self._look_from:
             self._registers.sample_registers()
         has_waited = self._waits_since_ms is not None or self._above_since_ms is not None
@@ -211,6 +212,8 @@ class Evictor:
     def _has_work(self) -> bool:
         """Whether room is needed, or eviction markers wait to be sent."""
         memory_limit = self._memory_limit
+        if memory_limit.is_undersized:
+            return bool(self._table.queued_markers)
         if self._quota or memory_limit.wanted or memory_limit.missing or self._table.queued_markers:
             return True
         return memory_limit.held_bytes + self._registers.to_keep_free > self._start_at
@@ -229,13 +232,12 @@ class Evictor:
         wall_ms = self._time.wall_ms
         self._look_at_ring()
         memory_limit, found = self._memory_limit, self._overrule()
+        if memory_limit.is_undersized:
+            return found
         wanted = min(
             memory_limit.wanted + memory_limit.missing, memory_limit.begins_max // WANTED_SHARE
         )
-        if memory_limit.missing != self._missing:
-            self._missing, self._missing_until_ms = memory_limit.missing, wall_ms + PATIENCE_MS
-        elif memory_limit.missing and not wall_ms < self._missing_until_ms <= wall_ms + PATIENCE_MS:
-            memory_limit.missing = self._missing = 0  # the write was not sent again
+        self._follow_missing(wall_ms)
         dropped = self.forgotten
         if self.free_markers():
             if not found and self.forgotten == dropped:
@@ -260,6 +262,14 @@ class Evictor:
         if not found:
             self._rest_until_ms = wall_ms + self._pause_ms
         return found
+
+    def _follow_missing(self, wall_ms: int) -> None:
+        """Keep room for a refused write only for as long as it may be sent again."""
+        memory_limit = self._memory_limit
+        if memory_limit.missing != self._missing:
+            self._missing, self._missing_until_ms = memory_limit.missing, wall_ms + PATIENCE_MS
+        elif memory_limit.missing and not wall_ms < self._missing_until_ms <= wall_ms + PATIENCE_MS:
+            memory_limit.missing = self._missing = 0
 
     def _make_room(self, held: int) -> int:
         """Evict this node's share of the excess of all owners; returns how many records."""

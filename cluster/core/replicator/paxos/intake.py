@@ -21,6 +21,7 @@ from cluster.core.replicator.paxos.key_queues import KeyQueues
 from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.replication.admission import why_unavailable
 from cluster.core.replicator.replication.room_elsewhere import RoomElsewhere
+from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import (
     STAMP_BYTES,
@@ -106,6 +107,8 @@ class StepIntake:
         if memory_limit is None or not (step.body or step.act is Act.CLAIM):
             return True
         key = step.request.keys[step.index]
+        if key.startswith(PREFIX):  # if the local copy refuses it, the other owners take it
+            return True
         record = _ANY_STAMP + step.body if step.body else _ANY_CLAIM
         return memory_limit.has_room_for([key], [record], Origin.CLIENT)
 

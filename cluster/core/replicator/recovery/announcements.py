@@ -57,6 +57,7 @@ class Announcements:
         """The partitions that are recovering, as a bitmap, in the latest version."""
         self._unsynced = self._epoch = 0
         self._disk: DiskNews | None = None
+        self._memory_bytes = 0
         self._boots: list[tuple[NodeId, BootId]] = []
         self._since: dict[tuple[NodeId, BootId], int] = {}
         """For each of these boots, the version since which it is among them."""
@@ -88,6 +89,7 @@ class Announcements:
         unsynced: int = 0,
         epoch: int = 0,
         disk: DiskNews | None = None,
+        memory_bytes: int = 0,
     ) -> None:
         """Set the state of this node. If it has changed, it will be sent to all peers.
 
@@ -98,8 +100,10 @@ class Announcements:
             epoch: epoch of the ring while it is changing, else 0. Each new epoch is sent, even if
                 nothing is missing.
             disk: the state of its journal; None if it has none.
+            memory_bytes: its size; see `memory_sizes`.
         """
-        is_same = (bits, boots, epoch, disk) == (self.bits, self._boots, self._epoch, self._disk)
+        before = self.bits, self._boots, self._epoch, self._disk, self._memory_bytes
+        is_same = (bits, boots, epoch, disk, memory_bytes) == before
         if is_same and unsynced == self._unsynced:
             return
         self._version += 1
@@ -111,6 +115,7 @@ class Announcements:
             self._pressing = self._version
         self.bits, self._boots = bits, boots
         self._unsynced, self._epoch, self._disk = unsynced, epoch, disk
+        self._memory_bytes = memory_bytes
         for node, peer in self._peers.items():
             if peer.is_up:
                 self.behind[node] = peer
@@ -144,7 +149,7 @@ class Announcements:
         boots = [each for each, since in self._since.items() if since > heard or each[0] == node]
         bits, unsynced = bitmap_of(self.bits), bitmap_of(self._unsynced)
         disk = [] if self._disk is None else [self._disk]
-        return WarmBits(self._version, bits, boots, unsynced, self._epoch, disk)
+        return WarmBits(self._version, bits, boots, unsynced, self._epoch, disk, self._memory_bytes)
 
     def on_heard(self, node: NodeId, boot: BootId, message: WarmBitsHeard) -> None:
         """Note that a peer has confirmed a version."""

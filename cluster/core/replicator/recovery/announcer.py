@@ -8,6 +8,7 @@ from collections.abc import Set as AbstractSet
 from typing import Final
 
 from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
+from cluster.core.owners.memory_sizes import MemorySizes
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replicator.recovery.announcements import Announcements
 from cluster.core.replicator.recovery.counters import RecoveryCounters
@@ -28,12 +29,14 @@ class Announcer:
         voting: VotingCopies,
         coordinator: Coordinator,
         disk: DiskRecovery | None,
+        sizes: MemorySizes,
         counters: RecoveryCounters,
     ) -> None:
         self._voting: Final = voting
         self._time: Final = coordinator.time
         self._routes: Final = coordinator.routes
         self._disk: Final = disk
+        self._sizes: Final = sizes
         self._counters: Final = counters
         self._announcements: Final = Announcements()
         self._changing_epoch = 0
@@ -80,6 +83,7 @@ class Announcer:
                 unsynced=self.unsynced,
                 epoch=self._changing_epoch,
                 disk=None if self._disk is None else self._disk.news(),
+                memory_bytes=self._sizes.own_bytes,
             )
             self._informed = self._announcements.informed()
         self._is_peer_behind = bool(self._announcements.behind)

@@ -22,6 +22,8 @@ class RecoveryCounters:
             nodes.
         copies_superseded: replicas that were discarded, since the other replicas had gone on
             without them.
+        copies_too_large: replicas on the disk that were discarded, since only the other nodes have
+            room for them.
         copies_without_all_owners: replicas that were recovered while other replicas were absent.
         stray_writes_passed_on: writes that this node took while it ran as a separate cluster, and
             has since written to a majority of their replicas.
@@ -39,6 +41,7 @@ class RecoveryCounters:
     warm_bits_refused: int = 0
     copies_dropped: int = 0
     copies_superseded: int = 0
+    copies_too_large: int = 0
     copies_without_all_owners: int = 0
     stray_writes_passed_on: int = 0
     stray_writes_given_up: int = 0

@@ -134,6 +134,7 @@ class DiskRecovery:
     def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
         """Tell the journal that copies are about to be dropped, and whether to keep its files."""
         self._ledger.has_dropped |= bool(partitions)
+        self._ledger.trimmed.difference_update(partitions)
         if sets_aside and any(map(self._copies.table.size_of, partitions)):
             self._ledger.sets_aside = True
 
@@ -178,6 +179,8 @@ class DiskRecovery:
 
     def is_held_back(self, partition: int) -> bool:
         """Whether a copy may not be given to other owners yet; see `LoadedCopies.is_held_back`."""
+        if partition in self._ledger.trimmed:
+            return True
         return self.copies.is_held_back(partition, self._voting.lost_sources)
 
     @property

@@ -54,7 +54,7 @@ class PageReceiver:
         This also takes over the boots that the owner knows, its promises, retired registers and
         evictions, and how popular its keys are.
 
-        It does not check whether there is enough memory: see `storage.memory.limit`.
+        Only an undersized node checks whether there is enough memory: see `storage.memory.limit`.
 
         Args:
             sender: the other owner.
@@ -82,6 +82,9 @@ class PageReceiver:
             if refusal is not None:
                 self._counters.transfer_records_skewed += 1
                 return "a record is stamped further ahead of the own clock than --clock-offset-max"
+        limit = self._coordinator.copies.memory_limit
+        if limit is not None and not limit.has_room_for_needed(page.keys, page.records):
+            return f"this node {limit.why_full()}"
         self._store(sender, page)
         return ""
 

@@ -16,6 +16,8 @@ import attrs
 
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
+from cluster.core.owners.local_copies import bitmap
+from cluster.core.owners.memory_sizes import MemorySizes
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.replicator.recovery.announcer import Announcer
 from cluster.core.replicator.recovery.copy_judge import CopyJudge, CopyVerdict
@@ -74,12 +76,18 @@ class Recovery:
         self._voting: Final = voting
         self._coordinator: Final = coordinator
         self._table: Final = coordinator.copies.table
+        self._journal: Final = journal
+        settings = coordinator.settings
+        self._sizes: Final = MemorySizes(settings.node_id, settings.memory_max)
+        self._is_undersized = False
         self.counters: Final = RecoveryCounters()
         self.disk: Final = None if journal is None else DiskRecovery(journal, voting, coordinator)
         self.receiver: Final = PageReceiver(coordinator, self.counters)
         self.judge: Final = CopyJudge(voting, coordinator, self.disk, self.counters)
         self.giver: Final = PageGiver(voting, coordinator, self.disk, self.counters)
-        self.announcer: Final = Announcer(voting, coordinator, self.disk, self.counters)
+        self.announcer: Final = Announcer(
+            voting, coordinator, self.disk, self._sizes, self.counters
+        )
         self.peer_news: Final = PeerNews(coordinator, self.counters)
         self.stray_writes: Final = StrayWrites(coordinator, self.counters)
         self.attempt = 0
@@ -119,6 +127,8 @@ class Recovery:
                 self._table.watermarks.lacking = self._voting.incomplete & ~self._restored
         self.announcer.enter_ring(view)
         self._discard_superseded()
+        self._compare_sizes()
+        self._discard_trimmed()
         self._publish_copies()
         self.stray_writes.set_aside(astray)
 
@@ -170,6 +180,49 @@ class Recovery:
         if self.disk is not None and self.disk.give_saved_votes():
             self._publish_copies()
         self.announcer.note_change()
+
+    # ------------------------------------------------------------------ memory
+
+    def follow_size(self, size_bytes: int) -> None:
+        """Take this node's present size (`memory_sizes`). It may just have got a memory limit."""
+        if size_bytes != self._sizes.own_bytes:
+            self._sizes.own_bytes = size_bytes
+            self.announcer.note_change()
+            self._compare_sizes()
+        self._tell_memory_limit()
+
+    @property
+    def has_trimmed_copies(self) -> bool:
+        """Whether it is still open what becomes of some copies; see `JournalLedger.trimmed`."""
+        return self._journal is not None and bool(self._journal.trimmed)
+
+    def peers_without_room(self) -> frozenset[NodeId]:
+        """Return the undersized peers that have no room for new keys."""
+        if self._view is None:
+            return frozenset()
+        return self._sizes.peers_without_room(self._view, self._table.held_bytes)
+
+    def _compare_sizes(self) -> None:
+        """Find out whether this node is undersized. If not, what it could not load is evicted."""
+        if self._view is None:
+            return
+        self._is_undersized = self._sizes.is_undersized(self._view)
+        self._tell_memory_limit()
+        if self._journal is not None and not self._is_undersized:
+            self._journal.evict_trimmed(self._coordinator.time.now)
+
+    def _tell_memory_limit(self) -> None:
+        limit = self._coordinator.copies.memory_limit
+        if limit is not None:
+            limit.set_undersized(self._is_undersized)
+
+    def _discard_trimmed(self) -> None:
+        """Discard the copies that did not fit when they were loaded, if larger owners hold them."""
+        if self._view is None or self._journal is None or not self._journal.trimmed:
+            return
+        if partitions := self._sizes.held_by_larger(self._view, self._journal.trimmed):
+            self.counters.copies_too_large += len(partitions)
+            self._discard(bitmap(partitions, self._table.partitions))
 
     # ------------------------------------------------------------------ pulls
 
@@ -227,8 +280,12 @@ class Recovery:
             earlier boot of the peer, or if this node does not believe all of those boots.
         """
         heard = self.peer_news.hear(sender, boot, message)
-        if heard.is_new and self.disk is not None:
-            self._on_disk_news(self.disk, sender, boot, message)
+        if heard.is_new:
+            if self.disk is not None:
+                self._on_disk_news(self.disk, sender, boot, message)
+            if self._sizes.hear(sender, message.memory_bytes, is_recovering=any(message.warming)):
+                self._compare_sizes()
+                self._discard_trimmed()
         return [WarmBitsHeard(message.version)] if heard.may_confirm else []
 
     def _on_disk_news(
@@ -243,6 +300,7 @@ class Recovery:
         if news is not None and news.lost and is_about_change:
             outdated = disk.outdated_for_target(sender, boot, news)
             if outdated:
+                self.counters.copies_superseded += outdated.bit_count()
                 self._discard(outdated, keep_from=news.lost_before)
 
     def _discard_superseded(self) -> None:
@@ -250,6 +308,7 @@ class Recovery:
         if self.disk is not None and self.disk.copies.loaded:
             superseded = self.disk.copies.superseded & self._voting.recovering_bits
             if superseded:
+                self.counters.copies_superseded += superseded.bit_count()
                 self._discard(superseded)
 
     def _discard(self, partitions: int, *, keep_from: int | None = None) -> None:
@@ -280,7 +339,6 @@ class Recovery:
             table.apply_many(list(kept), list(kept.values()))
         self.disk.copies.discard(partitions)
         self._voting.pull_again(partitions)
-        self.counters.copies_superseded += len(listed)
         self.attempt += 1
         self._restored &= ~partitions
         self.receiver.forget_parts()

@@ -27,7 +27,7 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import GET, PendingRequest
 from cluster.core.replicator.common.settings import Settings
-from cluster.core.reserved_keys import WHY_CLOSED, any_reserved, reserved_prefix
+from cluster.core.reserved_keys import PREFIX, WHY_CLOSED, any_reserved, reserved_prefix
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot, stamps_in
 from cluster.core.storage.integers import integer_of_body
@@ -122,11 +122,15 @@ def with_room(
 ) -> Sequence[int]:
     """The indices of the keys for whose records the local copy has room.
 
-    On a node that evicts, and for reserved keys, there is room for all or none.
+    On a node that evicts, and for reserved keys, there is room for all or none. Pages begin in any
+    case: if the local copy refuses them, the other owners take them.
     """
     keys = [request.keys[at] for at in indices]
     some = [records[at] or b"" for at in indices]
-    if memory_limit.evicts or reserved_prefix(keys[0]):
+    prefix = reserved_prefix(keys[0])
+    if prefix == PREFIX:
+        return indices
+    if memory_limit.evicts or prefix:
         return indices if memory_limit.has_room_for(keys, some, Origin.CLIENT) else ()
     return [indices[position] for position in memory_limit.admit(keys, some)]
 

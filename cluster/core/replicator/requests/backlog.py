@@ -144,7 +144,8 @@ class Backlog:
         begins_max = memory_limit.begins_max
         if is_linearizable:
             begins_max -= memory_limit.bytes_max // SPARED_SHARE
-        if memory_limit.taken_bytes + self._begun + grows > begins_max:
+        is_short = memory_limit.taken_bytes + self._begun + grows > begins_max
+        if is_short and memory_limit.evicts:  # a node that has become undersized frees nothing
             return False
         self._begun += grows
         return True

@@ -238,7 +238,7 @@ class Replica:
 
         Raises:
             NoRoomError: they would make the table larger than `MemoryLimit` allows; those that make
-                it no larger were merged, and those of reserved keys.
+                it no larger were merged, and those of reserved keys unless the node is undersized.
             CoreError: one is malformed, or has a stamp too far ahead of this node's clock; nothing
                 was merged.
         """
@@ -252,7 +252,8 @@ class Replica:
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.REPAIR):
             self.counters.replica_refused_full += 1
             for key, record in zip(keys, records, strict=True):
-                if key.startswith(PREFIX) or table.growth([key], [record]) <= 0:
+                is_exempt = key.startswith(PREFIX) and not memory_limit.is_undersized
+                if is_exempt or table.growth([key], [record]) <= 0:
                     table.apply(key, record)
             raise NoRoomError(f"{self._settings.node_id} {memory_limit.why_full()}")
         self._copies.check_replaced(keys, records)

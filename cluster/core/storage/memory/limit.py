@@ -18,9 +18,14 @@ Reserved keys (`reserved_keys`) are always accepted, except for room keys. These
 One more kind of write is accepted without a check: records that a node pulls while it recovers a
 partition (`recovery`). The node cannot vote before it holds them, so refused records would be
 unavailable for as long as it is full. If it may evict, it frees memory afterwards.
+
+An undersized node (`owners.memory_sizes`) leaves it to the other owners how much the cluster holds:
+it evicts nothing, and refuses no room key. In return, `hard_max` holds for all other records, also
+for reserved and pulled ones.
 """
 
 from collections.abc import Sequence
+from math import inf
 from typing import Final
 
 from cluster.core.messages.operations import Origin
@@ -45,6 +50,9 @@ same time."""
 BLAMED_SHARE: Final = 10
 """A refusal names markers as its cause if they take more than this part of `bytes_max`."""
 
+BEHIND_S: Final = 30.0
+"""For how long an undersized node counts as behind once a refusal of it was noticed."""
+
 COUNTER_PER_BYTES: Final = 512
 COUNTERS_MIN: Final = 1 << 12
 COUNTERS_MAX: Final = 1 << 24
@@ -62,6 +70,9 @@ class MemoryLimit:
     """The memory limits of one node's table."""
 
     __slots__ = (
+        "_behind_until",
+        "_is_eviction_allowed",
+        "_refusals_noticed",
         "_table",
         "begins_max",
         "begun",
@@ -69,6 +80,7 @@ class MemoryLimit:
         "evicts",
         "hard_max",
         "has_victims",
+        "is_undersized",
         "missing",
         "refusals",
         "wanted",
@@ -86,11 +98,15 @@ class MemoryLimit:
         """
         self._table: Final = table
         self.resize(bytes_max)
-        self.evicts: Final = evicts
+        self._is_eviction_allowed: Final = evicts
+        self.is_undersized = False
+        self.evicts = evicts
         self.has_victims = evicts
         """False if the node may not evict, or is above `bytes_max` and finds nothing to evict."""
         self.refusals = Counter()
         """Number of writes that were refused for lack of memory."""
+        self._refusals_noticed = 0.0
+        self._behind_until = -inf
         self.wanted = 0
         """Bytes that waiting writes need."""
         self.wanted_by_registers = 0
@@ -109,6 +125,24 @@ class MemoryLimit:
         self.hard_max = bytes_max * HARD_TENTHS // 10
         self.begins_max = bytes_max * BEGINS_FORTIETHS // 40
         """Bytes above which a node that evicts lets clients' writes wait (`backlog`)."""
+
+    def set_undersized(self, is_undersized: bool) -> None:
+        """Begin or end the rules for an undersized node."""
+        if is_undersized != self.is_undersized:
+            self.is_undersized = is_undersized
+            self.evicts = self.has_victims = self._is_eviction_allowed and not is_undersized
+            self.missing = 0
+
+    def stays_behind(self, now: float) -> bool:
+        """Whether this node is undersized, and has lately refused records.
+
+        Then its comparisons must not count. Most of its leaves may be equal, so it would never
+        become void, and the markers in the other leaves would never be purged.
+        """
+        if self.refusals.value != self._refusals_noticed:
+            self._refusals_noticed = self.refusals.value
+            self._behind_until = now + BEHIND_S
+        return self.is_undersized and now < self._behind_until
 
     @property
     def held_bytes(self) -> int:
@@ -129,8 +163,9 @@ class MemoryLimit:
         """Whether these records may be merged into the table: all of them, or none."""
         table = self._table
         if keys and keys[0].startswith(PREFIX) and all(key.startswith(PREFIX) for key in keys):
-            asks = origin == Origin.CLIENT and keys[0].startswith(ROOM_PREFIX)
-            return not asks or self._has_room_for_pages()
+            if origin == Origin.CLIENT and keys[0].startswith(ROOM_PREFIX):
+                return self.is_undersized or self._has_room_for_pages()
+            return self.has_room_for_needed(keys, records)
         is_strict = origin == Origin.CLIENT and not self.evicts
         limit = self.bytes_max - self.wasted if is_strict else self.hard_max
         most = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
@@ -147,6 +182,13 @@ class MemoryLimit:
             ends = (record[FLAGS_AT] & TOMBSTONE or is_seal(record) for record in records)
             return all(ends) or self._refuse()
         return self._refuse()
+
+    def has_room_for_needed(self, keys: Sequence[bytes], records: Sequence[bytes]) -> bool:
+        """Whether reserved or pulled records may be merged. Only an undersized node says no."""
+        if not self.is_undersized:
+            return True
+        grows = self._table.growth(keys, records)
+        return grows <= 0 or self._table.held_bytes + grows <= self.hard_max or self._refuse()
 
     def _has_room_for_pages(self) -> bool:
         """Answer a room key. Pages do not wait, so above the limit room is made at once."""
@@ -186,6 +228,11 @@ class MemoryLimit:
         Args:
             grows: by how many bytes the write would have made the node larger; 0 if unknown.
         """
+        if self.is_undersized:
+            return (
+                f"holds {self.held_bytes} of {self.bytes_max} bytes and has no room for more; it "
+                "evicts nothing beside far larger nodes: give it their --memory-max"
+            )
         if (markers := self._table.counted_marker_bytes) > self.bytes_max // BLAMED_SHARE:
             return (
                 f"holds {self.held_bytes} of {self.bytes_max} bytes, {markers} of them for keys "

@@ -97,6 +97,10 @@ class MachineMemory:
         container_bytes, memory_max = self.container_bytes(), self.memory_max()
         return min(container_bytes, planned_bytes(memory_max)) if memory_max else container_bytes
 
+    def size_bytes(self) -> int:
+        """The node's `--memory-max`, or else the highest one that fits its container."""
+        return self.memory_max() or max(memory_max_within(self.container_bytes()), MIB)
+
 
 def planned_bytes(memory_max: int) -> int:
     """The memory that a node with this `--memory-max` needs."""

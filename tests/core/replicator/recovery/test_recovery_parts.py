@@ -5,6 +5,7 @@ import itertools
 import pytest
 
 from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
+from cluster.core.owners.memory_sizes import MemorySizes
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.recovery.announcer import Announcer
@@ -49,7 +50,7 @@ def test_an_overtaken_announcement_is_confirmed_and_changes_no_route(coordinator
 
 
 def test_no_peer_counts_as_informed_between_a_change_and_the_refresh(voting, coordinator):
-    announcer = Announcer(voting, coordinator, None, RecoveryCounters())
+    announcer = Announcer(voting, coordinator, None, MemorySizes("n1", 0), RecoveryCounters())
     announcer.peer_up("n2", 1)
     announcer.refresh()
     ((_, told),) = announcer.due()

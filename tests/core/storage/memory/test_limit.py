@@ -160,3 +160,12 @@ def test_counts_are_exact_after_many_writes():
         table.expire(rng.randrange(3000), 100)
     statistics = table.statistics()
     assert table.held_bytes == statistics.bytes + RECORD_OVERHEAD_BYTES * statistics.records
+
+
+def test_only_an_undersized_node_stays_behind_and_only_while_it_refuses():
+    memory_limit = MemoryLimit(RecordTable(256), 1000, evicts=True)
+    memory_limit.refusals.value += 1
+    assert not memory_limit.stays_behind(0.0)
+    memory_limit.set_undersized(True)
+    assert memory_limit.stays_behind(1.0)
+    assert not memory_limit.stays_behind(60.0)

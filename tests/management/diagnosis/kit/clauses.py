@@ -33,6 +33,7 @@ CLAUSES = {
     r"open the network from the clients to (.*) \(.*": "admit_clients",
     r"run a time service .* on (.*)": "set_clocks",
     r"give (.*) the --memory-max of the other nodes": "raise_memory",
+    r"to lower it on all nodes, at most halve it in each round of restarts": None,
     r"stop only (\w+), by hypercache drain \1": "restart",
     r"if the lower limit is intended, run this instead: (.*)": "lighten",
     r"restart no node.*": None,

@@ -1,0 +1,62 @@
+"""A node is undersized only if far larger ones are a majority wherever it is an owner."""
+
+import pytest
+
+from cluster.core.owners.memory_sizes import UNLIMITED_BYTES, MemorySizes
+from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import RingMember
+
+
+def ring(count, own_weight=1.0):
+    members = [RingMember("n1", "n1:1", weight=own_weight)]
+    members += [RingMember(f"n{each}", f"n{each}:1") for each in range(2, count + 1)]
+    return RingView(epoch=1, members=tuple(members), virtual_nodes=256, replication_factor=3)
+
+
+def beside(*peers):
+    """Return the sizes at n1, which has 100 bytes. None stands for a peer that was not heard."""
+    sizes = MemorySizes("n1", 100)
+    for number, size_bytes in enumerate(peers, 2):
+        if size_bytes is not None:
+            sizes.hear(f"n{number}", size_bytes, is_recovering=False)
+    return sizes
+
+
+@pytest.mark.parametrize(
+    ("peers", "is_undersized"),
+    [
+        ((), False),
+        ((900,), False),
+        ((200, 200), False),
+        ((201, UNLIMITED_BYTES), True),
+        ((900, 100), False),
+        pytest.param((900, 0), False, id="an earlier release"),
+        ((900, None), True),
+        ((100, None), False),
+        ((900, 900, 900, 900), True),
+        ((900, 900, 900, 100), False),
+    ],
+)
+def test_the_sizes_of_the_other_owners_decide(peers, is_undersized):
+    assert beside(*peers).is_undersized(ring(len(peers) + 1)) is is_undersized
+
+
+def test_a_low_limit_with_as_low_a_weight_is_enough():
+    assert not beside(400, 400, 400, 400).is_undersized(ring(5, own_weight=0.25))
+
+
+def test_a_high_weight_does_not_make_a_node_with_the_same_limit_undersized():
+    assert not beside(*[100] * 11).is_undersized(ring(12, own_weight=4.0))
+
+
+def test_a_peer_with_a_raised_limit_is_larger_once_it_has_its_copies():
+    sizes = beside(900, 100)
+    sizes.hear("n3", 900, is_recovering=True)
+    assert not sizes.is_undersized(ring(3))
+    sizes.hear("n3", 900, is_recovering=False)
+    assert sizes.is_undersized(ring(3))
+
+
+def test_copies_are_left_only_to_peers_that_were_heard():
+    assert beside(900, None).held_by_larger(ring(3), [1, 2]) == []
+    assert beside(900, 900).held_by_larger(ring(3), [1, 2]) == [1, 2]
