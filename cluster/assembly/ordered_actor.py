@@ -12,7 +12,7 @@ from cluster.assembly.wiring import Wiring
 from cluster.environment import Environment
 from cluster.errors import ClusterError
 from cluster.gateway.own_client import ClientStore, OwnDriver
-from cluster.redis.core.commands.answers import Answer
+from cluster.redis.core.commands.answers import Answer, ErrorCause
 from cluster.redis.core.event_setting import setting_of
 from cluster.redis.core.ordered.budget import TRANSACTION_VALUES
 from cluster.redis.core.ordered.runtime.host import ScriptCall, ScriptRunner
@@ -46,7 +46,12 @@ def lua_refusals(wiring: Wiring) -> Callable[[], None]:
 
 def _script_runner(wiring: Wiring, limits: OrderedLimits) -> ScriptRunner:
     """Return the function with which a leader runs scripts."""
-    most = limits.steps_max, "--ordered-steps-max", limits.bytes_max, "--ordered-bytes-max"
+    most = (
+        limits.steps_max,
+        ErrorCause.ORDERED_STEPS_MAX,
+        limits.bytes_max,
+        ErrorCause.ORDERED_BYTES_MAX,
+    )
     lua = ScriptLimits(*most, lua_refusals(wiring), RefusalLog(wiring.node).note_in_script)
 
     def run_lua(

@@ -34,7 +34,7 @@ import trio
 from cluster.launch import launch_cluster
 from cluster.redis.core.commands.answers import Problem
 from cluster.redis.core.commands.table import COMMANDS, Join
-from cluster.redis.core.refused_commands import RefusalReason, refusal_of
+from cluster.redis.core.refused_commands import refusal_of
 
 Words: TypeAlias = Sequence[str]
 Reply: TypeAlias = tuple[str, Any]
@@ -416,13 +416,17 @@ def play(dice: Dice, clients: Sequence[Connection], subscriber: Connection) -> l
     return [*found, "end"]
 
 
+WITH_OWN_REASON = ("unknown command '", "unknown subcommand '", "DB index is", "proto-max-bulk-len")
+"""Errors of Redis that nodes give with a cause, and count on purpose."""
+
+
 def is_miscounted(pair: tuple[Words, Reply]) -> bool:
     """Whether an answer of Redis is an error that nodes would take for a refusal of their own."""
     words, (kind, text) = pair
     if kind != "-" or words[0].startswith("eval"):
         return False
     refusal = refusal_of([word.encode("latin-1") for word in words], Problem(text))
-    return refusal is not None and refusal.reason is RefusalReason.UNSUPPORTED
+    return refusal is not None and not any(each in text for each in WITH_OWN_REASON)
 
 
 def compare(real: str, nodes: Sequence[str], seeds: range, dice_of: Callable[[int], Dice]) -> int:

@@ -78,6 +78,8 @@ class FailureDetail(enum.IntEnum):
     """The reason does not pass by waiting."""
     UNFINISHED = 6
     """The same request continues the work."""
+    KEY_LENGTH = 7
+    """A key is empty or too long."""
 
 
 class Effect(enum.IntEnum):

@@ -2,8 +2,8 @@
 
 A **refusal** is an error for something that Redis would have done. Every error counts as one,
 unless Redis has it too (`redis_errors`), a script has raised it, or it reports an outage. So a new
-refusal needs no mark. Its words only choose the advice, for example by naming the option of a
-limit. They also arrive from leaders of other releases, whose answers are written already.
+refusal needs no mark. Its `ErrorCause` chooses the reason and the advice; without one of its own it
+is `UNSUPPORTED`.
 
 A write that is dropped because its client has left is a refusal, too, although no client sees an
 error for it.
@@ -18,7 +18,7 @@ import attrs
 
 from cluster.core.messages.operations import Effect
 from cluster.core.telemetry.metrics import OTHER
-from cluster.redis.core.commands.answers import ErrorSource, Problem
+from cluster.redis.core.commands.answers import LIMIT_OPTIONS, ErrorCause, Problem
 from cluster.redis.core.commands.calls import DISCARDED
 from cluster.redis.core.commands.table import COMMANDS, Trait, words_with
 from cluster.redis.core.redis_errors import is_error_of_redis
@@ -55,20 +55,17 @@ ADVICE: Final = {
     "Redis for it (docs/reference/redis.md#refused-commands)",
 }
 ERROR_CHARS_MAX: Final = 1024
-"""How much of an error is searched. A script can return errors of any length."""
+"""How much of an error is looked at. A script can return errors of any length."""
 
-_REASONS: Final = re.compile(
-    r"(?P<unknown>ERR unknown (sub)?command '|Unknown Redis command called from script"
-    r"|command is not allowed from script|is not allowed in transactions here"
-    r"|COPY stays within its database|has all its keys in that one)"
-    r"|(?P<wrong_database>needs an ordered database|at most \d+ members (here|of a key)"
-    r"|a key has 1 to \d+ bytes|are picked here)"
-    r"|(?P<no_such_database>DB index is out of range)"
-    r"|(?P<too_large>proto-max-bulk-len"
-    r"|--(value|resp-request|script-steps|ordered-steps|ordered-bytes|client-memory)-max)"
-)
-_OUTAGES: Final = ("CLUSTERDOWN ", "LOADING ", "TRYAGAIN ", "a part of this database is lost")
-"""How the errors of outages begin, after `ERR`. They have their own metrics and checks."""
+_REASONS: Final = {
+    ErrorCause.COMMAND: RefusalReason.UNSUPPORTED,
+    ErrorCause.UNKNOWN_COMMAND: RefusalReason.UNKNOWN,
+    ErrorCause.UNKNOWN_SUBCOMMAND: RefusalReason.UNKNOWN,
+    ErrorCause.NEEDS_ORDER: RefusalReason.WRONG_DATABASE,
+    ErrorCause.NO_SUCH_DATABASE: RefusalReason.NO_SUCH_DATABASE,
+    **dict.fromkeys(LIMIT_OPTIONS, RefusalReason.TOO_LARGE),
+}
+"""Errors with other causes are no refusals. Outages have their own metrics and checks."""
 _NAME: Final = re.compile(r"[a-z][a-z._-]{1,23}(\|[a-z_-]{1,23})?")
 _WITH_SUBCOMMANDS: Final = words_with(Trait.SUBCOMMANDS)
 _PROBES: Final = frozenset(
@@ -94,21 +91,19 @@ class RefusedCommand:
 
 def refusal_of(words: Sequence[bytes], error: Problem) -> RefusedCommand | None:
     """Return the refusal that the error of a command is; None if it is none, or is expected."""
-    text = error[:ERROR_CHARS_MAX].removeprefix(DISCARDED)
-    if is_error_of_redis(text):
+    reason = _REASONS.get(error.cause)
+    if reason is None or error.effect is Effect.UNKNOWN:
         return None
-    if mark := _REASONS.search(text):
-        reason, has_subcommand = RefusalReason(str(mark.lastgroup)), "subcommand" in mark[0]
-        option = (mark["too_large"] or "").replace("proto-max-bulk-len", "--value-max")
-    elif error.source is ErrorSource.COMMAND and not _is_outage(text, error.effect):
-        reason, has_subcommand = RefusalReason.UNSUPPORTED, words[0].lower() in _WITH_SUBCOMMANDS
-        option = ""
-    else:
-        return None
+    has_subcommand = error.cause is ErrorCause.UNKNOWN_SUBCOMMAND
+    if reason is RefusalReason.UNSUPPORTED:
+        if is_error_of_redis(error[:ERROR_CHARS_MAX].removeprefix(DISCARDED)):
+            return None
+        has_subcommand = words[0].lower() in _WITH_SUBCOMMANDS
     named = words[:2] if has_subcommand else words[:1]
     name = b"|".join(word[:ERROR_CHARS_MAX] for word in named).lower().decode("latin-1")
     if name in _PROBES:
         return None
+    option = LIMIT_OPTIONS.get(error.cause, "")
     return RefusedCommand(reason, name if _NAME.fullmatch(name) else OTHER, option)
 
 
@@ -137,7 +132,3 @@ def lost_writes(commands: Iterable[Sequence[bytes]]) -> Iterator[str]:
             queued.append(command.name)
         elif "blocking" not in command.flags:
             yield command.name
-
-
-def _is_outage(text: str, effect: Effect) -> bool:
-    return effect is Effect.UNKNOWN or text.removeprefix("ERR ").startswith(_OUTAGES)

@@ -27,7 +27,14 @@ from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.replicator.replication.admission import TTL_MS_MAX
 from cluster.core.storage.record import BYTES, FLAGS_AT, HEADER_BYTES, STR
 from cluster.errors import ClusterError, Effect
-from cluster.redis.core.commands.answers import OK, Answer, Problem, SetMembers, bytes_in
+from cluster.redis.core.commands.answers import (
+    OK,
+    Answer,
+    ErrorCause,
+    Problem,
+    SetMembers,
+    bytes_in,
+)
 from cluster.redis.core.commands.calls import TOO_MUCH, Call, body_of_calls, condition_of, execute
 from cluster.redis.core.commands.cell import CommandError, KeyCell, cell_of
 from cluster.redis.core.commands.hyperloglog.commands import count_of, merged
@@ -82,10 +89,13 @@ SPELLED: Final[Mapping[bytes, RedisCommand]] = {
 
 IN_PART: Final = "ERR the command was executed in part, so that some keys are written: "
 TOO_LONG: Final = Problem(
-    "ERR the answer would exceed 64 MiB and 64 times --value-max: ask for fewer keys", is_limit=True
+    "ERR the answer would exceed 64 MiB and 64 times --value-max: ask for fewer keys",
+    is_limit=True,
+    cause=ErrorCause.VALUE_MAX,
 )
 NO_ROOM: Final = Problem(
-    "TRYAGAIN this node holds too many answers for clients that have not read them yet"
+    "TRYAGAIN this node holds too many answers for clients that have not read them yet",
+    cause=ErrorCause.CLUSTER,
 )
 
 

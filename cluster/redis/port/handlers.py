@@ -21,7 +21,7 @@ from cluster.redis.core.commands.answers import (
     RESP2,
     RESP3,
     Answer,
-    ErrorSource,
+    ErrorCause,
     Problem,
     Written,
 )
@@ -135,7 +135,9 @@ async def _readwrite(_: Services, client: RespClient, __: Sequence[bytes]) -> An
 async def _select(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     number = integer(arguments[0])
     if not 0 <= number < len(client.port.databases):
-        raise CommandError("ERR DB index is out of range")
+        raise CommandError(
+            Problem("ERR DB index is out of range", cause=ErrorCause.NO_SUCH_DATABASE)
+        )
     client.database = client.port.databases[number]
     return OK
 
@@ -382,7 +384,7 @@ async def _flush(
 def _deleted_in_part(things: str, error: ClusterError) -> Problem:
     """The answer to a command that has failed while it deleted one page after the other."""
     what = f"the command was executed in part, so that some {things} may be deleted"
-    return Problem(f"ERR {what}; for others: {error}", Effect.PARTIAL, source=ErrorSource.CLUSTER)
+    return Problem(f"ERR {what}; for others: {error}", Effect.PARTIAL, cause=ErrorCause.CLUSTER)
 
 
 # ---------------------------------------------------------------------- scripts

@@ -28,6 +28,7 @@ from cluster.redis.core.commands.answers import (
     OK,
     RESP3,
     Answer,
+    ErrorCause,
     Problem,
     Written,
     decoded,
@@ -94,7 +95,10 @@ OUTCOME_WAIT_S: Final = 600.0
 FAILOVER_S: Final = 30.0
 """The same for a client that may have come by sentinels. Then its connection is closed."""
 
-OTHER_DATABASE: Final = "ERR a transaction of an ordered database has all its keys in that one"
+OTHER_DATABASE: Final = Problem(
+    "ERR a transaction of an ordered database has all its keys in that one",
+    cause=ErrorCause.UNKNOWN_COMMAND,
+)
 FLUSH_OTHERS: Final = "flush others"
 """The name of the handler for the rest of FLUSHALL, once the client's own database is flushed."""
 _MESSAGES_LOST: Final = "ERR it was executed, but messages may be lost"
@@ -689,7 +693,7 @@ class OrderedCommands:
         """WATCH; returns the error if it fails."""
         keys = [key for key in dict.fromkeys(words[1:]) if key not in self.watched]
         if self.watched_in not in (None, self._client.database):
-            return Problem(OTHER_DATABASE)
+            return OTHER_DATABASE
         if max(map(len, words)) > LONG_KEY_BYTES_MAX:
             return Problem(f"ERR a key has at most {LONG_KEY_BYTES_MAX} bytes here")
         try:

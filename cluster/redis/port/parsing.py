@@ -20,7 +20,7 @@ from cluster.gateway.access.buffer_limit import (
     KEPT_VALUES_MAX,
     REMEDY,
 )
-from cluster.redis.core.commands.answers import Problem
+from cluster.redis.core.commands.answers import ErrorCause, Problem
 
 LINE_BYTES_MAX: Final = 64 * 1024
 """Longest inline command, and longest line that contains a length."""
@@ -36,7 +36,10 @@ WORDS_AT_ONCE: Final = 500
 AT_ONCE_BYTES_MAX: Final = 8 * 1024
 """Most bytes that hiredis may read before they are checked."""
 
-NO_ROOM: Final = Problem(f"OOM this node has no room for so large a command: {REMEDY}")
+NO_ROOM: Final = Problem(
+    f"OOM this node has no room for so large a command: {REMEDY}",
+    cause=ErrorCause.CLIENT_MEMORY_MAX,
+)
 SHORT_SHARE: Final = 4
 """Short pieces have this part of those words and bytes."""
 
@@ -62,7 +65,10 @@ def bytes_max(value_max: int) -> int:
 
 def exceeds(what: str, request_max: int) -> Problem:
     """The error for something that needs too much memory."""
-    return Problem(f"ERR {what} may take at most {request_max} bytes here (--resp-request-max)")
+    return Problem(
+        f"ERR {what} may take at most {request_max} bytes here (--resp-request-max)",
+        cause=ErrorCause.RESP_REQUEST_MAX,
+    )
 
 
 class TooLarge(list[bytes]):
@@ -252,7 +258,7 @@ class RequestParser:
             return True
         if length > self._value_max:
             why = f"ERR a value has at most {self._value_max} bytes here (--value-max)"
-            self._command = TooLarge(self._command, Problem(why))
+            self._command = TooLarge(self._command, Problem(why, cause=ErrorCause.VALUE_MAX))
         elif self._command_bytes > self._bytes_max:
             self._command = TooLarge(self._command, exceeds("a command", self._bytes_max))
         elif self._command_bytes > 2 * self._value_max and self._command_bytes > self._budget():

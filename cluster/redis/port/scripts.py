@@ -19,7 +19,7 @@ import attrs
 from cluster.core.storage.record import BYTES, value_of
 from cluster.errors import ClusterError, Effect
 from cluster.net.throttled_log import ThrottledLog
-from cluster.redis.core.commands.answers import Answer, ErrorSource, Problem
+from cluster.redis.core.commands.answers import Answer, ErrorCause, Problem
 from cluster.redis.core.commands.calls import Call, command_in_script, execute, keyless_in_script
 from cluster.redis.core.commands.cell import CommandError, KeyCell
 from cluster.redis.core.commands.shebang import flags_of
@@ -202,7 +202,7 @@ class ScriptRun:
             heard = [await self._script.publisher.publish(*each) for each in self.messages]
         except ClusterError as error:
             text = f"ERR the script was executed, but its messages may be lost: {error}"
-            return Problem(text, Effect.PARTIAL, source=ErrorSource.CLUSTER)
+            return Problem(text, Effect.PARTIAL, cause=ErrorCause.CLUSTER)
         if not any(heard):
             return self.answer
         again = self._again(heard)
@@ -215,7 +215,7 @@ class ScriptRun:
         if isinstance(command, Problem):
             return command
         if command.needs_order:
-            return Problem(NEEDS_ORDER.format(command.name))
+            return Problem(NEEDS_ORDER.format(command.name), cause=ErrorCause.NEEDS_ORDER)
         if command.function is not None:
             return self._call_on_key(command, words)
         try:
@@ -245,7 +245,11 @@ class ScriptRun:
         size_bytes, value_max = len(channel) + len(message), self._cell.value_max
         if max(len(channel), len(message)) > value_max or size_bytes > self._left_bytes:
             most = f"{MEMORY_VALUES * value_max} bytes of messages here, and {value_max} in one"
-            return Problem(f"ERR a script has at most {most} (--value-max)", is_limit=True)
+            return Problem(
+                f"ERR a script has at most {most} (--value-max)",
+                is_limit=True,
+                cause=ErrorCause.VALUE_MAX,
+            )
         self._left_bytes -= size_bytes
         self.messages.append((name, message))
         return next(self._heard, 0)
@@ -263,4 +267,8 @@ def call_on(cell: KeyCell, call: Call) -> tuple[Answer, list[Call]]:
 
 def not_one_key(how: str) -> Problem:
     """The error of a script that would need an ordered database for its keys."""
-    return Problem(f"ERR a script uses one key here, {how}; {SEVERAL_KEYS}", is_limit=True)
+    return Problem(
+        f"ERR a script uses one key here, {how}; {SEVERAL_KEYS}",
+        is_limit=True,
+        cause=ErrorCause.NEEDS_ORDER,
+    )

@@ -95,7 +95,9 @@ class Admission:
             invalid = _invalid_reserved(request.keys, is_ordered=is_ordered)
         if invalid is not None:
             self._counters.requests_refused += 1
-            return Refused(request.request_id, *invalid)
+            do_keys_fit = all(0 < len(key) <= KEY_BYTES_MAX for key in request.keys)
+            detail = 0 if do_keys_fit else FailureDetail.KEY_LENGTH.value
+            return Refused(request.request_id, *invalid, detail=detail)
         return None
 
 

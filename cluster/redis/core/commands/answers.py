@@ -15,14 +15,38 @@ from cluster.core.messages.operations import Effect
 from cluster.core.values import CoreError
 
 
-class ErrorSource(enum.Enum):
-    """Where an error comes from. Only that of a command can be a refusal (`refused_commands`)."""
+class ErrorCause(enum.IntEnum):
+    """Why there is an error, for `refused_commands`; the number is part of the protocol."""
 
-    COMMAND = enum.auto()
-    SCRIPT = enum.auto()
+    COMMAND = 0
+    """The command itself: it is wrong, or has an option or size that only Redis supports."""
+    SCRIPT = 1
     """A script has raised or returned it, in words of its own choice."""
-    CLUSTER = enum.auto()
+    CLUSTER = 2
     """Nodes have failed or are full, or other clients were faster."""
+    UNKNOWN_COMMAND = 3
+    """The command does not exist here, or not in this place."""
+    UNKNOWN_SUBCOMMAND = 4
+    NEEDS_ORDER = 5
+    """An ordered database would have executed the command."""
+    NO_SUCH_DATABASE = 6
+    VALUE_MAX = 7
+    """This and the following causes are the limits that the options of these names set."""
+    RESP_REQUEST_MAX = 8
+    SCRIPT_STEPS_MAX = 9
+    ORDERED_STEPS_MAX = 10
+    ORDERED_BYTES_MAX = 11
+    CLIENT_MEMORY_MAX = 12
+
+
+LIMIT_OPTIONS: Final = {
+    ErrorCause.VALUE_MAX: "--value-max",
+    ErrorCause.RESP_REQUEST_MAX: "--resp-request-max",
+    ErrorCause.SCRIPT_STEPS_MAX: "--script-steps-max",
+    ErrorCause.ORDERED_STEPS_MAX: "--ordered-steps-max",
+    ErrorCause.ORDERED_BYTES_MAX: "--ordered-bytes-max",
+    ErrorCause.CLIENT_MEMORY_MAX: "--client-memory-max",
+}
 
 
 class Problem(str):  # noqa: SLOT000 - it has fields
@@ -31,12 +55,12 @@ class Problem(str):  # noqa: SLOT000 - it has fields
     Attributes:
         effect: how much of the command was done.
         is_limit: whether it has met a limit that Redis lacks, which undoes a transaction.
-        source: where it comes from.
+        cause: why there is an error.
     """
 
     effect: Effect
     is_limit: bool
-    source: ErrorSource
+    cause: ErrorCause
 
     def __new__(  # noqa: D102
         cls,
@@ -44,10 +68,10 @@ class Problem(str):  # noqa: SLOT000 - it has fields
         effect: Effect = Effect.NONE,
         *,
         is_limit: bool = False,
-        source: ErrorSource = ErrorSource.COMMAND,
+        cause: ErrorCause = ErrorCause.COMMAND,
     ) -> Self:
         problem = super().__new__(cls, text)
-        problem.effect, problem.is_limit, problem.source = effect, is_limit, source
+        problem.effect, problem.is_limit, problem.cause = effect, is_limit, cause
         return problem
 
     @property
@@ -57,7 +81,23 @@ class Problem(str):  # noqa: SLOT000 - it has fields
 
     def after(self, start: str, effect: Effect = Effect.NONE) -> "Problem":
         """An error that begins with other words, and has this one as its reason."""
-        return Problem(start + self.removeprefix("ERR "), effect, source=self.source)
+        return Problem(start + self.removeprefix("ERR "), effect, cause=self.cause)
+
+
+class WrittenError(bytes):
+    """An error that is written in RESP, with its cause, for which RESP has no place."""
+
+    cause: ErrorCause
+
+    def __new__(cls, data: bytes, cause: ErrorCause = ErrorCause.COMMAND) -> Self:  # noqa: D102
+        error = super().__new__(cls, data)
+        error.cause = cause
+        return error
+
+    @classmethod
+    def of(cls, problem: Problem) -> Self:
+        """Write an error."""
+        return cls(encoded(problem), problem.cause)
 
 
 class Push(list["Answer"]):

@@ -29,13 +29,21 @@ from cluster.redis.core.commands.answers import (
     BETWEEN_NODES,
     Answer,
     AnswerError,
+    ErrorCause,
     Problem,
     SetMembers,
     bytes_in,
     decoded,
     encoded,
 )
-from cluster.redis.core.commands.cell import TOO_LARGE, TOO_LONG, TOO_MANY, CommandError, KeyCell
+from cluster.redis.core.commands.cell import (
+    TOO_LARGE,
+    TOO_LONG,
+    TOO_MANY,
+    TOO_MANY_PICKS,
+    CommandError,
+    KeyCell,
+)
 from cluster.redis.core.commands.packed import (
     Collection,
     Hash,
@@ -66,13 +74,16 @@ TOO_MUCH: Final = Problem(
     f"ERR commands handle at most {HANDLED_MAX} members of a key in one step here, and answer at "
     f"most {ANSWERS_MIB} MiB",
     is_limit=True,
+    cause=ErrorCause.NEEDS_ORDER,
 )
 OVERHEAD_BYTES_MAX: Final = 1 << 16
 """By how much the calls may exceed the largest value: options, and several small commands."""
 DISCARDED: Final = "EXECABORT Transaction discarded because of: "
 """With these words begins the only answer to a transaction that has met a limit."""
 
-_LIMITS: Final = {str(each): each for each in (TOO_MUCH, TOO_LARGE, TOO_LONG, TOO_MANY)}
+_LIMITS: Final = {
+    str(each): each for each in (TOO_MUCH, TOO_LARGE, TOO_LONG, TOO_MANY, TOO_MANY_PICKS)
+}
 """Answers between nodes are RESP, whose errors have no fields. So these texts are constants of the
 protocol, and must never change."""
 _TRANSACTION: Final = b"\1"
@@ -316,7 +327,9 @@ def command_in_script(words: Sequence[bytes], *, writes: bool) -> RedisCommand |
     """The command that a script calls, or why a script may not call it."""
     command = COMMANDS.get(words[0].lower().decode("latin-1"))
     if command is None:
-        return Problem("ERR Unknown Redis command called from script")
+        return Problem(
+            "ERR Unknown Redis command called from script", cause=ErrorCause.UNKNOWN_COMMAND
+        )
     if not command.takes(len(words)) or misuse_of(command.name, words, 1):
         return Problem("ERR Wrong number of args calling Redis command from script")
     if (command.is_write or Trait.PUBLISHES in command.traits) and not writes:
@@ -332,4 +345,6 @@ def keyless_in_script(name: str, words: Sequence[bytes], time_us: Callable[[], i
         return 0  # no replica has the writes of a script that still runs
     if name in ("echo", "ping") and not words[2:]:
         return words[1] if words[1:] else "PONG"
-    return Problem("ERR This Redis command is not allowed from script")
+    return Problem(
+        "ERR This Redis command is not allowed from script", cause=ErrorCause.UNKNOWN_COMMAND
+    )

@@ -19,7 +19,7 @@ from cluster.core.storage.claims import is_claim
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN, body_of_integer, integer_of_body
 from cluster.core.storage.record import BYTES, STR
 from cluster.core.values import CoreError
-from cluster.redis.core.commands.answers import Problem
+from cluster.redis.core.commands.answers import ErrorCause, Problem
 from cluster.redis.core.commands.packed import (
     TYPE_NAMES,
     Collection,
@@ -38,17 +38,26 @@ NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 SYNTAX: Final = "ERR syntax error"
 UNUSUAL_FLOAT: Final = "ERR value is not a decimal number of a size that nodes calculate with"
 TOO_LONG: Final = Problem(
-    "ERR string exceeds maximum allowed size (proto-max-bulk-len)", is_limit=True
+    "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
+    is_limit=True,
+    cause=ErrorCause.VALUE_MAX,
 )
 TOO_LARGE: Final = Problem(
-    "ERR the value would have more bytes than nodes store (--value-max)", is_limit=True
+    "ERR the value would have more bytes than nodes store (--value-max)",
+    is_limit=True,
+    cause=ErrorCause.VALUE_MAX,
 )
 MEMBERS_MAX: Final = 10_000
 """Most members of a collection: each command reads all of them, which takes some ms."""
 TOO_MANY: Final = Problem(
-    f"ERR a list, hash or set has at most {MEMBERS_MAX} members here", is_limit=True
+    f"ERR a list, hash or set has at most {MEMBERS_MAX} members here",
+    is_limit=True,
+    cause=ErrorCause.NEEDS_ORDER,
 )
 PICKED_MAX: Final = 10_000
+TOO_MANY_PICKS: Final = Problem(
+    f"ERR value is out of range: at most {PICKED_MAX} are picked here", cause=ErrorCause.NEEDS_ORDER
+)
 
 _ITEM_BYTES_MAX: Final = 5 + 512
 """By how much one more argument makes a packed collection longer than the argument is, at most: the

@@ -6,7 +6,14 @@ from typing import Any, cast
 
 from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 from cluster.redis.core.commands.answers import OK, Answer, Pairs, SetMembers
-from cluster.redis.core.commands.cell import SYNTAX, UNUSUAL_FLOAT, CommandError, count_in, integer
+from cluster.redis.core.commands.cell import (
+    SYNTAX,
+    TOO_MANY_PICKS,
+    UNUSUAL_FLOAT,
+    CommandError,
+    count_in,
+    integer,
+)
 from cluster.redis.core.commands.interface import Named, Value
 from cluster.redis.core.commands.packed import Hash, Set
 from cluster.redis.core.commands.strings import NOT_FINITE, added
@@ -30,7 +37,7 @@ def chosen(cell: Value, members: Named[Any], count: int) -> list[bytes]:
         CommandError: that would be more than the cell's `picks_max`.
     """
     if -count > cell.picks_max and members:
-        raise CommandError(f"ERR value is out of range: at most {cell.picks_max} are picked here")
+        raise CommandError(TOO_MANY_PICKS)
     among = members.candidates(cell.rng, abs(count))
     if count >= 0 or not among:
         return cell.rng.sample(among, min(abs(count), len(among)))

@@ -4,7 +4,7 @@ from collections.abc import Collection, Sequence
 from typing import Final
 
 from cluster.redis.core.commands import cell
-from cluster.redis.core.commands.answers import Answer, Problem
+from cluster.redis.core.commands.answers import Answer, ErrorCause, Problem
 from cluster.redis.core.commands.table import COMMANDS, Trait, names_with
 
 _CHECKED_EARLY: Final = names_with(Trait.CHECKED_EARLY)
@@ -29,7 +29,10 @@ def wrong_subcommand(name: str, word: bytes, known: Collection[str]) -> Problem:
     text = word[:128].decode(errors="replace")
     if text.lower() in known:
         return Problem(f"ERR wrong number of arguments for '{name}|{text.lower()}' command")
-    return Problem(f"ERR unknown subcommand '{text}'. Try {name.upper()} HELP.")
+    return Problem(
+        f"ERR unknown subcommand '{text}'. Try {name.upper()} HELP.",
+        cause=ErrorCause.UNKNOWN_SUBCOMMAND,
+    )
 
 
 def misuse_of(name: str, words: Sequence[bytes], at: int = 0) -> Problem | None:

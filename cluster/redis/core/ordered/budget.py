@@ -14,6 +14,8 @@ from typing import Final
 
 import attrs
 
+from cluster.redis.core.commands.answers import ErrorCause, Problem
+
 LARGE_WORK_BYTES: Final = 256 * 1024
 """Smaller work neither waits nor counts."""
 COPIES: Final = 4
@@ -54,11 +56,12 @@ def transaction_bytes_max(budget_bytes: int, value_max: int) -> int:
     return max(budget_bytes // COPIES, TRANSACTION_VALUES * value_max, LARGE_WORK_BYTES)
 
 
-def why_beyond_budget(bytes_max: int) -> str:
+def why_beyond_budget(bytes_max: int) -> Problem:
     """The error for a transaction that has more bytes than these."""
-    return (
+    return Problem(
         f"OOM {TOO_LARGE} {bytes_max} bytes with the memory that is left: use smaller ones, give "
-        "the node more memory, or raise --client-memory-max"
+        "the node more memory, or raise --client-memory-max",
+        cause=ErrorCause.CLIENT_MEMORY_MAX,
     )
 
 

@@ -17,6 +17,7 @@ import xxhash
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.telemetry.spans import CONTEXT_BYTES
 from cluster.core.values import NodeId, hash_of
+from cluster.redis.core.commands.answers import ErrorCause, WrittenError
 from cluster.redis.core.ordered.packing import (
     SIZE_BYTES,
     UnpackError,
@@ -208,15 +209,28 @@ def _transaction_in(data: memoryview) -> Transaction:
 
 def outcome_pieces(outcome: TransactionOutcome) -> list[bytes]:
     """Write an outcome, for a message or to be stored."""
-    more = [outcome.expected] if outcome.expected else []
+    more: list[int] = [outcome.expected] if outcome.expected else []
+    if WrittenError in map(type, outcome.answers):
+        more = [outcome.expected, *_causes_in(outcome.answers)]
     numbers = packed_numbers((outcome.ending, len(outcome.answers), *more))
     return packed_pieces([numbers, *outcome.answers, *outcome.messages])
+
+
+def _causes_in(answers: Sequence[bytes]) -> Iterator[int]:
+    """Yield the position and the cause of each error. Releases up to 0.5.0 ignore these."""
+    for position, answer in enumerate(answers):
+        if isinstance(answer, WrittenError):
+            yield from (position, answer.cause)
 
 
 def outcome_in(data: memoryview) -> TransactionOutcome:
     """Read what `outcome_pieces` has written."""
     numbers, *items = map(bytes, unpacked(data))
     ending, count, *more = unpacked_numbers(numbers)
+    if more:
+        for position, cause in zip(more[1::2], more[2::2], strict=False):
+            if cause <= max(ErrorCause):  # a later release may know more
+                items[position] = WrittenError(items[position], ErrorCause(cause))
     return TransactionOutcome(
         Ending(ending), items[:count], items[count:], *map(TaskRecords, more[:1])
     )

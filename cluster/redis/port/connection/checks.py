@@ -8,7 +8,7 @@ from cluster.core.reserved_keys import DATABASES
 from cluster.errors import Forbidden, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.permissions import Keys, Permission
-from cluster.redis.core.commands.answers import Problem
+from cluster.redis.core.commands.answers import ErrorCause, Problem
 from cluster.redis.core.commands.syntax import misuse_of
 from cluster.redis.core.commands.table import NEEDS_ORDER, CommandPlan, RedisCommand, Trait, plan_of
 from cluster.redis.port.client import RespClient
@@ -45,7 +45,7 @@ def refusal_of(
             "PING / QUIT / RESET are allowed in this context"
         )
     if command.needs_order and client.database not in DATABASES:
-        return Problem(NEEDS_ORDER.format(command.name))
+        return Problem(NEEDS_ORDER.format(command.name), cause=ErrorCause.NEEDS_ORDER)
     misuse = misuse_of(command.name, words, 1)
     return misuse or _lack_of_rights(command, words, client, access_control)
 
@@ -94,4 +94,7 @@ def unknown(words: Sequence[bytes]) -> Problem:
         if len(first) >= TEXT_CHARS_MAX:
             break
         first += f"'{word[: TEXT_CHARS_MAX - len(first)].decode(errors='replace')}' "
-    return Problem(f"ERR unknown command '{name}', with args beginning with: {first}")
+    return Problem(
+        f"ERR unknown command '{name}', with args beginning with: {first}",
+        cause=ErrorCause.UNKNOWN_COMMAND,
+    )

@@ -18,7 +18,7 @@ from cluster.errors import Unauthorized
 from cluster.gateway.access.buffer_limit import REMEDY, Held, KeptBytes
 from cluster.redis.channels import ChannelListener
 from cluster.redis.core.channel_names import client_name, full_name, is_shard
-from cluster.redis.core.commands.answers import RESP2, Problem
+from cluster.redis.core.commands.answers import RESP2, ErrorCause, Problem
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.patterns import EVENT_CHANNELS, may_carry_events
 from cluster.redis.core.commands.table import COMMANDS, READS, Trait
@@ -35,7 +35,10 @@ POPS_FIRST_S: Final = 15.0
 """Without a majority, subscribers of ordered databases are closed so much later. A worker of Celery
 5.7 that has tasks exits if it loses its subscription first, and then its pop fails."""
 
-NO_ROOM_TO_LISTEN: Final = Problem(f"OOM this node has no room for more subscriptions: {REMEDY}")
+NO_ROOM_TO_LISTEN: Final = Problem(
+    f"OOM this node has no room for more subscriptions: {REMEDY}",
+    cause=ErrorCause.CLIENT_MEMORY_MAX,
+)
 LISTENS_TO_MOST: Final = f"its subscriptions took the room that other clients needed: {REMEDY}"
 LEFT: Final = "it has left"
 NOT_ALLOWED: Final = "it may no longer hear its channels"

@@ -10,6 +10,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
+from cluster.redis.core.commands.answers import LIMIT_OPTIONS, ErrorCause, Problem
 from cluster.redis.core.refused_commands import RefusedCommand
 
 STEP_S: Final = 5e-6
@@ -58,12 +59,12 @@ class ArgumentError(LibraryError):
 
 @attrs.frozen
 class ScriptLimits:
-    """The steps and the memory that one run may use, each with the option that sets it."""
+    """The steps and the memory that one run may use, each with the cause of its error."""
 
     steps: int = 20_000
-    steps_option: str = "--script-steps-max"
+    steps_cause: ErrorCause = ErrorCause.SCRIPT_STEPS_MAX
     memory_bytes: int = 16 << 20
-    memory_option: str = "--value-max"
+    memory_cause: ErrorCause = ErrorCause.VALUE_MAX
     on_no_lua: Callable[[], None] = lambda: None
     """Called if the run is refused, since the extra is missing."""
     on_refusal: Callable[[RefusedCommand, str, str], None] = lambda *_: None
@@ -72,12 +73,19 @@ class ScriptLimits:
     @property
     def too_slow(self) -> str:
         """The error for too many steps."""
-        return f"the script takes too long: it has {self.steps} steps here ({self.steps_option})"
+        option = LIMIT_OPTIONS[self.steps_cause]
+        return f"the script takes too long: it has {self.steps} steps here ({option})"
 
     @property
     def too_large(self) -> str:
         """The error for too much memory."""
-        return f"the script needs more than {self.memory_bytes} bytes ({self.memory_option})"
+        option = LIMIT_OPTIONS[self.memory_cause]
+        return f"the script needs more than {self.memory_bytes} bytes ({option})"
+
+    def problem_for(self, error: str) -> Problem:
+        """Give the error of a limit its fields. The sandbox can only pass on the string."""
+        causes = {self.too_slow: self.steps_cause, self.too_large: self.memory_cause}
+        return Problem(error, is_limit=True, cause=causes.get(error, ErrorCause.COMMAND))
 
 
 class Bridge:

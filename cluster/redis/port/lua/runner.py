@@ -18,7 +18,7 @@ from cluster.redis.core.commands.answers import (
     RESP2,
     RESP3,
     Answer,
-    ErrorSource,
+    ErrorCause,
     Problem,
     number_text,
 )
@@ -130,7 +130,8 @@ def run_script(
     except (lua51.LuaError, LibraryError) as error:
         first, *_ = str(error).splitlines() or ("",)  # without the stack
         is_limit = type(error) is ScriptLimitError
-        answer = Problem(f"ERR {first} script: {sha_of(source)}", is_limit=is_limit)
+        cause = limits.problem_for(first).cause if is_limit else ErrorCause.SCRIPT
+        answer = Problem(f"ERR {first} script: {sha_of(source)}", is_limit=is_limit, cause=cause)
         host.note_if_too_deep(error)
     finally:
         bridge.close()
@@ -167,9 +168,9 @@ class _Host:
         self._random = seed
         self.protocol = RESP2
         self.fault: BaseException | None = None
-        self.limits_met: Final = set[bytes]()
+        self._limits_met: Final[dict[Problem, None]] = {}
         """The errors that this run got for limits. In Lua they are strings, without fields."""
-        self.refusals: Final[dict[RefusedCommand, str]] = {}
+        self.refusals: Final[dict[RefusedCommand, Problem]] = {}
 
     def _note(self, words: Sequence[bytes], problem: Problem) -> None:
         if len(self.refusals) < REFUSALS_MAX and (refusal := refusal_of(words, problem)):
@@ -177,8 +178,9 @@ class _Host:
 
     def note_limit(self, error: bytes) -> None:
         """Note that the script has met a limit of its own work or memory."""
-        self.limits_met.add(error)
-        self._note(_EVAL, Problem(error.decode()))
+        problem = self._bridge.limits.problem_for(error.decode())
+        self._limits_met[problem] = None
+        self._note(_EVAL, problem)
 
     def note_if_too_deep(self, error: Exception) -> None:
         """Note an error if it is the limit on tables within each other."""
@@ -193,7 +195,8 @@ class _Host:
     @property
     def too_large(self) -> Problem:
         """The error for too much memory."""
-        return Problem(f"OOM {self._bridge.limits.too_large}", is_limit=True)
+        limits = self._bridge.limits
+        return Problem(f"OOM {limits.too_large}", is_limit=True, cause=limits.memory_cause)
 
     def run(
         self, lua: Any, bytecode: bytes, keys: Sequence[bytes], arguments: Sequence[bytes]
@@ -217,9 +220,12 @@ class _Host:
         return Problem(f"{failure} script: {sha_of(source)}, on @user_script:{line}.")
 
     def as_error_of_script(self, problem: Problem) -> Problem:
-        """Return the error of the run with its source, and with whether a limit has caused it."""
-        is_limit = problem.is_limit or any(each.decode() in problem for each in self.limits_met)
-        return Problem(problem, is_limit=is_limit, source=ErrorSource.SCRIPT)
+        """Return the error of the run, with the fields of those errors that it passes on."""
+        given = *self._limits_met, *self.refusals.values()
+        parts = [problem, *(each for each in given if each in problem)]
+        causes = (each.cause for each in parts if each.cause is not ErrorCause.COMMAND)
+        is_limit = any(each.is_limit for each in parts)
+        return Problem(problem, is_limit=is_limit, cause=next(causes, ErrorCause.SCRIPT))
 
     def tick(self) -> bool:
         """Count instructions; returns whether the script may go on."""
@@ -261,7 +267,7 @@ class _Host:
 
     def _told(self, answer: Answer) -> list[Any]:
         if isinstance(answer, Problem) and answer.is_limit:
-            self.limits_met.add(answer.encode())
+            self._limits_met[answer] = None
         return [to_lua(self._bridge, answer, self.protocol)]
 
     def names(self, arguments: Sequence[Any]) -> list[bytes]:

@@ -11,14 +11,16 @@ import enum
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.redis.core.commands.answers import NO_LIST, Answer, Problem
+from cluster.redis.core.commands.answers import NO_LIST, Answer, ErrorCause, Problem
 from cluster.redis.core.commands.table import REPLACE, Trait, kind_of, words_with
 from cluster.redis.core.ordered.transactions import Transaction, TransactionKind, Words, command_of
 
 REPEATED_CODES: Final = ("CLUSTERDOWN", "LOADING", "NOAUTH", "TRYAGAIN", "WRONGPASS")
 REPEATED_STARTS: Final = tuple(f"-{code} ".encode() for code in REPEATED_CODES)
 """How these errors begin once they are encoded."""
-AFTER_REFUSAL: Final = Problem("LOADING an earlier command has failed: nothing was done")
+AFTER_REFUSAL: Final = Problem(
+    "LOADING an earlier command has failed: nothing was done", cause=ErrorCause.CLUSTER
+)
 PACKET_BYTES: Final = 1200
 """The network may divide a longer pipeline, so its rest may still be on its way."""
 
@@ -103,7 +105,7 @@ class RepeatGuard:
 
 def as_loading(problem: Problem) -> Problem:
     """Give an error the code LOADING. Workers on redis-py outlive only that code."""
-    return Problem(f"LOADING {problem.partition(' ')[2]}")
+    return Problem(f"LOADING {problem.partition(' ')[2]}", cause=ErrorCause.CLUSTER)
 
 
 def is_repeated(answer: Answer) -> bool:

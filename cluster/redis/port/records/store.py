@@ -22,7 +22,7 @@ from cluster.client.machine.operation import (
     WriteOperation,
 )
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
-from cluster.core.messages.operations import Atomic, AtomicKind, Delete, Read, Write
+from cluster.core.messages.operations import Atomic, AtomicKind, Delete, FailureDetail, Read, Write
 from cluster.errors import (
     ClusterError,
     Draining,
@@ -38,7 +38,7 @@ from cluster.errors import (
     reason_of,
 )
 from cluster.gateway.own_client import ClientStore
-from cluster.redis.core.commands.answers import ErrorSource, Problem
+from cluster.redis.core.commands.answers import ErrorCause, Problem
 from cluster.redis.core.commands.calls import Call, answers_in, body_of_calls
 from cluster.redis.core.ordered.runtime.host import WAIT_MIN_S
 from cluster.redis.port.command_log import RUNNING, add_steps
@@ -71,14 +71,21 @@ def problem_of(error: ClusterError) -> Problem:
     if call is not None:
         call.last_error = str(error).encode(errors="replace"), reason_of(error)
     if isinstance(error, ValueTooLarge):
-        return Problem(f"ERR string exceeds maximum allowed size (proto-max-bulk-len): {error}")
+        return Problem(
+            f"ERR string exceeds maximum allowed size (proto-max-bulk-len): {error}",
+            cause=ErrorCause.VALUE_MAX,
+        )
     text = f"{CODES.get(type(error), 'ERR')} {error}"
     if isinstance(error, Timeout | Unavailable | Overloaded) and call is not None:
         chain = call.fail(type(error).__name__.lower(), reason_of(error))
         text += f" (chain {chain:x})"
-    is_refusal = isinstance(error, InvalidKey | InvalidValue)
-    source = ErrorSource.COMMAND if is_refusal else ErrorSource.CLUSTER
-    return Problem(text, error.effect, source=source)
+    return Problem(text, error.effect, cause=_cause_of(error))
+
+
+def _cause_of(error: ClusterError) -> ErrorCause:
+    if isinstance(error, InvalidKey) or error.detail == FailureDetail.KEY_LENGTH:
+        return ErrorCause.NEEDS_ORDER  # ordered databases take empty and longer keys
+    return ErrorCause.COMMAND if isinstance(error, InvalidValue) else ErrorCause.CLUSTER
 
 
 class RecordStore(ClientStore):

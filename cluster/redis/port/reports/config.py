@@ -10,7 +10,7 @@ from cluster.config.redis_ports import PortKind
 from cluster.core.identity.identity import Scope
 from cluster.core.reserved_keys import DATABASES
 from cluster.errors import ClusterError
-from cluster.redis.core.commands.answers import OK, Answer, Problem
+from cluster.redis.core.commands.answers import OK, Answer, ErrorCause, Problem
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.table import NEEDS_ORDER
 from cluster.redis.core.event_setting import NAME, is_on, setting_of, text_of
@@ -19,7 +19,7 @@ from cluster.redis.port.publisher import Publisher
 from cluster.redis.port.reports.refusals import RefusalLog
 from cluster.redis.port.reports.server import Reports
 
-NO_EVENTS: Final = Problem(NEEDS_ORDER.format(NAME.decode()))
+NO_EVENTS: Final = Problem(NEEDS_ORDER.format(NAME.decode()), cause=ErrorCause.NEEDS_ORDER)
 
 _FORBIDDEN: Final = "NOPERM only an identity that may write all keys may set notify-keyspace-events"
 _OF_ORDINARY_DATABASE: Final = re.compile(rb"__key(space|event|\*)@(1[0-5]|[0-9])__:")

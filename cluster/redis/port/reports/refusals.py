@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import OTHER
-from cluster.redis.core.commands.answers import Answer, ErrorSource, Problem
+from cluster.redis.core.commands.answers import Answer, ErrorCause, Problem, WrittenError
 from cluster.redis.core.commands.table import COMMANDS, SCRIPT, kind_of
 from cluster.redis.core.refused_commands import (
     ADVICE,
@@ -76,10 +76,8 @@ class RefusalLog:
         """Do the same for the written answers to the first of some commands."""
         for words, answer in zip(commands, answers, strict=False):
             if answer[:1] == b"-":
-                is_script = kind_of(words[0].lower()) is SCRIPT
-                source = ErrorSource.SCRIPT if is_script else ErrorSource.COMMAND
                 text = answer[1:ERROR_CHARS_MAX].decode("latin-1").rstrip()
-                self.note(client, words, Problem(text, source=source))
+                self.note(client, words, Problem(text, cause=_cause_of(words, answer)))
 
     def note_in_script(self, refusal: RefusedCommand, error: str, script_name: str) -> None:
         """Count a refusal that a script has met at this node, whether or not it has caught it."""
@@ -108,6 +106,13 @@ class RefusalLog:
         if len(self._unknown_names) < UNKNOWN_NAMES_MAX:
             self._unknown_names.add(name)
         return name if name in self._unknown_names else OTHER
+
+
+def _cause_of(words: Sequence[bytes], error: bytes) -> ErrorCause:
+    """Return the cause of a written error. Leaders up to release 0.5.0 name none."""
+    if isinstance(error, WrittenError):
+        return error.cause
+    return ErrorCause.SCRIPT if kind_of(words[0].lower()) is SCRIPT else ErrorCause.COMMAND
 
 
 def _sender_of(client: RespClient) -> str:

@@ -13,7 +13,7 @@ from cluster.core.reserved_keys import DATABASES
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Effect
 from cluster.gateway.access.buffer_limit import REMEDY, Held
-from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, Problem
+from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, ErrorCause, Problem
 from cluster.redis.core.commands.calls import discarded
 from cluster.redis.core.commands.cell import CommandError, keys_of_script
 from cluster.redis.core.commands.syntax import measured_key
@@ -54,8 +54,13 @@ WATCHED_BYTES: Final = 4 * 1024
 HANDLED_AT_ONCE: Final = 500
 """Commands and keys that are planned or answered before other tasks run."""
 
-NO_ROOM: Final = f"OOM this node has no room for this transaction beside other clients: {REMEDY}"
-NO_ROOM_TO_WATCH: Final = Problem(f"OOM this node has no room for more watched keys: {REMEDY}")
+NO_ROOM: Final = Problem(
+    f"OOM this node has no room for this transaction beside other clients: {REMEDY}",
+    cause=ErrorCause.CLIENT_MEMORY_MAX,
+)
+NO_ROOM_TO_WATCH: Final = Problem(
+    f"OOM this node has no room for more watched keys: {REMEDY}", cause=ErrorCause.CLIENT_MEMORY_MAX
+)
 
 _AT_ONCE: Final = names_with(Trait.PREPARES)
 
@@ -191,9 +196,12 @@ class TransactionCommands:
         size_bytes = sum(map(len, words)) + WORD_BYTES * (len(words) + _ENTRY_WORDS)
         queued.size_bytes += size_bytes
         if Trait.SUBSCRIBES in command.traits:
-            problem = Problem(f"ERR {command.name.upper()} is not allowed in transactions here")
+            problem = Problem(
+                f"ERR {command.name.upper()} is not allowed in transactions here",
+                cause=ErrorCause.UNKNOWN_COMMAND,
+            )
         elif command.name == "select" and self._crosses_ordered(words[1]):
-            problem = Problem(OTHER_DATABASE)
+            problem = OTHER_DATABASE
         elif queued.size_bytes > self._bytes_max:
             problem = exceeds("a transaction", self._bytes_max)
         else:

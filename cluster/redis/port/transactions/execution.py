@@ -27,7 +27,7 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import ClusterError, Effect, StoreFull
 from cluster.net.throttled_log import ThrottledLog
-from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, ErrorSource, Problem
+from cluster.redis.core.commands.answers import NO_LIST, OK, Answer, ErrorCause, Problem
 from cluster.redis.core.commands.calls import (
     CALLS_MAX,
     DISCARDED,
@@ -197,14 +197,16 @@ class Execution:
     def _stop(self, why: Problem | None) -> StoppedError:
         """The error for a limit, a failure, or a watched key that has changed (None)."""
         if self._has_written:
-            why = why or Problem(f"a watched key has changed; {SEVERAL_KEYS}")
+            why = why or Problem(
+                f"a watched key has changed; {SEVERAL_KEYS}", cause=ErrorCause.NEEDS_ORDER
+            )
             return StoppedError(why.after(self._in_part, Effect.PARTIAL))
         return StoppedError(why.after(self._discarded) if why and why.is_limit else why or NO_LIST)
 
-    def _check(self, why: str | None) -> None:
-        """Stop for a problem, or for the text of a limit."""
+    def _check(self, why: Problem | None) -> None:
+        """Stop if there is a problem."""
         if why:
-            raise self._stop(why if isinstance(why, Problem) else Problem(why, is_limit=True))
+            raise self._stop(why)
 
     # ------------------------------------------------------------------ before the first write
 
@@ -271,7 +273,7 @@ class Execution:
         for record in records:
             if isinstance(record, ClusterError):
                 problem = problem_of(record)
-                raise self._stop(Problem(problem, Effect.NONE, source=problem.source))
+                raise self._stop(Problem(problem, Effect.NONE, cause=problem.cause))
         for key, record in zip(keys, records, strict=True):
             version = self._watched.get(key)
             if version and not has_version(record, version, self._services.wall_ms()):
@@ -290,7 +292,7 @@ class Execution:
             step.answers, step.sent = execute(step.calls, cell, is_sent=True).answers, step.calls
         else:
             step.answers = await read_with(step.calls, cell, self._room)
-        invalid = why_invalid(step, services.value_max) if step.sent else ""
+        invalid = why_invalid(step, services.value_max) if step.sent else None
         is_too_much = invalid or (not step.is_local and step.answers[-1] is TOO_MUCH)
         if is_too_much and _becomes_heavy(step):
             await self._rehearse(step, record)
@@ -374,7 +376,7 @@ class Execution:
         until = trio.current_time() + self._services.store.timeout_s
         while overtaken := await self._attempt(steps):
             if trio.current_time() > until:
-                raise self._stop(Problem(self._contended, source=ErrorSource.CLUSTER))
+                raise self._stop(Problem(self._contended, cause=ErrorCause.CLUSTER))
             await trio.sleep(delays.next_delay())
             for step in overtaken:
                 (record,), is_counted = await self._records([step.key]), bool(step.answers)

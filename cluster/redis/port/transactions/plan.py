@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from cluster.core.values import KEY_BYTES_MAX
-from cluster.redis.core.commands.answers import Answer
+from cluster.redis.core.commands.answers import Answer, ErrorCause, Problem
 from cluster.redis.core.commands.calls import (
     CALLS_MAX,
     OVERHEAD_BYTES_MAX,
@@ -198,18 +198,21 @@ class TransactionPlan:
         return "watch_across_keys" if watched else "several_keys"
 
 
-def why_invalid(step: TransactionStep, value_max: int) -> str:
-    """The limit for which a coordinator would refuse a step; empty if there is none."""
+def why_invalid(step: TransactionStep, value_max: int) -> Problem | None:
+    """The limit for which a coordinator would refuse a step, if any."""
     if not 0 < len(step.key) <= KEY_BYTES_MAX:
-        return f"a key has 1 to {KEY_BYTES_MAX} bytes here, not {len(step.key)}"
+        text = f"a key has 1 to {KEY_BYTES_MAX} bytes here, not {len(step.key)}"
+        return Problem(text, is_limit=True, cause=ErrorCause.NEEDS_ORDER)
     if not step.sent or step.value is not None:
-        return ""
+        return None
     if len(step.sent) > CALLS_MAX or sum(map(len, step.sent)) > WORDS_MAX:
-        return f"one key has at most {CALLS_MAX} commands with {WORDS_MAX} words here"
+        text = f"one key has at most {CALLS_MAX} commands with {WORDS_MAX} words here"
+        return Problem(text, is_limit=True)
     bytes_max = value_max + OVERHEAD_BYTES_MAX
     if len(body_of_calls(step.sent, value_max, step.version)) - 1 > bytes_max:
-        return f"the commands on one key have at most {bytes_max} bytes here (--value-max)"
-    return ""
+        text = f"the commands on one key have at most {bytes_max} bytes here (--value-max)"
+        return Problem(text, is_limit=True, cause=ErrorCause.VALUE_MAX)
+    return None
 
 
 def waves(

@@ -35,6 +35,7 @@ EVERYWHERE = {
     "SETBIT k 99999 1": ("setbit", "too_large"),
     "SET k v EX 9 EX 9; SET k v EX 9 PX 9; LPOP k; GET; EXEC; EVALSHA 0 0; ZADD z x a": None,
     "EVAL error('mine') 0; MULTI; EVAL return{err='MINE'} 0; EXEC; EVAL return(nil+1) 0": None,
+    "EVAL error('--value-max') 0; EVAL return{err='proto-max-bulk-len'} 0": None,
     "MULTI; SELECT 17; EXEC": ("select", "unknown"),
     "MULTI; SUBSCRIBE news; EXEC": ("subscribe", "unknown"),
     "s3cr3t --value-max": ("other", "unknown"),
@@ -88,6 +89,18 @@ async def test_each_refusal_counts_once():
                 assert taken_counts(cluster) == ({labels: 1} if labels else {}), answers
         assert cluster.logged("SET of talker1", "raise --value-max")
         assert not cluster.logged("S3CR3T")
+
+
+@virtual()
+async def test_the_cause_comes_from_the_leader_to_every_node():
+    async with redis_cluster(2, value_max_bytes=2048) as cluster:
+        for node in ("n1", "n2"):
+            say = await talker(cluster, node)
+            for line in "SELECT 16", f"SET half {HALF}", APPEND:
+                await say(line)
+            await say.many([b"GET", b"a"], b"COPY a b DB 1".split())
+            counts = taken_counts(cluster, node)
+            assert counts == {("append", "too_large"): 1, ("copy", "unknown"): 1}
 
 
 IN_SCRIPTS = {

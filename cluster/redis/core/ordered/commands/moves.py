@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.redis.core.commands import hashes
-from cluster.redis.core.commands.answers import OK, Answer
+from cluster.redis.core.commands.answers import OK, Answer, ErrorCause, Problem
 from cluster.redis.core.commands.cell import SYNTAX, CommandError
 from cluster.redis.core.commands.lists import NO_KEY
 from cluster.redis.core.commands.packed import Set
@@ -46,7 +46,12 @@ def _renamenx(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 def _copy(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     options = [word.upper() for word in arguments[2:]]
     if b"DB" in options[:-1]:
-        raise CommandError("ERR COPY stays within its database here: leave out DB")
+        raise CommandError(
+            Problem(
+                "ERR COPY stays within its database here: leave out DB",
+                cause=ErrorCause.UNKNOWN_COMMAND,
+            )
+        )
     if any(word != b"REPLACE" for word in options):
         raise CommandError(SYNTAX)
     if arguments[0] == arguments[1]:

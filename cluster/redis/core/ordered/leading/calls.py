@@ -6,7 +6,7 @@ from typing import Final
 
 from cluster.core.identity.identity import ALL_SCOPES, Identity, shown
 from cluster.redis.core.channel_names import full_name
-from cluster.redis.core.commands.answers import Answer, Problem, pieces
+from cluster.redis.core.commands.answers import Answer, ErrorCause, Problem, WrittenError, pieces
 from cluster.redis.core.commands.calls import command_in_script, keyless_in_script
 from cluster.redis.core.commands.cell import CommandError, keys_of_script
 from cluster.redis.core.commands.shebang import flags_of
@@ -21,7 +21,8 @@ from cluster.redis.core.releases import check_upgraded
 
 FULL: Final = Problem(
     "OOM command not allowed when used memory > 'maxmemory': a node is at --memory-max or at "
-    "its container's limit, and ordered databases are never evicted"
+    "its container's limit, and ordered databases are never evicted",
+    cause=ErrorCause.CLUSTER,
 )
 SCRIPTS: Final = names_with(Trait.HAS_SOURCE)
 
@@ -48,6 +49,10 @@ class LimitMetError(TooManyRowsError):
 
     No program expects to be stopped there, so its transaction is undone.
     """
+
+    def __init__(self, problem: Problem) -> None:
+        super().__init__(problem)
+        self.problem: Final = problem
 
 
 class TransactionCalls:
@@ -108,6 +113,8 @@ class TransactionCalls:
         for piece in pieces(answer, self._transaction.protocol):
             self._count(len(piece), PIECE_STEPS if written else 0)
             written.append(piece)
+        if type(answer) is Problem:
+            return WrittenError(b"".join(written), answer.cause)
         return b"".join(written)
 
     def _count(self, size_bytes: int, steps: int = 0) -> None:
@@ -193,7 +200,10 @@ class TransactionCalls:
         if prefixes and not channel.startswith(prefixes):
             return self._forbidden()
         if max(len(channel), len(message)) > value_max:
-            return Problem(f"ERR a message has at most {value_max} bytes here (--value-max)")
+            return Problem(
+                f"ERR a message has at most {value_max} bytes here (--value-max)",
+                cause=ErrorCause.VALUE_MAX,
+            )
         is_sharded = Trait.SHARDED in command.traits
         try:
             if is_sharded:

@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 
 from cluster.core.storage.clock import reading_of
 from cluster.core.values import CoreError, NodeId, Stamp, hash_of
-from cluster.redis.core.commands.answers import NO_LIST, Problem, encoded
+from cluster.redis.core.commands.answers import NO_LIST, ErrorCause, Problem, WrittenError
 from cluster.redis.core.ordered.budget import TOO_LARGE, transaction_bytes_max, why_beyond_budget
 from cluster.redis.core.ordered.commands.blocking import group_of, wait_of
 from cluster.redis.core.ordered.commands.database import Database
@@ -147,26 +147,28 @@ class Executor:
             if rows.steps_left < 0 and steps_max < limits.steps_max:
                 raise NeedsSlicesError from None
             self.waiters.remove((node, transaction.ticket))
-            error = encoded(Problem(self._why_refused(limit, calls)))
+            error = WrittenError.of(self._why_refused(limit, calls))
             is_pipeline = transaction.kind is TransactionKind.PIPELINE  # only its first one fails
             return TransactionOutcome(Ending.DONE if is_pipeline else Ending.REFUSED, [error])
         finally:
             self.rows_used += steps_max - rows.steps_left
             rows.allow(inf, inf)
 
-    def _why_refused(self, limit: TooManyRowsError, calls: TransactionCalls) -> str:
+    def _why_refused(self, limit: TooManyRowsError, calls: TransactionCalls) -> Problem:
         rows, limits = self._rows, self._host.limits
         if isinstance(limit, LimitMetError):
-            return str(limit)
+            return limit.problem
         if rows.steps_left < 0:
-            return f"ERR {TOO_LARGE} {limits.steps_max} steps here (--ordered-steps-max)"
+            text = f"ERR {TOO_LARGE} {limits.steps_max} steps here (--ordered-steps-max)"
+            return Problem(text, cause=ErrorCause.ORDERED_STEPS_MAX)
         allowed_bytes = calls.database.bytes_max
         answers_too_much = calls.answer_bytes > allowed_bytes == calls.answer_bytes_max
         is_budgeted = answers_too_much or rows.command_bytes_max == allowed_bytes
         if is_budgeted and allowed_bytes < limits.bytes_max:
             self._host.counts.refused_full += 1
             return why_beyond_budget(int(allowed_bytes))
-        return f"ERR {TOO_LARGE} {limits.bytes_max} bytes here (--ordered-bytes-max)"
+        text = f"ERR {TOO_LARGE} {limits.bytes_max} bytes here (--ordered-bytes-max)"
+        return Problem(text, cause=ErrorCause.ORDERED_BYTES_MAX)
 
     def _whole(self, database: Database, change: Callable[[], T]) -> T:
         """Make all of a change or nothing, and tell those that watch or wait."""
@@ -218,7 +220,7 @@ class Executor:
         is_full = is_full and not (tag and redelivery.is_held(self._rows, tag))  # it only moves
         if is_full and any(map(needs_memory, transaction.commands)):
             self._host.counts.refused_full += 1
-            return TransactionOutcome(Ending.REFUSED, [encoded(FULL)])
+            return TransactionOutcome(Ending.REFUSED, [WrittenError.of(FULL)])
         answers = [
             calls.written(calls.call(words, is_full=is_full)) for words in transaction.commands
         ]

@@ -17,7 +17,7 @@ from math import inf
 from typing import Final
 
 from cluster.core.values import NODE_ID_CHARS_MAX, NodeId, Stamp, hash_of
-from cluster.redis.core.commands.answers import OK, Problem, encoded
+from cluster.redis.core.commands.answers import OK, ErrorCause, Problem, WrittenError, encoded
 from cluster.redis.core.ordered.answers import stored
 from cluster.redis.core.ordered.answers.ahead import AheadSender
 from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
@@ -607,7 +607,8 @@ def _only_waits(batch: TransactionBatch, outcomes: Sequence[TransactionOutcome])
 
 
 def _refused(why: str) -> TransactionOutcome:
-    return TransactionOutcome(Ending.REFUSED, [encoded(Problem(f"ERR {why}"))])
+    problem = Problem(f"ERR {why}", cause=ErrorCause.CLUSTER)
+    return TransactionOutcome(Ending.REFUSED, [WrittenError.of(problem)])
 
 
 def _flushes(transaction: Transaction) -> bool:
