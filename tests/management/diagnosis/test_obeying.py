@@ -184,3 +184,13 @@ async def test_a_command_for_one_node_does_not_reach_another_at_its_address():
         ran = await night.shell.run("drain", "n3", "--force")
         assert "leads to x3, not to n3" in ran.err
         assert night.running == ["n1", "n2", "n3"]
+
+
+@virtual()
+async def test_a_long_absence_makes_a_node_void(any_seed):
+    async with empty_cluster(any_seed) as cluster:
+        night = BadNight(cluster, generator(any_seed))
+        await night.begin(3, has_disks=False, is_by_hand=False)
+        await night.stay_away_for_long("n3")
+        members = (await cluster.ask("n1", "ring"))["nodes"]
+        assert [each["id"] for each in members if each.get("void")] == ["n3"]
