@@ -66,7 +66,7 @@ class MemorySizes:
         return frozenset(
             node
             for node in undersized
-            if held_bytes * copies[node] > self._peers[node] * copies.get(self._own, 0)
+            if held_bytes * copies.get(node, 0) > self._peers[node] * copies.get(self._own, 0)
         )
 
     def _far_larger(self, view: RingView, than: NodeId) -> set[NodeId]:
@@ -75,16 +75,24 @@ class MemorySizes:
         least_bytes = LARGER_FACTOR * sizes[than]
         larger = {node for node, size_bytes in sizes.items() if size_bytes > least_bytes}
         copies = view.table.copies() if larger else {}
+        owner = _owner_id(view, than)
         return {
             node
             for node in larger
-            if sizes[node] * copies.get(than, 0) > least_bytes * copies.get(node, 0)
+            if sizes[node] * copies.get(owner, 0) > least_bytes * copies.get(node, 0)
         }
+
+
+def _owner_id(view: RingView, node: NodeId) -> NodeId:
+    """Return the id of a node in the table. A void one is judged in its placeholder's place."""
+    member = view.member(node)
+    return node if member is None else member.owner_id
 
 
 def _is_outvoted(view: RingView, node: NodeId, larger: set[NodeId]) -> bool:
     """Whether a node is an owner, and the larger ones are a majority in each of its partitions."""
     if len(larger) < view.quorum_size:
         return False
-    groups = (owners for owners in view.table.group_sets if node in owners)
+    owner = _owner_id(view, node)
+    groups = (owners for owners in view.table.group_sets if owner in owners)
     return min((len(larger.intersection(each)) for each in groups), default=0) >= view.quorum_size

@@ -87,6 +87,7 @@ class Observation:
             counts with the share of the leaves that it has found equal.
         marker_bytes: memory of its tombstones, expiry markers and retired registers.
         is_disk_behind: whether its journal lacks so much that comparisons with it would not count.
+        is_too_small: whether it is undersized, and has run out of room since its start.
         is_hasty: whether to act at once, as if memory were short; only simulations set it.
     """
 
@@ -100,6 +101,7 @@ class Observation:
     compared: Mapping[NodeId, float]
     marker_bytes: int
     is_disk_behind: bool = False
+    is_too_small: bool = False
     is_hasty: bool = False
 
     def is_whole(self, node: NodeId) -> bool:
@@ -259,7 +261,8 @@ class AbsenceWatch:
         own = view.member(self._own)
         assert own is not None, "it is a void member"
         has_paused = abs(seen.wall_ms - own.returned_ms) >= RETURN_PAUSE_S * 1000 or seen.is_hasty
-        is_fit = holders <= seen.reachable | seen.lost and not seen.is_disk_behind
+        can_keep_copies = not (seen.is_disk_behind or seen.is_too_small)
+        is_fit = holders <= seen.reachable | seen.lost and can_keep_copies
         return is_fit and (has_paused or is_needed) and not view.is_changing
 
 

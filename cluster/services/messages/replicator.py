@@ -403,11 +403,13 @@ class PurgingStatus:
         compared: by node that shares partitions with it, the sum of their comparisons since it
             does. Each counts with the share of the leaves that it has found equal.
         is_disk_behind: whether its journal is far behind, or lacks the current ring.
+        is_too_small: whether it is undersized, and has run out of room since its start.
     """
 
     marker_bytes: int
     compared: dict[str, float]
     is_disk_behind: bool
+    is_too_small: bool = False
 
 
 @attrs.frozen

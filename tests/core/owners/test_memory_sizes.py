@@ -7,8 +7,8 @@ from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 
 
-def ring(count, own_weight=1.0):
-    members = [RingMember("n1", "n1:1", weight=own_weight)]
+def ring(count, own_weight=1.0, *, is_void=False):
+    members = [RingMember("n1", "n1:1", weight=own_weight, is_void=is_void)]
     members += [RingMember(f"n{each}", f"n{each}:1") for each in range(2, count + 1)]
     return RingView(epoch=1, members=tuple(members), virtual_nodes=256, replication_factor=3)
 
@@ -39,6 +39,10 @@ def beside(*peers):
 )
 def test_the_sizes_of_the_other_owners_decide(peers, is_undersized):
     assert beside(*peers).is_undersized(ring(len(peers) + 1)) is is_undersized
+
+
+def test_a_void_node_stays_undersized():
+    assert beside(900, 900).is_undersized(ring(3, is_void=True))
 
 
 def test_a_low_limit_with_as_low_a_weight_is_enough():
