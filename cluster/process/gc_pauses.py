@@ -12,7 +12,7 @@ import contextlib
 import gc
 import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import trio
@@ -38,6 +38,38 @@ BUSY_S: Final = 1.0
 """How long it then collects rarely. So the objects of a load that has ended are visited while the
 caches still hold them."""
 
+FULL_SHARE: Final = 0.01
+"""The share of the node's CPU time that full collections may take. They visit all connections,
+which takes 70 ms with 500 clients, and requests that wait long would cause one after the other."""
+
+_OLDEST: Final = 2
+_NEVER: Final = 1 << 30
+"""The generation of a full collection, and a threshold that it does not reach."""
+
+
+class FullCollections:
+    """Keeps full collections within `FULL_SHARE` of the time that a clock of CPU seconds shows."""
+
+    def __init__(self, cpu_s: Callable[[], float]) -> None:
+        self._cpu_s: Final = cpu_s
+        self._usual_threshold: Final = gc.get_threshold()[_OLDEST]
+        self._began_s = 0.0
+        self._allowed_at_s = 0.0
+
+    def note(self, phase: str, info: dict[str, Any]) -> None:
+        """Take the start or the end of a collection, as `gc.callbacks` get it."""
+        if not info["generation"]:
+            return
+        now_s = self._cpu_s()
+        if phase == "start":
+            self._began_s = now_s
+            return
+        if info["generation"] == _OLDEST:
+            self._allowed_at_s = now_s + (now_s - self._began_s) / FULL_SHARE
+        young, middle, _ = gc.get_threshold()
+        oldest = _NEVER if now_s < self._allowed_at_s else self._usual_threshold
+        gc.set_threshold(young, middle, oldest)
+
 
 def leave_alone() -> None:
     """Collect garbage now, and exclude all remaining objects from later collections."""
@@ -50,14 +82,16 @@ def leave_alone() -> None:
 
 @contextlib.contextmanager
 def collector_watched(registry: Registry) -> Iterator[None]:
-    """Exclude existing objects from collections, and record the longest one in the block."""
+    """In the block, collections skip existing objects and are timed, and full ones are rare."""
     longest = registry.gauge(
         PAUSE_MAX, "The longest collection of garbage so far; everything waits meanwhile."
     ).labels()
     began_s = 0.0
+    full_collections = FullCollections(time.process_time)
 
-    def note(phase: str, _: dict[str, Any]) -> None:
+    def note(phase: str, info: dict[str, Any]) -> None:
         nonlocal began_s
+        full_collections.note(phase, info)
         # Not the environment's clock: this may run in any thread, and only measures a duration.
         now_s = time.perf_counter()
         if phase == "start":
@@ -83,12 +117,12 @@ async def collect_rarely_under_load() -> None:
     """
     while True:
         await _wait_for_load()
-        before, *others = gc.get_threshold()
-        gc.set_threshold(max(before, BUSY_YOUNG_MAX), *others)
+        before = gc.get_threshold()[0]
+        gc.set_threshold(max(before, BUSY_YOUNG_MAX))
         try:
             await trio.sleep(BUSY_S)
         finally:
-            gc.set_threshold(before, *others)
+            gc.set_threshold(before)
 
 
 async def _wait_for_load() -> None:

@@ -15,8 +15,10 @@ from cluster.process.gc_pauses import (
     BUSY_S,
     BUSY_WITHIN_S,
     BUSY_YOUNG_MAX,
+    FULL_SHARE,
     PAUSE_MAX,
     YOUNG_MAX,
+    FullCollections,
     collect_rarely_under_load,
     collector_watched,
     leave_alone,
@@ -119,3 +121,19 @@ async def test_collections_are_rare_only_for_a_while_after_frequent_ones(registr
             await collect(BUSY_COLLECTIONS, mock_clock, 0.001)
             nursery.cancel_scope.cancel()
         assert (gc.get_threshold(), gc.callbacks) == (quiet, callbacks)
+
+
+def test_a_full_collection_is_followed_by_none_until_it_has_taken_only_its_share():
+    usual = gc.get_threshold()
+    gap_s = 0.1 / FULL_SHARE
+    full = FullCollections(iter([0.0, 0.1, gap_s, gap_s, gap_s + 1, gap_s + 1]).__next__)
+    thresholds = []
+    try:
+        for generation in 2, 1, 1:
+            full.note("start", {"generation": generation})
+            full.note("stop", {"generation": generation})
+            thresholds.append(gc.get_threshold())
+    finally:
+        gc.set_threshold(*usual)
+    has_third_generation = usual[2] > 0  # Python 3.14.0 collects in increments
+    assert [each > usual for each in thresholds] == [has_third_generation] * 2 + [False]
