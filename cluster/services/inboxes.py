@@ -33,6 +33,7 @@ from cluster.services.messages.front_door import (
     KeysUsed,
     PeerConnection,
     RootsChanged,
+    ShakinessChanged,
 )
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, WaitDrained
 from cluster.services.messages.history import GetHistory
@@ -242,6 +243,7 @@ ToFrontDoor: TypeAlias = (
     PeerNews
     | RingChanged
     | RootsChanged
+    | ShakinessChanged
     | BootsKnown
     | KeysUsed
     | Republish[Bound]

@@ -15,6 +15,12 @@ from cluster.core.messages.following import Changed, Follow
 from cluster.wire.control import ControlReply, ControlRequest
 from cluster.wire.handshake import Challenge, Hello, Proof, Reject, Welcome
 
+BUSY: Final = 1
+SHAKY: Final = 2
+"""The bits of a node's *strain*, which it tells in each frame to a client. At a busy node, clients
+wait long for their turns. A shaky node gets late answers from most of its peers. Releases up to
+0.5.0 neither send nor read that."""
+
 
 @attrs.define
 class FrameHeader:
@@ -74,8 +80,8 @@ class Frame:
 
     header: FrameHeader
     messages: list[Any]
-    ticket: int = 0
-    """Drawn by a client for this frame; 0: none. See `core.membership.tickets`."""
+    trailer: int = 0
+    """From a client its ticket (`core.membership.tickets`), from a node its strain; 0: none."""
 
 
 CLIENT_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(

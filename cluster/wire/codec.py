@@ -2,8 +2,8 @@
 
 A frame is `[version, clock, epoch, digest, [message, ...]]`, a message `[tag, field, ...]`. Each
 message is encoded once, by itself, and frames are assembled from encoded messages. So sizes are
-known exactly, and messages that do not fit go into the next frame. A client adds a ticket as the
-last field of a frame.
+known exactly, and messages that do not fit go into the next frame. Between clients and nodes,
+a frame may end with a trailer; see `Frame`.
 
 **Deadlines.** Two machines do not share a clock. In memory, a deadline is in seconds on the local
 clock; on the wire, it is the remaining budget in whole milliseconds. The receiver adds its own
@@ -152,14 +152,14 @@ class Codec:
                 return end
         return last
 
-    def assemble(self, header: FrameHeader, parts: Sequence[bytes], ticket: int = 0) -> bytes:
-        """Puts encoded messages into one frame, with the ticket of a client unless that is 0.
+    def assemble(self, header: FrameHeader, parts: Sequence[bytes], trailer: int = 0) -> bytes:
+        """Puts encoded messages into one frame, with a trailer unless that is 0.
 
         Raises:
             ValueError: together they exceed the limits of a frame; see `fitting`.
         """
         head = (PROTOCOL_VERSION, header.clock, header.epoch, header.digest)
-        frame = self._format.assemble(head, parts, ticket)
+        frame = self._format.assemble(head, parts, trailer)
         if len(frame) > self.limits.frame_bytes_max or len(parts) > self.limits.messages_max:
             raise ValueError(f"{len(parts)} messages of {len(frame)} bytes do not fit one frame")
         return frame
@@ -216,9 +216,9 @@ class Codec:
                 messages.append(read(row))
             except ValueError as error:
                 raise ProtocolError(f"{message_type.__name__}.{error}") from None
-        ticket = content[_FRAME_FIELDS] if len(content) > _FRAME_FIELDS else 0
-        is_ticket = type(ticket) is int and 0 <= ticket <= U64_MAX  # else an unknown field
-        return Frame(header, messages, ticket if is_ticket else 0)
+        trailer = content[_FRAME_FIELDS] if len(content) > _FRAME_FIELDS else 0
+        is_trailer = type(trailer) is int and 0 <= trailer <= U64_MAX  # else an unknown field
+        return Frame(header, messages, trailer if is_trailer else 0)
 
     def _bad_head(self, content: list[Any]) -> ProtocolError:
         """Say what is wrong with the first fields of a frame."""

@@ -18,7 +18,7 @@ from cluster.wire.messages import MESSAGE_TYPES
 
 _HEADER_FIELDS: Final = 4
 _FIELDS: Final = _HEADER_FIELDS + 1
-_FIELDS_WITH_TICKET: Final = _FIELDS + 1
+_FIELDS_WITH_TRAILER: Final = _FIELDS + 1
 _MSGPACK_FIRST: Final = frozenset((*range(0x90, 0xA0), 0xDC, 0xDD))
 _JSON_FIRST: Final = b"["
 
@@ -37,7 +37,7 @@ class Dissection:
     _assemble: Callable[[Sequence[bytes]], bytes]
 
     def frame_of(self, numbers: Sequence[int]) -> bytes:
-        """Assemble a frame with the same header and ticket, and the messages with these numbers."""
+        """Assemble a frame with the same header and trailer, and the messages of these numbers."""
         return self._assemble([self.parts[number] for number in numbers])
 
 
@@ -64,7 +64,7 @@ def _dissect_msgpack(frame: bytes) -> Dissection | None:
     reader = msgpack.Unpacker(max_buffer_size=len(frame))
     reader.feed(frame)
     count = reader.read_array_header()
-    if count not in (_FIELDS, _FIELDS_WITH_TICKET):
+    if count not in (_FIELDS, _FIELDS_WITH_TRAILER):
         return None
     for _ in range(_HEADER_FIELDS):
         reader.skip()
@@ -77,30 +77,30 @@ def _dissect_msgpack(frame: bytes) -> Dissection | None:
         for _ in range(fields - 1):
             reader.skip()
         parts.append(frame[start : reader.tell()])
-    ticket = frame[reader.tell() :]
-    if count == _FIELDS_WITH_TICKET:
+    trailer = frame[reader.tell() :]
+    if count == _FIELDS_WITH_TRAILER:
         reader.skip()
     if reader.tell() != len(frame):
         return None
 
     def assemble(chosen: Sequence[bytes]) -> bytes:
-        return b"".join((head, msgpack.Packer().pack_array_header(len(chosen)), *chosen, ticket))
+        return b"".join((head, msgpack.Packer().pack_array_header(len(chosen)), *chosen, trailer))
 
     return Dissection(tuple(found), tuple(parts), assemble)
 
 
 def _dissect_json(frame: bytes) -> Dissection | None:
     content = json.loads(frame)
-    if len(content) not in (_FIELDS, _FIELDS_WITH_TICKET):
+    if len(content) not in (_FIELDS, _FIELDS_WITH_TRAILER):
         return None
     rows = content[_HEADER_FIELDS]
     if type(rows) is not list or not all(type(row) is list and row for row in rows):
         return None
     head = _json(content[:_HEADER_FIELDS])[:-1]
-    ticket = b"".join(b"," + _json(each) for each in content[_FIELDS:])
+    trailer = b"".join(b"," + _json(each) for each in content[_FIELDS:])
 
     def assemble(chosen: Sequence[bytes]) -> bytes:
-        return head + b",[" + b",".join(chosen) + b"]" + ticket + b"]"
+        return head + b",[" + b",".join(chosen) + b"]" + trailer + b"]"
 
     found = tuple(_name(row[0]) for row in rows)
     return Dissection(found, tuple(map(_json, rows)), assemble)

@@ -248,7 +248,9 @@ class ClientConnections:
                     compressor = channel.compressor
                     whole = frame if compressor is None else compressor.decompress(frame)
                     content = channel.codec.decode(whole, now)
-                    has_waited |= core.received(address, content.header, content.messages, now)
+                    has_waited |= core.received(
+                        address, content.header, content.messages, now, content.trailer
+                    )
                 else:
                     self._welcomed(address, channel, frame, now)
             except (ProtocolError, HandshakeRefused) as error:

@@ -148,6 +148,11 @@ class CallLog:
         """Whether the last call has its final chain."""
         self._slowest, self._others, self._until = [SLOW_S] * SLOWEST, 0, -inf
 
+    @property
+    def pending_since(self) -> float:
+        """When the oldest call has ended that is still to be reported; inf: there is none."""
+        return self.pending[0].ended if self.pending else inf
+
     def last_chain(self) -> int:
         """Return the chain of the call that has ended last, and report that call; 0: none has."""
         call = self._last

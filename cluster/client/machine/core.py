@@ -52,6 +52,9 @@ KEYS_BEFORE_DIRECT: Final = 32
 REPORT_TAG: Final = 18
 """The tag of `CallReport`, which nodes up to release 0.2.0 do not know."""
 
+REPORTS_HELD_S: Final = 30.0
+"""Most seconds for which a report waits because nodes are busy."""
+
 TRACED_BITS: Final = 0xFFFFFFFF
 """The part of a session id that names the client in traces; see `chain_of`."""
 
@@ -300,8 +303,6 @@ class ClientCore:
     def follow(self, absent: frozenset[str], boots: Mapping[str, int], now: float) -> None:
         """Route by what the node that this client runs in knows; an idle client cannot see that.
 
-        Such a client serves all callers of its node, so from now on it never pauses (`overload`).
-
         Args:
             absent: the members that the node cannot reach. They get no new requests, but stay
                 connected, since they may still answer earlier ones.
@@ -309,7 +310,6 @@ class ClientCore:
             now: seconds on the client's clock.
         """
         self._operations.absent = absent
-        self._operations.pause.is_allowed = False
         for link in list(self._links.up.values()):
             if link.boot < boots.get(link.node_id, link.boot):
                 self._connector.close(link, f"node {link.node_id} has restarted")
@@ -323,6 +323,7 @@ class ClientCore:
         if node is None:
             return
         link.heard_at = now
+        self._links.note_strain(link, welcome.strain, now)
         self.time.welcomed(welcome.wall_ms, now)
         self._adopt_limits(link, welcome)
         # The ring of the only node holds even if it seems older: a cluster that was lost completely
@@ -434,7 +435,7 @@ class ClientCore:
 
         A report is sent once. So it waits for a node that was heard since its call began: the
         silence that has failed the call would swallow the report, too. If no node is heard
-        otherwise, `tick` probes one. Reports also wait while the whole cluster is overloaded.
+        otherwise, `tick` probes one. Reports also wait while nodes are busy.
 
         Args:
             now: seconds on the client's clock.
@@ -450,7 +451,8 @@ class ClientCore:
                 self.calls.pending.clear()
             self.calls.put_off_reports(now)
             return None
-        if not is_last and self._links.was_overloaded(now) and self._links.shared_lag_s(now):
+        held_until = min(self._links.busy_until, self.calls.pending_since + REPORTS_HELD_S)
+        if now < held_until and not is_last:
             self.calls.put_off_reports(now)
             return None
         link = max(takers, key=lambda each: each.heard_at)
@@ -462,9 +464,14 @@ class ClientCore:
     # ---------------------------------------------------------------- frames from nodes
 
     def received(
-        self, address: str, header: FrameHeader, messages: Sequence[Any], now: float
+        self,
+        address: str,
+        header: FrameHeader,
+        messages: Sequence[Any],
+        now: float,
+        strain: int = 0,
     ) -> bool:
-        """Handle a frame that has arrived on a connection.
+        """Handle a frame that has arrived on a connection, with the strain that its node tells.
 
         Returns:
             Whether requests have waited for this frame. The next `send_now` sends them. Until
@@ -479,6 +486,8 @@ class ClientCore:
             direct.clock.hear(reading, now)
         link.heard_at = now
         link.heard_count += len(messages)
+        if strain or link.is_shaky:
+            self._handle_strain(link, strain, now)
         for message in messages:
             if direct is not None and direct.take(link, message, now):
                 continue
@@ -495,6 +504,13 @@ class ClientCore:
         if not link.outbox:
             return False
         return not link.gathering and not link.writing
+
+    def _handle_strain(self, link: ClientLink, strain: int, now: float) -> None:
+        """Route around a node that has become shaky, also with the writes that were held for it."""
+        if self._links.note_strain(link, strain, now):
+            self._reroute(now)
+            if link.is_shunned:
+                self._operations.move_unsent(link)
 
     def _handle_notice(self, link: ClientLink, message: Any, now: float) -> None:
         """Handle a message that belongs to no operation, such as a ring or an invalidation."""
@@ -560,7 +576,7 @@ class ClientCore:
         operations_at = self._operations.tick(now)
         if self._operations.awaits_signs:
             self._operations.awaits_signs = False
-            if not self._links.was_overloaded(now):  # else their answers are on the way
+            if now >= self._links.busy_until:  # else their answers are on the way
                 self._silence.probe(self._silence.awaited())
         if now >= self._links.dial_at:
             self._connector.dial(now)
@@ -619,12 +635,17 @@ class ClientCore:
         self._operations.silent_since = self._links.note_silence()
         self._operations.has_late = bool(self._silence.awaited())
         absent = self._operations.absent
-        self._route_to([link for link in members if link.node_id not in absent], now)
+        expected, expected_until = self._links.expected(now)
+        expected -= absent
+        self._links.shun_shaky(now)
+        usable = [link for link in members if link.node_id not in absent]
+        if expected and all(link.is_shunned for link in usable):
+            usable = []  # Requests wait a moment for a better node.
+        self._route_to(usable, now)
 
         coordinators = self._router.coordinators
         was_expecting = bool(coordinators.expected)
-        expected, expected_until = self._links.expected(now)
-        coordinators.expected = expected - absent
+        coordinators.expected = expected
 
         self._routes_until = min(expected_until, self._links.next_rested(now))
         if coordinators.together_until > now:

@@ -27,6 +27,7 @@ from cluster.core.backoff import RetryDelays
 from cluster.core.membership.home import Home
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember, RingSpec
 from cluster.core.values import Level
+from cluster.wire.client_messages import BUSY, SHAKY
 from cluster.wire.handshake import Welcome
 
 DIAL_BACKOFF_FIRST_S: Final = 0.1
@@ -56,8 +57,8 @@ EXPECTED_S: Final = 0.25
 moment.
 """
 
-OVERLOAD_S: Final = 10.0
-"""Seconds for which a refusal as overloaded, or a late answer, explains why nodes are silent."""
+BUSY_S: Final = 10.0
+"""Seconds for which the word of a node that it is busy explains why nodes are silent."""
 
 FIRST_DIAL: Final = "no answer yet"
 """The reason for a missing connection until the first attempt to connect has ended."""
@@ -136,8 +137,10 @@ class ClientLink:
     """The members that the last such request has named; see `Links.unreached`."""
     failed_at: float = -inf
     """When a request last timed out at the node, or the node reached too few owners for one."""
-    overloaded_at: float = -inf
-    """When the node last refused a request as overloaded, even if that came too late."""
+    is_shaky: bool = False
+    """Whether the node has said in its last frame that most peers answer it late."""
+    is_shunned: bool = False
+    """Whether other nodes are asked first for that reason."""
     unanswered_since: float = inf
     """Since when a request is unanswered without any other answer; inf: no answer is pending."""
     silent: bool = False
@@ -186,7 +189,7 @@ class ClientLink:
     @property
     def avoided_until(self) -> float:
         """Until when other nodes are asked first, for any reason."""
-        return max(self.refusing_until, self.late_until)
+        return inf if self.is_shunned else max(self.refusing_until, self.late_until)
 
     def is_healthy(self, now: float) -> bool:
         """Whether the node can be asked first: it is neither silent nor avoided."""
@@ -247,6 +250,8 @@ class Links:
         self.outsiders: Final[dict[str, str]] = {}
         """By id, the addresses of nodes outside the ring that get control requests. Each stays
         until a dial fails."""
+        self.busy_until = -inf
+        """Until when nodes are spared all but requests, since one has said that it is busy."""
         self._lost_at = -inf
         """When the last connection was lost."""
         self._silent_since = inf
@@ -260,6 +265,7 @@ class Links:
         """Return when the next avoided node can be asked again; inf: no node is avoided."""
         until = [link.avoided_until for link in self.up.values()]
         until += [link.lagging_until for link in self.up.values()]
+        until += [self.busy_until for link in self.up.values() if link.is_shaky]
         return min((each for each in until if each > now), default=inf)
 
     def note_silence(self) -> float:
@@ -275,17 +281,20 @@ class Links:
             self._silent_since = inf
         return self._silent_since
 
-    def was_overloaded(self, now: float) -> bool:
-        """Whether any connected node has lately refused a request as overloaded."""
-        return any(now < link.overloaded_at + OVERLOAD_S for link in self.up.values())
+    def note_strain(self, link: ClientLink, strain: int, now: float) -> bool:
+        """Take what a node says about itself; returns whether the routes have to be renewed."""
+        was_shaky = link.is_shaky
+        link.is_shaky = bool(strain & SHAKY)
+        if strain & BUSY:
+            self.busy_until = now + BUSY_S
+        return link.is_shaky != was_shaky or (link.is_shunned and now < self.busy_until)
 
-    def shared_lag_s(self, now: float) -> float:
-        """Return by how many seconds at least two nodes lag, or the only one."""
-        lagging = [link for link in self.up.values() if link.lag_at(now)]
-        if not lagging or len(lagging) < min(2, len(self.up)):
-            return 0.0
-        lags_s = sorted(max(link.lag_s, now - link.unanswered_since) for link in lagging)
-        return min(lags_s[-2:])
+    def shun_shaky(self, now: float) -> None:
+        """Avoid the shaky nodes, unless they are most, or load may be the cause."""
+        shaky = sum(link.is_shaky for link in self.up.values())
+        can_spare = 2 * shaky < len(self.members) and now >= self.busy_until
+        for link in self.up.values():
+            link.is_shunned = link.is_shaky and can_spare
 
     def lacking_since(self, owners: Sequence[str], level: Level) -> float:
         """Return since when fewer of these owners answer than a level needs; inf: enough do."""

@@ -15,8 +15,8 @@ A write that a node has got can go to no other one, so it fails if that node has
 that is *held* until a quiet node has answered a probe can still move when the node becomes late.
 
 A busy node is silent, too, and a probe costs it nearly as much as a request. If each slow answer
-caused probes, a hundred clients could keep a cluster busy with these alone. So late answers and
-refusals as overloaded spare the nodes most probes for a while.
+caused probes, a hundred clients could keep a cluster busy with these alone. So once a node has
+said that it is busy, all nodes are spared most probes for a while.
 """
 
 import random
@@ -25,9 +25,18 @@ from math import inf
 from typing import Final, NamedTuple
 
 from cluster.client.machine.heartbeat import ASLEEP_S, Heartbeat, is_forgotten
-from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S, SlowNodes, WaitDecision
-from cluster.client.machine.links import OVERLOAD_S, ClientLink, Links
+from cluster.client.machine.in_flight.slow_nodes import (
+    CLOSE_AFTER_S,
+    LAGS_AFTER_S,
+    SlowNodes,
+    WaitDecision,
+)
+from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.output import Actions
+
+BUSY_CLOSE_AFTER_S: Final = 20.0
+"""Takes the place of `CLOSE_AFTER_S` while nodes are busy. A new connection costs a node as much as
+ten requests, so it would never catch up with hundreds of clients that dial again and again."""
 
 FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stood still"
 
@@ -75,8 +84,6 @@ class SilenceJudge:
         self._heartbeat: Final = Heartbeat(rng)
         self._judge_at = inf
         """When to judge the nodes that owe an answer."""
-        self._heard_late_at = -inf
-        """When a node has last answered that was late or silent."""
 
     @property
     def due_at(self) -> float:
@@ -106,7 +113,6 @@ class SilenceJudge:
         link.silent = False
         link.unanswered_since = now if link.outstanding else inf
         if was_awaited:
-            self._heard_late_at = now
             self._slow_nodes.notice_slowdown(self._links.up.values(), now)
         return was_awaited
 
@@ -128,6 +134,9 @@ class SilenceJudge:
         must_reroute = False
         for link in owing:
             decision, again_at = self._slow_nodes.judge(link, now, was_busy=was_busy)
+            if decision is WaitDecision.CLOSE and now < self._spared_until(link):
+                decision = WaitDecision.WAIT
+                again_at = self._spared_until(link)
             self._judge_at = min(self._judge_at, again_at)
             if decision is WaitDecision.CLOSE:
                 self._close(link, f"no answer for {CLOSE_AFTER_S:.0f} s")
@@ -138,6 +147,12 @@ class SilenceJudge:
                 late.append(link)
             must_reroute |= decision is not WaitDecision.WAIT
         return SilenceVerdict(must_reroute, late, lagging)
+
+    def _spared_until(self, link: ClientLink) -> float:
+        """Return until when a silent node keeps its connection, because nodes are busy."""
+        if not link.silent:  # Requests would still go there.
+            return -inf
+        return min(self._links.busy_until, link.unanswered_since + BUSY_CLOSE_AFTER_S)
 
     def mark_late(self, links: Sequence[ClientLink], now: float) -> None:
         """Count nodes as late that a round of the direct path has waited for, and probe them."""
@@ -191,20 +206,16 @@ class SilenceJudge:
         """Probe the idle nodes that were not heard since the late ones were asked.
 
         Their answers show whether the client is cut off from all nodes, or only from the late ones.
-        Nodes may just be busy if one has answered late before, or is late even with a mere probe.
-        Then this waits until several are late, and a request has timed out.
+        A node that is late with a mere probe causes none: its held writes move on by themselves.
         """
         late = self.awaited()
         assert late, "the silence of the others is measured from that of a late node"
-        was_late = now < self._heard_late_at + OVERLOAD_S
-        seems_busy = was_late or not all(link.outstanding for link in late)
-        has_failed = len(late) > 1 and any(x.failed_at >= x.unanswered_since for x in late)
-        if (has_failed or not seems_busy) and not self._links.was_overloaded(now):
+        if now >= self._links.busy_until and any(link.outstanding for link in late):
             self.probe([link for link in self._links.up.values() if link.is_unheard(late)])
 
     def probe_unless_heard_after(self, since: float, now: float) -> None:
-        """Probe an idle node, unless any node was heard after a time, or nodes seem to be busy."""
-        if self._links.was_overloaded(now) or self._links.shared_lag_s(now):
+        """Probe an idle node, unless any node was heard after a time, or nodes are busy."""
+        if now < self._links.busy_until:
             return
         links = self._links.up.values()
         if all(link.heard_at <= since for link in links):
@@ -215,9 +226,9 @@ class SilenceJudge:
         if len(self._links.up) == 1 or not link.tells_ring:  # They could not move, or it is mute.
             return False
         others_lag = any(x.lag_at(now) for x in self._links.up.values() if x is not link)
-        if others_lag or self._links.was_overloaded(now):
+        if others_lag or now < self._links.busy_until:
             return False
-        if link.probed_at + self._slow_nodes.late_after_s <= now:  # An earlier one may be lost.
+        if link.probed_at + LAGS_AFTER_S <= now:  # An earlier one may be lost.
             link.is_to_tell = True
         return True
 
@@ -226,7 +237,7 @@ class SilenceJudge:
 
         A node that was not heard since the silent ones were asked may be just as busy as they are.
         """
-        if self._links.was_overloaded(now):
+        if now < self._links.busy_until:
             return
         unreached = self._links.unreached()
         links = self._links.up.values()

@@ -6,13 +6,14 @@ follows from a suspicion.
 """
 
 import random
+from math import inf
 from typing import Final
 
 from cluster.core.failure_detector.members import KnownMember, Members, SwimSettings
 from cluster.core.failure_detector.probes import MemberProbe, Probes
 from cluster.core.failure_detector.sending import Sender
 from cluster.core.messages.swim import Ack, IndirectAck, MemberState, PingRequest, SwimUpdate
-from cluster.core.values import NodeId
+from cluster.core.values import BootId, NodeId
 
 HELPERS: Final = 3
 
@@ -24,6 +25,11 @@ LOOKERS: Final = 8
 
 REPROBE_AFTER_S: Final = 0.2
 """A member that answered within this time is not probed again on request."""
+
+SHAKY_S: Final = 30.0
+"""How long a late answer counts against this node."""
+WITNESSES_MIN: Final = 2
+"""The late answers of one member do not show at which end the fault is."""
 
 
 class Prober:
@@ -38,6 +44,7 @@ class Prober:
         self._rng: Final = rng
         self._probes: Final = Probes()
         self._answered_at: dict[NodeId, float] = {}
+        self._answered_in: dict[NodeId, BootId] = {}
         self._turn = 0
         self._turn_gone = 0
         self._turn_watched = 0
@@ -45,6 +52,9 @@ class Prober:
         """How long members took to answer, since this list was last taken."""
         self.late: list[NodeId] = []
         """Those of them whose ping had to be repeated."""
+        self.shaky_until = -inf
+        """Until when this node is *shaky*: most members answer it late, so the fault is its own."""
+        self._late_at: dict[NodeId, float] = {}
 
     @property
     def wake_at(self) -> float | None:
@@ -104,6 +114,8 @@ class Prober:
     def forget(self, node_id: NodeId) -> None:
         """Drop all state about a member that was removed."""
         self._answered_at.pop(node_id, None)
+        self._answered_in.pop(node_id, None)
+        self._late_at.pop(node_id, None)
         under_way = self._probes.of(node_id)
         if under_way is not None:
             self._probes.end(under_way)
@@ -197,10 +209,22 @@ class Prober:
         self._answered_at[member.node_id] = t
         self.times_s.append(t - probe.began)
         if probe.was_repeated_by(t):
-            self.late.append(member.node_id)
+            self._note_late(member, t)
+        self._answered_in[member.node_id] = member.boot
         self._members.counters.probes_answered += 1
         self._members.health.improve()
         self._members.answered(member)
+
+    def _note_late(self, member: KnownMember, t: float) -> None:
+        self.late.append(member.node_id)
+        if not member.answers or self._answered_in.get(member.node_id) != member.boot:
+            return  # The probe has waited for the end of an outage, or for new connections.
+        self._late_at[member.node_id] = t
+        peers = self._members.count - 1
+        needed = max(WITNESSES_MIN, peers // 2 + 1)
+        times = sorted(self._late_at.values())
+        if len(times) >= needed:
+            self.shaky_until = times[-needed] + SHAKY_S
 
     def on_indirect_ack(
         self, helper: KnownMember, ack: IndirectAck, t: float, wall_ms: int

@@ -34,9 +34,11 @@ CYCLE_WORK: Final = 4000
 """A cycle ends with the turn that reaches this, at the latest."""
 SMALL_CYCLE_WORK: Final = CYCLE_WORK // 4
 """A node that cannot finish this much in time is overloaded."""
-FINISHING_S: Final = 0.2
+FINISHING_S: Final = 0.4
 """How long the node should take to finish the work of a cycle. If it takes longer, it makes its
-cycles smaller, since a request needs the time of several cycles for its messages."""
+cycles smaller, since a request needs the time of several cycles for its messages. Less would
+not help beside hundreds of clients: their requests would share so few rounds that most are refused,
+which costs nearly as much as to serve them together."""
 SLOW_PASS_S: Final = 0.05
 """A timer that is this late shows that the node may have begun too much."""
 
@@ -112,6 +114,10 @@ class FairLine(Generic[T]):
         """The waiter that is next; the line must not be empty."""
         return self._waiting[0][-1]
 
+    def longest_first_wait_s(self, now: float) -> float:
+        """Return the longest time for which a connection has been waiting for its first turn."""
+        return now - next(iter(self._first_waits.values()), now)
+
     def drop_first(self) -> None:
         """Remove the waiter that is next, without a turn."""
         _, _, number, _, _, account, _ = heapq.heappop(self._waiting)
@@ -175,7 +181,7 @@ class FairLine(Generic[T]):
         """Remove the waiters that have waited too long; returns them with their expected work."""
         called: list[T] = []
         expected_work = 0
-        if now - next(iter(self._first_waits.values()), now) < OUT_OF_ORDER_S:
+        if self.longest_first_wait_s(now) < OUT_OF_ORDER_S:
             return called, expected_work
         entries = {entry[2]: entry for entry in self._waiting}
         for number, entered_at in [*self._first_waits.items()]:

@@ -18,6 +18,7 @@ from cluster.core.telemetry.metrics import Registry
 from cluster.errors import Overloaded
 from cluster.net.throttled_log import ThrottledLog
 from cluster.services.node_clock import NodeClock
+from cluster.wire.client_messages import BUSY, SHAKY
 
 WAIT_SECONDS: Final = "hypercache_dist_request_wait_seconds"
 SHED_TOTAL: Final = "hypercache_dist_requests_shed_total"
@@ -28,6 +29,11 @@ IDLE_WAITS: Final = 4
 IDLE_WAIT_S: Final = 0.001
 """A node that does not become idle begins the next cycle after this many waits of this length. No
 wait ends before the event loop has made a pass, so the busier it is, the longer they take."""
+
+BUSY_WAIT_S: Final = 0.05
+BUSY_S: Final = 1.0
+"""Clients take a node for late after the first of these times. If one has waited that long for its
+first turn, the node tells all that it is busy, for the second."""
 
 SAMPLED_EVERY: Final = 17
 """Requests for each sample of waiting time and client. A prime keeps step with no usual load."""
@@ -90,6 +96,8 @@ class ClientTurns:
         self._busiest: Final = busiest
         self._has_timekeeper = False
         """Whether a waiter is `KEEPING_TIME`; one is whenever any is `WAITING`."""
+        self._shaky_bit = 0
+        self._busy_until: float | None = None
         self._unsampled = 0
         """Requests since the last sample."""
         self._log: Final = ThrottledLog()
@@ -144,7 +152,10 @@ class ClientTurns:
                 return
 
     def _begin_cycle(self, finished_in_s: float) -> None:
-        called = self.line.next_cycle(finished_in_s, self._environment.now())
+        now = self._environment.now()
+        if self.line.longest_first_wait_s(now) > BUSY_WAIT_S:
+            self._busy_until = now + BUSY_S
+        called = self.line.next_cycle(finished_in_s, now)
         has_timekeeper = all(each.state is not _State.KEEPING_TIME for each in called)
         for each in called:
             each.wake(_State.CALLED)
@@ -159,6 +170,18 @@ class ClientTurns:
         self._has_timekeeper = bool(line)
         if line:
             line.first.wake(_State.KEEPING_TIME)
+
+    def set_shaky(self, *, is_shaky: bool) -> None:
+        """Note whether most peers answer this node late."""
+        self._shaky_bit = SHAKY if is_shaky else 0
+
+    def strain(self) -> int:
+        """Return what the node tells its clients about itself: the bits `BUSY` and `SHAKY`."""
+        if self._busy_until is not None:
+            if self._environment.now() < self._busy_until:
+                return BUSY | self._shaky_bit
+            self._busy_until = None
+        return self._shaky_bit
 
     def use(self, place: LinePlace, work: int) -> None:
         """Count the work of a turn."""

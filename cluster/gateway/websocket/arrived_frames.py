@@ -62,17 +62,22 @@ class ArrivedFrames:
 
     def read_ahead(self, arrived_at: float) -> None:
         """Add the frames that have arrived since the last look, as far as the node has room."""
-        has_room = self._kept.size <= self._kept.free_bytes
-        bytes_max = AHEAD_BYTES if has_room else USUAL_BYTES
-        reads = 0
+        reads_left = self._read_up_to(USUAL_BYTES, arrived_at, READS_AT_ONCE)
+        # Only now: to know its free bytes, the node may have to measure the memory of its machine.
+        if self._size_bytes >= USUAL_BYTES and self._kept.size <= self._kept.free_bytes:
+            self._read_up_to(AHEAD_BYTES, arrived_at, reads_left)
+
+    def _read_up_to(self, bytes_max: int, arrived_at: float, reads_left: int) -> int:
+        """Add frames until all reach a size; returns how many of the reads are left."""
         while self._size_bytes < bytes_max:
             data = self._take_arrived()
             if data is not None:
                 self.add(data, arrived_at, bytes_max)
-            elif reads < READS_AT_ONCE and self._read_ahead():
-                reads += 1
+            elif reads_left and self._read_ahead():
+                reads_left -= 1
             else:
                 break
+        return reads_left
 
     def count_as_kept(self, decoded_bytes: int) -> None:
         """Count the frames in `KeptBytes` while they wait, and the rest of a decoded one."""

@@ -225,6 +225,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         *,
         on_cut_off: Callable[[str, str], None],
         may_follow: Callable[[], bool] = lambda: True,
+        strain: Callable[[], int] = lambda: 0,
         flight: InFlight | None = None,
         keep: Keep | None = None,
         unread: UnreadReplies | None = None,
@@ -240,6 +241,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             on_cut_off: called with the address of a client that is cut off, and the reason.
             may_follow: whether the client may still get invalidations: its permissions may have
                 changed.
+            strain: returns that of the node, for each frame.
             flight: counts the requests in flight.
             keep: limits the large replies of many clients together; None does not.
             unread: has counted the large replies that this actor gets; None: they are not counted.
@@ -256,7 +258,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         self._may_follow: Final = may_follow
         self._on_cut_off: Final = on_cut_off
         self._connection: Final = connection
-        self._outbox: Final = Outbox(codec, traffic, _too_large)
+        self._outbox: Final = Outbox(codec, traffic, _too_large, strain)
         self._environment: Final = environment
         self._answer: Final = answer
         self._asked: dict[int, None] = {}

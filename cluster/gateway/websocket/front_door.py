@@ -76,6 +76,7 @@ from cluster.services.messages.front_door import (
     KeysUsed,
     PeerConnection,
     RootsChanged,
+    ShakinessChanged,
 )
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import BootsKnown, ClientGone
@@ -273,6 +274,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 reader_context.links.clear()
             case RootsChanged():
                 reader_context.roots = merged(reader_context.roots, message.roots)
+            case ShakinessChanged():
+                self._options.access_control.turns.set_shaky(is_shaky=message.is_shaky)
             case BootsKnown():
                 self._options.known_boots.restore(message.rows)
             case _Listening():
@@ -430,7 +433,11 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             return answer if later is None else attrs.evolve(answer, namesake=later.address)
         if hello.role == ROLE_CLIENT:
             refusal = self._client_slots.take(number, self._principals[number])
-            welcome = attrs.evolve(answer, ticket_before=self._options.tickets.get(hello.boot))
+            welcome = attrs.evolve(
+                answer,
+                ticket_before=self._options.tickets.get(hello.boot),
+                strain=self._options.access_control.turns.strain(),
+            )
             return welcome if refusal is None else Reject(refusal)
         return answer
 
@@ -500,6 +507,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                     partial(self._options.answer, principal),
                     on_cut_off=partial(_note_cut_off, self._node, self._metrics.cut_off),
                     may_follow=partial(may_follow, principal),
+                    strain=self._options.access_control.turns.strain,
                     flight=flight,
                     keep=keep,
                     unread=unread,

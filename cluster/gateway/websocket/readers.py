@@ -112,6 +112,9 @@ PEER_TURN_BYTES: Final = 256 * 1024
 ANSWERED_S: Final = 65.0
 """Every request of a client is answered by then, since no deadline is later."""
 
+RETRY_AFTER_MAX_MS: Final = 1000
+"""The longest pause that a refusal asks for."""
+
 SLICED_FRAME_BYTES_MIN: Final = 16 * 1024
 """Smallest frame that is checked for slicing: smaller ones cannot name enough keys."""
 
@@ -322,7 +325,10 @@ class ClientReader:
 
     def _shed(self, overdue: list[Any], arrived_at: float) -> None:
         self._turns.note_refused(PORT, self._principal, len(overdue), arrived_at)
-        self._refuse(overdue, FailureCode.OVERLOADED, str(self._turns.refusal()), RETRY_AFTER_MS)
+        # A retry after a shorter pause would meet the same line, with less time left.
+        waited_ms = round(1000 * (self._context.node.environment.now() - arrived_at))
+        pause_ms = min(max(RETRY_AFTER_MS, waited_ms), RETRY_AFTER_MAX_MS)
+        self._refuse(overdue, FailureCode.OVERLOADED, str(self._turns.refusal()), pause_ms)
 
     def _open_frame(self, turn: _Turn) -> None:
         """Decode the oldest frame, and dispatch its messages that are no requests."""
@@ -330,7 +336,7 @@ class ClientReader:
         self._traffic.frames_in.value += 1
         self._traffic.bytes_in.value += len(data)
         frame = self._codec.decode(data, arrived_at)
-        self._take_ticket(frame.ticket)
+        self._take_ticket(frame.trailer)
         requests = self._sort(frame, arrived_at)
         turn.work += DECODING_WORK * (1 + len(frame.messages))
         if len(requests) == 1 and turn.waited_until is None:  # neither to split, nor overdue
@@ -557,7 +563,7 @@ class ClientReader:
         self._tell_session(Replies(self._context.header, replies))
 
     def _tell_session(self, message: ControlRequest | Replies | SendRing) -> None:
-        if not self._session.tell(message):
+        if not self._session.hand_over(message):
             self._session.tell_control(CloseSlowClient())
 
 

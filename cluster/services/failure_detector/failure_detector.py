@@ -28,6 +28,7 @@ from cluster.services.messages.failure_detector import (
     ProbeNow,
     SwimHeard,
 )
+from cluster.services.messages.front_door import ShakinessChanged
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeersReset
 from cluster.services.messages.republish import Republish
@@ -40,6 +41,9 @@ BUGGIFIED_LOSS_RATE: Final = 0.1
 
 BUGGIFIED_LATE_S: Final = 0.15
 """How late a node wakes up when buggify lets it seem ill."""
+
+_SHAKY: Final = "most peers answer this node late: clients are told to prefer other nodes"
+_NOT_SHAKY: Final = "peers answer this node in time again"
 
 _LEVELS: Final = {ObservedState.ALIVE: "info", ObservedState.LEFT: "info"}
 _TEXTS: Final = {
@@ -85,6 +89,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._wake_at: float | None = None
         """When the core has work next, by its last output."""
         self._verdicts: Final[dict[NodeId, MemberChange]] = {}
+        self._is_shaky = False
+        """What the front door was last told."""
         self._leaving: Final[list[Reply[None]]] = []
 
     async def started(self, ctx: _Context) -> None:
@@ -175,6 +181,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             self._metrics.probe_times.observe(took_s)
         for node in output.late:
             self._metrics.late_probes.add(node)
+        if output.is_shaky != self._is_shaky:
+            self._report_shakiness(ctx, is_shaky=output.is_shaky)
         if output.has_left:
             for reply in self._leaving:
                 reply.send(None)
@@ -202,6 +210,11 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         if isinstance(message, Ping):
             self._node.environment.asked(node, message.seq)
         return message
+
+    def _report_shakiness(self, ctx: _Context, *, is_shaky: bool) -> None:
+        self._is_shaky = is_shaky
+        self._node.refs.front_door.tell_control(ShakinessChanged(is_shaky), cause=ctx.message_id)
+        self._node.log("info", _SHAKY if is_shaky else _NOT_SHAKY)
 
     def _report_verdict(self, ctx: _Context, verdict: MemberChange) -> None:
         """Tell `peers` the new state of a member, and write it into metrics, log and trace."""

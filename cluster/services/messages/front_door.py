@@ -47,6 +47,13 @@ class RootsChanged:
 
 
 @attrs.frozen
+class ShakinessChanged:
+    """Tells the front door whether most peers answer this node late, so that clients learn it."""
+
+    is_shaky: bool
+
+
+@attrs.frozen
 class BootProven:
     """Tells the replicator what a handshake has shown; see `KnownBoots.note_proven`."""
 

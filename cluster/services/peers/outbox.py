@@ -34,7 +34,11 @@ class Outbox:
     """
 
     def __init__(
-        self, codec: Codec, traffic: Traffic, instead: Callable[[Any, ValueError], Any]
+        self,
+        codec: Codec,
+        traffic: Traffic,
+        instead: Callable[[Any, ValueError], Any],
+        trailer: Callable[[], int] = int,
     ) -> None:
         """Start empty.
 
@@ -44,8 +48,10 @@ class Outbox:
             instead: called with each message that cannot be encoded, and the error. It returns a
                 message to send in its place, or None. Such a message must not take the connection
                 down with it.
+            trailer: returns that of the next frame; by default 0, which stands for none.
         """
         self.is_full = False
+        self._trailer: Final = trailer
         self._instead: Final = instead
         self._codec: Final = codec
         self._encode: Final = codec.encode_message
@@ -150,7 +156,7 @@ class Outbox:
             sum(map(len, parts)) > SLICE_BYTES or self._codec.fitting(parts) < len(parts)
         ):
             return False
-        frame = self._codec.assemble(self._header, parts)
+        frame = self._codec.assemble(self._header, parts, self._trailer())
         if not connection.send_now(frame):
             return False
         self._wrote_at = self._put_at
@@ -196,9 +202,8 @@ class Outbox:
                 start = 0
                 while start < len(parts):
                     end = start + 1 if one_by_one else codec.fitting(parts, start)
-                    frame = codec.assemble(
-                        header, parts if end - start == len(parts) else parts[start:end]
-                    )
+                    some = parts if end - start == len(parts) else parts[start:end]
+                    frame = codec.assemble(header, some, self._trailer())
                     if not (self._at_once and connection.send_now(frame)):
                         await connection.send(frame)
                     elif connection.has_unsent:

@@ -45,10 +45,10 @@ class JsonFormat:
         text = json.dumps(_to_json(row), ensure_ascii=False, allow_nan=False, separators=(",", ":"))
         return text.encode()
 
-    def assemble(self, head: tuple[int, ...], rows: Sequence[bytes], ticket: int = 0) -> bytes:
+    def assemble(self, head: tuple[int, ...], rows: Sequence[bytes], trailer: int = 0) -> bytes:
         """Joins written rows into a frame."""
         fields = self.dumps(list(head))[:-1]
-        end = b"]," + self.dumps([ticket])[1:] if ticket else b"]]"
+        end = b"]," + self.dumps([trailer])[1:] if trailer else b"]]"
         return fields + b",[" + b",".join(rows) + end
 
     def loads(self, frame: bytes) -> Any:

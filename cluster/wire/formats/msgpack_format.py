@@ -33,7 +33,7 @@ FIRST_BYTES: Final = bytes(range(_FIXARRAY, _FIXARRAY + 16)) + bytes((_ARRAY16, 
 
 
 _FRAME_HEAD: Final = bytes((_FIXARRAY + _FIELDS,))
-_FRAME_HEAD_WITH_TICKET: Final = bytes((_FIXARRAY + _FIELDS + 1,))
+_FRAME_HEAD_WITH_TRAILER: Final = bytes((_FIXARRAY + _FIELDS + 1,))
 
 
 class MsgpackFormat:
@@ -42,7 +42,7 @@ class MsgpackFormat:
     name: Final = "msgpack"
     separator_bytes: Final = 0
     overhead_bytes: Final = 1 + (1 + 3 * 9) + 5 + 9
-    """Most bytes of a frame besides its messages: array head, header, head of the list, ticket."""
+    """Most bytes of a frame besides its messages: array head, header, head of the list, trailer."""
 
     def __init__(self, limits: FrameLimits) -> None:
         self._list_max = max(limits.keys_max, limits.messages_max)
@@ -55,13 +55,13 @@ class MsgpackFormat:
             TypeError, ValueError, OverflowError: msgpack cannot represent a value in the row.
         """
 
-    def assemble(self, head: tuple[int, ...], rows: Sequence[bytes], ticket: int = 0) -> bytes:
+    def assemble(self, head: tuple[int, ...], rows: Sequence[bytes], trailer: int = 0) -> bytes:
         """Joins encoded rows into a frame."""
         packer = self._packer
         fields = packer.pack(head)[1:]  # without the head of the tuple
         count = packer.pack_array_header(len(rows))
-        if ticket:
-            return b"".join((_FRAME_HEAD_WITH_TICKET, fields, count, *rows, packer.pack(ticket)))
+        if trailer:
+            return b"".join((_FRAME_HEAD_WITH_TRAILER, fields, count, *rows, packer.pack(trailer)))
         return b"".join((_FRAME_HEAD, fields, count, *rows))
 
     def loads(self, frame: bytes) -> Any:

@@ -25,9 +25,9 @@ async def test_a_flood_of_writes_is_partly_refused(world):
 async def test_many_clients_compete_with_the_frames_of_peers(world):
     async with world.recorded_calls("counters") as call, world.open_load(call) as load:
         world.limit_cpu("n*", 0.03)
-        period = await load.run(rate=150, seconds=3)
-    # At least 80 calls a second have to succeed. Sound nodes serve all, faulty ones under 60.
-    world.found(check_goodput(period.last(1).goodput, 100, 1.5, world.now_s()))
+        period = await load.run(rate=200, seconds=3)
+    # At least 120 calls a second have to succeed. Sound nodes serve all, faulty ones under 80.
+    world.found(check_goodput(period.last(1).goodput, 150, 200 / 150, world.now_s()))
 
 
 @pytest.mark.nightly

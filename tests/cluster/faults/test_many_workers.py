@@ -12,8 +12,8 @@ from cluster.client.machine.heartbeat import HEARTBEAT_S
 from cluster.errors import ClusterError
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 
-CORE_SHARE = 0.04
-"""Three such nodes serve about 110 increments a second to a few workers."""
+CORE_SHARE = 0.1
+"""As in the benchmarks. With half of that, 512 workers send more than the nodes can even refuse."""
 KEYS = [f"c{number}" for number in range(5000)]
 AFTER_ERROR_S = 0.1
 
@@ -24,13 +24,12 @@ class Workers:
         self.rng = random.Random(1)
         self.outcomes = Counter()
 
-    async def run(self, count, seconds, ramp_s=0.0):
-        """Return the outcomes a second, in the last two thirds of the time after the ramp."""
-        until = trio.current_time() + ramp_s + seconds
+    async def run(self, count, seconds):
+        """Return the outcomes a second, in the last two thirds of the time."""
+        until = trio.current_time() + seconds
         async with trio.open_nursery() as nursery:
             for cache in self.caches[:count]:
                 nursery.start_soon(self.work, cache, until)
-                await trio.sleep(ramp_s / count)
             await trio.sleep(seconds / 3)
             before = self.outcomes.copy()
             await trio.sleep_until(until)
@@ -47,16 +46,10 @@ class Workers:
                 await trio.sleep(AFTER_ERROR_S)
 
 
-@pytest.mark.parametrize(
-    ("count", "ramp_s"),
-    [
-        pytest.param(128, 0, marks=pytest.mark.nightly),
-        pytest.param(256, 0, marks=pytest.mark.nightly),
-        pytest.param(512, 10, marks=pytest.mark.nightly),
-    ],
-)
+@pytest.mark.nightly
+@pytest.mark.parametrize("count", [128, 256, 512])
 @virtual()
-async def test_the_excess_is_refused_without_effect_and_the_rest_is_served(count, ramp_s):
+async def test_the_excess_is_refused_without_effect_and_the_rest_is_served(count):
     async with memory_cluster(**QUIET) as cluster, AsyncExitStack() as stack:
         caches = []
         for _ in range(count):  # one after the other, so that their heartbeats do not coincide
@@ -68,7 +61,7 @@ async def test_the_excess_is_refused_without_effect_and_the_rest_is_served(count
         workers = Workers(caches)
 
         capacity = (await workers.run(16, 1.5))["ok"]
-        crowded = await workers.run(count, 7, ramp_s)
+        crowded = await workers.run(count, 7)
         assert crowded["ok"] >= 0.7 * capacity
         assert crowded["ok"] + crowded["Overloaded"] >= 0.95 * crowded.total()
 

@@ -6,7 +6,6 @@ A module imports only modules from the lines below its own:
     operations                        passes each event to the modules below
     inquiries                         finds requests that were lost
     retries   resends   fail_fast     refused keys | lost requests | silent nodes
-    overload                          pauses while the whole cluster is overloaded
     placement                         sends keys to nodes, or lets them wait for one
     open_operations                   admits and completes operations
     requests   explain   slow_nodes   requests by id | texts of errors | late nodes

@@ -103,8 +103,6 @@ class Answers:
             if request_id == GOODBYE_ID:
                 self._on_goodbye(link, reply, now)
                 return
-            if reply.code is FailureCode.OVERLOADED:
-                link.overloaded_at = now
             if reply.code in BEFORE_A_LOOK:
                 parts = self._requests.parts_of(request_id)
                 refusal = refusal_of(0, reply)

@@ -159,15 +159,6 @@ def no_budget() -> Overloaded:
     return Overloaded("this client has made many retries lately: nothing was sent")
 
 
-def paused(operation: BatchOperation, retry_after_s: float) -> Overloaded:
-    """The error of a call that has too little time left after a pause; see `overload`."""
-    return Overloaded(
-        f"{_shown(operation, range(len(operation.keys)))}: the cluster is overloaded, and has just "
-        "refused a call of this client: nothing was sent; make fewer calls, or try again later",
-        retry_after_s,
-    )
-
-
 def _silent(operation: BatchOperation, owners: Collection[str] = (), but: str = "") -> str:
     """The part of an error text that names these owners, and the nodes that owe an answer."""
     awaited = set()

@@ -7,7 +7,7 @@ sent again (`resends`). So on a connection that loses nothing, no request is sen
 
 The pause between the inquiries about a request doubles each time. Inquiries have a budget of their
 own, which each loss that they find fills up. Those that find nothing soon become rarer than
-heartbeats. After a refusal as overloaded there are none for a while.
+heartbeats. There are none while nodes say that they are busy.
 """
 
 from math import inf
@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from cluster.client.machine.in_flight.budget import RetryBudget
 from cluster.client.machine.in_flight.requests import Requests
 from cluster.client.machine.in_flight.resends import WriteResends
-from cluster.client.machine.in_flight.slow_nodes import SlowNodes
+from cluster.client.machine.in_flight.slow_nodes import SILENT_AFTER_S, SlowNodes
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import ControlOperation, NodePart
 from cluster.core.messages.operations import INQUIRY_IDS_MAX, Inquiry, InquiryReply
@@ -39,7 +39,7 @@ INQUIRY_LIFE_S: Final = 1.0
 
 
 class _Wait(NamedTuple):
-    """When to inquire about a request next, and the pause that ends then, in seconds."""
+    """When to inquire about a request next, and half of the pause after that, in seconds."""
 
     until: float
     pause_s: float
@@ -128,17 +128,30 @@ class Inquiries:
         return {part.bundle_id or part.request_id: part for part in parts}
 
     def _first_wait(self, part: NodePart, now: float) -> _Wait:
-        """Return the wait until a request is late; a shorter one if its caller has little time."""
-        share_s = (part.operation.deadline - now) * FIRST_PAUSE_SHARE
+        """Return the wait until a request is late; a shorter one if its caller has little time.
+
+        TCP loses no frames, so delay is far more likely. Until this client has seen a loss, it
+        therefore leaves a busy node the time to answer or refuse, and then asks more quickly.
+        """
+        left_s = part.operation.deadline - now
+        if not self.lost:
+            return _Wait(now + min(SILENT_AFTER_S, left_s / 2), CHECK_EVERY_S / 2)
+        share_s = left_s * FIRST_PAUSE_SHARE
         pause_s = max(CHECK_EVERY_S, min(self._slow_nodes.late_after_s, share_s))
         return _Wait(now + pause_s, pause_s)
 
     def _inquire(self, link: ClientLink, request_ids: list[int], now: float) -> None:
         """Make an inquiry the next frame to a node, if the budget allows it."""
         self.budget.successes = self._retry_budget.successes
-        if not link.to_inquire and not self._links.was_overloaded(now) and self.budget.take(now):
+        if not link.to_inquire and not self._is_delay_likely(now) and self.budget.take(now):
             link.to_inquire = request_ids[:INQUIRY_IDS_MAX]
             self._requests.send_now(link)
+
+    def _is_delay_likely(self, now: float) -> bool:
+        """Whether nodes say that they are busy, or all are late and none has ever lost a frame."""
+        links = self._links.up.values()
+        are_all_late = len(links) > 1 and all(link.is_awaited for link in links)
+        return now < self._links.busy_until or (are_all_late and not self.lost)
 
 
 def _can_inquire(part: NodePart) -> bool:

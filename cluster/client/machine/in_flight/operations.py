@@ -1,13 +1,13 @@
 """What each event means for the operations in flight: calls, refusals, connections and time.
 
-An operation is in flight until every key has its outcome, and any pause (`overload`) has ended.
-Outside the direct path, each of its open keys is in exactly one place at any time:
+An operation is in flight until every key has its outcome. Outside the direct path, each of its keys
+is in exactly one place at any time:
 
 * unchecked: the next `tick` decides whether it is sent (`fail_fast`, `budget`),
 * waiting for any node to be connected (`placement`),
 * in a part that waits in a link's outbox or was sent (`requests`, `inquiries`),
 * stranded: sent, but the connection to that node broke (`resends`),
-* put off: refused, hopeless or paused, to be tried later (`retries`, `fail_fast`, `overload`).
+* put off: refused or hopeless, to be tried later (`retries`, `fail_fast`).
 
 There is one exception: reads that a late node has are sent to another node as well. Of these the
 first successful answer counts, and a refusal only if it is the last answer. A control request that
@@ -29,7 +29,6 @@ from cluster.client.machine.in_flight.explain import (
 from cluster.client.machine.in_flight.fail_fast import FailFast
 from cluster.client.machine.in_flight.inquiries import Inquiries
 from cluster.client.machine.in_flight.open_operations import OpenOperations
-from cluster.client.machine.in_flight.overload import OverloadPause
 from cluster.client.machine.in_flight.placement import KeyPlacement
 from cluster.client.machine.in_flight.refusals import RefusedKey
 from cluster.client.machine.in_flight.requests import Delayed, DelayedRetries, Requests
@@ -93,7 +92,6 @@ class OperationsInFlight:
         self.inquiries: Final = Inquiries(
             links, self.requests, self.resends, slow_nodes, self.budget, now
         )
-        self.pause: Final = OverloadPause(links, self.open, self._delayed, rng)
         self.retries: Final = KeyRetries(
             self.placement,
             self.open,
@@ -117,8 +115,7 @@ class OperationsInFlight:
         keys = operation.keys
         if operation.meets_others:
             self._router.coordinators.share(keys)
-        needs_check = self.fail_fast.is_alert or self.pause.is_alert or operation.is_retry
-        if needs_check and not self._links.all_away:
+        if (self.fail_fast.is_alert or operation.is_retry) and not self._links.all_away:
             self._unchecked.append(operation)
             self.wake_by(0.0)  # The check needs the time, which only `tick` gets.
             return
@@ -158,8 +155,7 @@ class OperationsInFlight:
         """Retry or fail the keys of a request that a node has refused."""
         if any(refusal.code in _OWNERS_MISSING for refusal in refusals):
             part.link.failed_at = now
-        if not self.pause.begin_after(part, refusals, now):
-            self.retries.refused(part, refusals, now)
+        self.retries.refused(part, refusals, now)
 
     def connected(self, link: ClientLink, now: float) -> None:
         """Handle a new connection: resend what the node may have, then send waiting keys."""
@@ -267,12 +263,10 @@ class OperationsInFlight:
                     part.link.failed_at = now
 
     def _check_and_start(self, operation: BatchOperation, now: float) -> None:
-        """Send a new operation, unless it lacks retry budget or has to wait."""
+        """Send a new operation, unless it lacks retry budget or has to wait for signs of life."""
         indices = range(len(operation.keys))
         if operation.is_retry and not operation.done and not self.budget.take(now):
             self.open.fail_keys(operation, indices, no_budget())
-        elif self.pause.holds(operation, now):
-            return
         elif self.fail_fast.hopeless_keys(operation, indices, now):
             check_again_at = self.fail_fast.begin_last_chance(now)
             self._delayed.put(check_again_at, (operation, indices))
@@ -287,7 +281,6 @@ class OperationsInFlight:
             else:
                 operation, indices = due
                 self._place_unless_hopeless(operation, indices, now)
-                self.open.complete_if_ready(operation)  # Its error may have waited for a pause.
 
     def _place_unless_hopeless(
         self, operation: BatchOperation, indices: Sequence[int], now: float

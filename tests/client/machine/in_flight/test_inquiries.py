@@ -7,6 +7,7 @@ from cluster.client.machine.in_flight.inquiries import (
     INQUIRIES_SAVED_MAX,
     INQUIRY_TAG,
 )
+from cluster.client.machine.in_flight.slow_nodes import SILENT_AFTER_S
 from cluster.core.messages.operations import AtomicKind, FailureCode, InquiryReply, Refused
 from cluster.errors import Timeout
 from tests.client.kit.fakes import address_of
@@ -54,7 +55,7 @@ CALLS = {
 def test_a_lost_write_goes_to_the_same_node_under_the_same_id_until_it_is_answered(call):
     world, _, key = start(in_turn(None, None, None), has_lost=True)
     write = call(world, key)
-    world.advance(0.5)
+    world.advance(SILENT_AFTER_S + 0.5)
     assert write.done
     assert write.error is None
     assert ids(world) == {"n2": [1, 1, 1, 1]}
@@ -66,7 +67,7 @@ def test_a_lost_write_goes_to_the_same_node_under_the_same_id_until_it_is_answer
 def test_a_lost_read_is_sent_again_if_no_other_node_can_be_asked():
     world, _, key = start(in_turn(None), has_lost=True, names=("n2",))
     read = world.get(key)
-    world.advance(0.2)
+    world.advance(SILENT_AFTER_S + 0.2)
     assert read.outcomes == [None]
     assert world.core.statistics().resent_writes == 0
 
@@ -77,7 +78,7 @@ def test_a_lost_bundle_is_sent_again_as_a_whole():
     writes = [world.set(name) for name in (key, key + b"-1")]
     world.hold_writes = set()
     world.settle()
-    world.advance(0.2)
+    world.advance(SILENT_AFTER_S + 0.2)
     assert [type(write.outcomes[0]) for write in writes] == [bytes, bytes]
     first, second = node.requests
     assert first == second
@@ -87,7 +88,7 @@ def test_a_refused_resend_goes_to_no_other_node():
     """The first copy may have been executed, and only its answer lost."""
     world, _, key = start(in_turn(None, FailureCode.DRAINING), has_lost=True)
     write = world.set(key)
-    world.advance(0.5)
+    world.advance(SILENT_AFTER_S + 0.5)
     assert isinstance(write.error, Timeout)
     assert ids(world) == {"n2": [1, 1]}
 
@@ -95,16 +96,26 @@ def test_a_refused_resend_goes_to_no_other_node():
 def test_a_write_that_the_node_works_on_is_sent_once():
     world, node, key = start(in_turn(None), has_lost=False)
     world.set(key)
-    world.advance(2.0)
+    world.advance(SILENT_AFTER_S)
+    assert node.inquiries == [], "before any loss, the node is more likely to be busy"
+    world.advance(1.0)
     assert ids(world) == {"n2": [1]}
     assert [each.asked for each in node.inquiries] == [[1]] * 5, "the pauses double"
+
+
+def test_nodes_that_are_all_late_get_no_inquiry_before_any_loss():
+    world, node, key = start(None, has_lost=True)
+    world.hold_replies = set(world.nodes)
+    world.set(key)
+    world.advance(2.0)
+    assert node.inquiries == []
 
 
 def test_an_answer_that_crosses_the_inquiry_is_no_loss():
     world, node, key = start(None, has_lost=True)
     world.hold_replies = {NODE}
     write = world.set(key)
-    world.advance(0.2)
+    world.advance(SILENT_AFTER_S + 0.2)
     assert world.held[-1][2] == [InquiryReply(node.inquiries[-1].request_id, [1])]
     world.release()
     assert write.done
@@ -123,10 +134,10 @@ def test_inquiries_that_find_nothing_become_rare():
 
 def test_losses_beyond_any_budget_are_made_up_for():
     world, node, key = start(None, has_lost=True, names=("n2",))
-    for _ in range(200):
+    for losses in range(200):
         node.script = in_turn(None)
         write = world.set(key)
-        world.advance(0.2)
+        world.advance(0.2 if losses else SILENT_AFTER_S + 0.2)
         assert type(write.outcomes[0]) is bytes
     assert world.core.statistics().retries_refused == 0
 

@@ -1,0 +1,111 @@
+"""A client sends only requests while nodes say that they are busy, and avoids a shaky node."""
+
+import pytest
+
+from cluster.client.machine.heartbeat import HEARTBEAT_S
+from cluster.client.machine.links import BUSY_S, EXPECTED_S
+from cluster.client.machine.silence import BUSY_CLOSE_AFTER_S
+from cluster.core.messages.operations import AtomicKind, FailureCode, Refused
+from cluster.errors import Overloaded
+from cluster.wire.client_messages import BUSY, SHAKY
+from tests.client.kit.fakes import address_of
+from tests.client.kit.world import World, cluster, key_of
+
+N1, N2, N3 = map(address_of, ("n1", "n2", "n3"))
+
+
+def start(*strains, **options):
+    """Return the world of three nodes with these strains, and a key whose first owner is n1."""
+    nodes = cluster("n1", "n2", "n3")
+    for node, strain in zip(nodes, strains, strict=True):
+        node.strain = strain
+    world = World(nodes, [N1], **options)
+    return world, key_of(world.core.view, "n1")
+
+
+def add(world, key):
+    return world.decide(AtomicKind.ADD, key, body=b"\x01v")
+
+
+def frames(world):
+    return sum(len(node.headers) for node in world.nodes.values())
+
+
+def write_slowly(world, key, took_s):
+    world.hold_replies = set(world.nodes)
+    write = world.set(key)
+    world.advance(took_s)
+    world.release()
+    return write
+
+
+@pytest.mark.parametrize("took_s", [0.1, 0.5, 1.5])
+def test_slow_answers_of_busy_nodes_cause_neither_probes_nor_inquiries(took_s):
+    world, key = start(BUSY, BUSY, BUSY)
+    for _ in range(8):
+        assert write_slowly(world, key, took_s).done
+    assert frames(world) == 8
+
+
+def test_nodes_are_probed_again_once_none_has_been_busy_for_a_while():
+    world, key = start(BUSY, 0, 0)
+    world.advance(BUSY_S)
+    write_slowly(world, key, 0.5)
+    assert frames(world) > 1
+
+
+def test_a_silent_node_is_given_up_later_while_others_are_busy():
+    world, key = start(BUSY, BUSY, BUSY)
+    world.hold_replies = {N1}
+    for _ in range(int(BUSY_CLOSE_AFTER_S)):
+        assert not world.closed
+        world.get(key)
+        world.advance(1.01)
+    assert [address for address, _ in world.closed] == [N1]
+
+
+def test_a_refusal_holds_up_no_other_call():
+    world, key = start(BUSY, BUSY, BUSY)
+    for node in world.nodes.values():
+        node.script = lambda asked: Refused(asked.request_id, FailureCode.OVERLOADED, "busy", 1000)
+    for _ in range(3):
+        assert type(write_slowly(world, key, 1.1).error) is Overloaded
+    world.hold_replies = set()
+    for node in world.nodes.values():
+        node.script = None
+    assert type(world.set(key).outcomes[0]) is bytes
+
+
+@pytest.mark.parametrize("call", [World.set, World.get, add])
+@pytest.mark.parametrize(
+    ("strains", "is_asked"),
+    [((SHAKY, 0, 0), False), ((SHAKY, SHAKY, 0), True), ((SHAKY, BUSY, 0), True)],
+)
+def test_a_shaky_node_is_avoided_unless_most_are_shaky_or_one_is_busy(call, strains, is_asked):
+    world, key = start(*strains)
+    assert call(world, key).done
+    assert bool(world.asked()["n1"]) == is_asked
+
+
+def test_a_held_write_leaves_a_node_that_has_become_shaky_and_later_ones_return():
+    world, key = start(0, 0, 0)
+    world.nodes[N1].strain = SHAKY
+    world.advance(1.0)
+    assert add(world, key).done
+    assert not world.asked()["n1"]
+    world.nodes[N1].strain = 0
+    world.advance(HEARTBEAT_S + 1)
+    assert add(world, key).done
+    assert world.asked()["n1"]
+
+
+@pytest.mark.parametrize("has_other", [True, False])
+def test_a_new_client_waits_a_moment_for_a_node_that_is_not_shaky(has_other):
+    world, key = start(SHAKY, 0, 0, unanswered=[N2, N3])
+    write = world.set(key)
+    if has_other:
+        world.unanswered.remove(N2)
+        world.dial(N2)
+    world.advance(EXPECTED_S)
+    assert type(write.outcomes[0]) is bytes
+    assert bool(world.asked()["n1"]) != has_other

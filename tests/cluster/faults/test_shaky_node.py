@@ -1,0 +1,43 @@
+"""A node that loses half of its frames tells its clients, which then let the others coordinate."""
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.core.failure_detector.prober import SHAKY_S
+from tests.cluster.kit.memory_cluster import memory_cluster
+
+NOTICED_S = 15.0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.nightly)])
+@virtual()
+async def test_the_calls_of_old_and_new_clients_succeed(nodes):
+    async with (
+        memory_cluster(nodes, no_anti_entropy=True) as cluster,
+        cluster.client(host="client") as old,
+    ):
+        await trio.sleep(nodes)  # until each node has probed all others
+        others = [*cluster.names[1:], "client", *(f"new-{number}" for number in range(15))]
+        cluster.network.faults.drop("n1", others, 0.5)
+        cluster.network.faults.drop(others, "n1", 0.5)
+        await trio.sleep(NOTICED_S)
+        for done in range(15):
+            async with cluster.client(host=f"new-{done}") as new:
+                for key in "abcdef":
+                    assert await new.incr(key) == 2 * done + 1
+                    assert await old.incr(key) == 2 * done + 2
+            await trio.sleep(1)
+
+        cluster.network.faults.clear()
+        await trio.sleep(SHAKY_S + 2)
+        assert cluster.logged("peers answer this node in time again")
+
+
+@virtual()
+async def test_one_bad_link_makes_no_node_shaky():
+    async with memory_cluster(3, no_anti_entropy=True) as cluster:
+        cluster.network.faults.drop("n1", "n2", 0.5)
+        await trio.sleep(NOTICED_S)
+        assert not cluster.logged("most peers answer this node late")
