@@ -51,8 +51,10 @@ SESSIONS = "sessions"
 """The number of sessions. An ended session is dropped when the next one ends, so the last one
 stays.
 """
-PASSING = ("_max_seconds", "_gap_seconds", "_version")
-"""Endings of gauges that may grow: a longest time, the time since an event, or a version number."""
+PASSING = ("_max_seconds", "_gap_seconds", "_clock_offset_seconds", "_version")
+"""Endings of gauges that may grow: a longest time, the time since an event, the estimate of how far
+clocks differ, or a version number.
+"""
 
 
 @attrs.frozen
