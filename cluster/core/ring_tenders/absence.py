@@ -248,22 +248,28 @@ class AbsenceWatch:
     # ------------------------------------------------------------------ the return
 
     def _may_return(self, view: RingView, seen: Observation) -> bool:
-        """Whether this node could be compared again, and has had its pause or is needed."""
-        members = {each.id for each in view.members}
-        holders = members - view.void
-        # A node that is cut off takes all others for lost.
-        has_majority = len(members & seen.reachable) >= quorum(len(members))
-        if not has_majority or holders.isdisjoint(seen.lost):
-            self._needed_since_s = None
-        elif self._needed_since_s is None:
-            self._needed_since_s = seen.now_s
-        is_needed = self._needed_since_s is not None and seen.now_s - self._needed_since_s >= AWAY_S
+        """Whether quorums need this node, or it could be compared again and has had its pause."""
         own = view.member(self._own)
         assert own is not None, "it is a void member"
+        holders = {each.id for each in view.members} - view.void
+        is_needed = self._needed_for_s(view, seen) >= AWAY_S
+        if view.is_changing or seen.is_disk_behind or seen.is_too_small:
+            return False
         has_paused = abs(seen.wall_ms - own.returned_ms) >= RETURN_PAUSE_S * 1000 or seen.is_hasty
-        can_keep_copies = not (seen.is_disk_behind or seen.is_too_small)
-        is_fit = holders <= seen.reachable | seen.lost and can_keep_copies
-        return is_fit and (has_paused or is_needed) and not view.is_changing
+        has_broken_link = not holders <= seen.reachable | seen.lost
+        return is_needed or (has_paused and not has_broken_link)
+
+    def _needed_for_s(self, view: RingView, seen: Observation) -> float:
+        """Note whether an owner is lost, and return for how long one has been."""
+        members = {each.id for each in view.members}
+        # A node that is cut off takes all others for lost.
+        has_majority = len(members & seen.reachable) >= quorum(len(members))
+        if not has_majority or seen.lost.isdisjoint(members - view.void):
+            self._needed_since_s = None
+            return 0.0
+        if self._needed_since_s is None:
+            self._needed_since_s = seen.now_s
+        return seen.now_s - self._needed_since_s
 
 
 def change_without(view: RingView, away: Collection[NodeId]) -> BeginChange | None:

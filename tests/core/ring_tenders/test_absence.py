@@ -236,6 +236,12 @@ def test_a_second_return_waits_unless_the_member_is_needed():
     assert Watcher(view, "n3").due_within(AWAY_S, lost=["n2"]) == Return()
 
 
+def test_a_member_that_is_needed_returns_despite_a_broken_link():
+    watcher = Watcher(voided(ring(5), "n3"), "n3")
+    assert watcher.due_within(LONG_S, unreachable=["n2"]) is None
+    assert watcher.due_within(AWAY_S, unreachable=["n2"], lost=["n4"]) == Return()
+
+
 def test_the_change_of_an_operator_is_cancelled_only_if_it_stops_purging_for_too_long():
     view = ring(4)
     leaving = RingView.of(begin(view.spec, view.members[:3]))
