@@ -57,6 +57,11 @@ async def _crash_again_and_again(up_s: float, down_s: float, case: Case) -> None
         await trio.sleep(up_s)
 
 
+async def _never_start(_case: Case) -> None:
+    """Leave a node down if it is: a start that cannot read the disk never gets to open a port."""
+    await trio.lowlevel.checkpoint()
+
+
 async def _return_late(case: Case) -> None:
     await case.crash(case.sick)
     await trio.sleep(AWAY_S)
@@ -150,6 +155,7 @@ _ALL: Final = (
         "hanging_disk",
         "each access to the disk of the node hangs",
         lambda case: case.world.hang_disk(case.sick).stop,
+        _never_start,
         needs_disks=True,
     ),
     Illness(

@@ -213,10 +213,13 @@ async def _end(case: Case, _load: ThinLoad) -> None:
     await case.cure()
 
 
-async def _relapse(case: Case, _load: ThinLoad) -> None:
+async def _relapse(case: Case, load: ThinLoad) -> None:
+    """The first markers may be purged by then, and only markers that press have to be."""
     await case.cure()
     await case.world.sleep(case.rng.choice(WELL_S))
     await case.fall_ill()
+    await case.world.sleep(UPSET_S)
+    await load.delete_much("late")
 
 
 _ALL: Final = (
