@@ -174,7 +174,8 @@ async def test_popular_keys_survive_eviction_when_their_first_owner_restarts():
     """
     options = DROPPING | {"memory_max_bytes": LIMIT // 3, "value_max_bytes": LIMIT // 50}
     options |= {"frame_max_bytes": 1 << 16}
-    hot = [f"hot-{number}" for number in range(100)]
+    # n2 evicts its own partitions down to half of its share. The hot keys have to be few in that.
+    hot = [f"hot-{number}" for number in range(60)]
     numbers = itertools.count()
     async with memory_cluster(3, **options) as cluster, cluster.only("n2", timeout=20) as cache:
 
