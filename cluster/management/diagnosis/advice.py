@@ -181,6 +181,11 @@ def _differ_in_secrets(refusals: Sequence[Cut]) -> bool:
     return all(each.cause is DialCause.SECRET for each in refusals)
 
 
+def _has_node_without_cuts(situation: Situation) -> bool:
+    ends = {node_id for each in situation.cuts for node_id in (each.source, each.target)}
+    return any(each.id not in ends for each in situation.with_ring)
+
+
 def _for_refusals(situation: Situation) -> str:
     """Return the advice about members that refuse each other; it names the odd ones, if any."""
     refusals, odd = situation.refusals, odd_nodes(situation)
@@ -188,8 +193,11 @@ def _for_refusals(situation: Situation) -> str:
     few, others = named(odd, ", "), named(sorted(involved.difference(odd)), ", ")
     if _differ_in_secrets(refusals):
         giving = f"give {few} the secret of {others}" if odd else f"give {others} the same secret"
+        opening = "nodes refuse each other:"
+        if _has_node_without_cuts(situation):  # the refusals may be from before a correction
+            opening = "wait a minute, since other nodes accept both sides; if this stays,"
         return (
-            f"nodes refuse each other: {giving}, in the secret_file that --auth-file names; "
+            f"{opening} {giving}, in the secret_file that --auth-file names; "
             "restart no node: they reload that file, and connect again within a minute"
         )
     if not odd:

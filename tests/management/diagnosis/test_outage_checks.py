@@ -167,6 +167,7 @@ def test_only_a_minority_is_blamed_for_its_secret_and_no_node_restarts(size, odd
     assert step in link.advice
     assert "restart no node" in link.advice
     assert "(their secrets differ)" in link.seen
+    assert link.advice.startswith("wait a minute") is (len(odd + others) < size)
 
 
 def test_a_cause_that_only_a_later_release_knows_leads_to_no_restart():

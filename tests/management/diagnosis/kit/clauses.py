@@ -29,6 +29,7 @@ CLAUSES = {
     r"(?:find out what holds up|look for other users of) the disk of (.*?), or .*": "relieve_disks",
     r"end the crashes of (.*): their cause .*": "end_crashes",
     r"nodes refuse each other: give (.*) the secret of .*": "correct_secret",
+    r"if this stays, give .* in the secret_file .*": None,
     r"look for lost packets (?:at|between) (.*)": "end_delays",
     r"open the network from the clients to (.*) \(.*": "admit_clients",
     r"run a time service .* on (.*)": "set_clocks",
