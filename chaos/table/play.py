@@ -9,7 +9,7 @@
 """
 
 import tempfile
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -24,7 +24,7 @@ from chaos.runner.scenario import Scenario, run_simulated
 from chaos.simulated.watch import holds_any, memory_of
 from chaos.simulated.world import SimulatedWorld
 from chaos.table.case import RECOVERY_S, UPSET_S, Case
-from chaos.table.cells import TableCell
+from chaos.table.cells import OPTIONS, TableCell
 from chaos.table.identities import write_identities
 from chaos.table.load import ThinLoad, running_load
 from chaos.world import World
@@ -133,15 +133,29 @@ async def _demand_purges(case: Case, load: ThinLoad) -> None:
         await world.sleep(RECOVERY_S)
     await world.sleep(UPSET_S)
     keys, since_s = await load.leave_markers("followed"), world.now_s()
-    while holders := [node for node in case.healthy() if holds_any(world.cluster[node], keys)]:
-        if world.now_s() >= since_s + PURGED_S:
-            text = (
-                f"{', '.join(holders)} did not purge keys in {PURGED_S:g} s, which were deleted at "
-                f"{moment(since_s)}. Markers take "
-                f"{memory_of(world.cluster, holders[0]).marker_bytes:.0f} bytes at {holders[0]}."
-            )
-            world.found([Violation(LEVEL_MEMORY, text, at_s=world.now_s(), nodes=tuple(holders))])
-            return
+    holders = await _wait_for_purge(case, keys)
+    marker_bytes = [memory_of(world.cluster, node).marker_bytes for node in holders]
+    if holders and max(marker_bytes) <= OPTIONS["tombstone_max_bytes"]:
+        # Few markers are no reason to make a member void. The thin load would need long for more.
+        await load.delete_much("last")
+        holders = await _wait_for_purge(case, keys)
+    if holders:
+        text = (
+            f"{', '.join(holders)} did not purge keys in {PURGED_S:g} s, which were deleted at "
+            f"{moment(since_s)}. Markers take "
+            f"{memory_of(world.cluster, holders[0]).marker_bytes:.0f} bytes at {holders[0]}."
+        )
+        world.found([Violation(LEVEL_MEMORY, text, at_s=world.now_s(), nodes=tuple(holders))])
+
+
+async def _wait_for_purge(case: Case, keys: Sequence[str]) -> list[str]:
+    """Return the healthy nodes that still hold a marker of these keys after `PURGED_S`."""
+    world = case.world
+    until_s = world.now_s() + PURGED_S
+    while True:
+        holders = [node for node in case.healthy() if holds_any(world.cluster[node], keys)]
+        if not holders or world.now_s() >= until_s:
+            return holders
         await world.sleep(LOOK_S)
 
 

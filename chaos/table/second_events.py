@@ -213,13 +213,10 @@ async def _end(case: Case, _load: ThinLoad) -> None:
     await case.cure()
 
 
-async def _relapse(case: Case, load: ThinLoad) -> None:
-    """The first markers may be purged by then, and only markers that press have to be."""
+async def _relapse(case: Case, _load: ThinLoad) -> None:
     await case.cure()
     await case.world.sleep(case.rng.choice(WELL_S))
     await case.fall_ill()
-    await case.world.sleep(UPSET_S)
-    await load.delete_much("late")
 
 
 _ALL: Final = (
