@@ -44,6 +44,11 @@ UNHANDLED: Final = "not handled in this trace"
 _IN_HANDLERS: Final = frozenset({"work", "note", "wait", "attempt", "answer", "decision"})
 _ENDINGS: Final = frozenset({"drop", "dead", "fail"})
 _OF_MESSAGES: Final = _ENDINGS | {"send", "deliver", "handle"}
+_OBJECTIONS: Final = {
+    "refused": "refused",
+    "newer": "has a newer record",
+    "expired": "not answered: too late, or the replica is not ready",
+}
 _CLIENT: Final = ""
 """Nodes do not name the client at the other end of a connection."""
 
@@ -241,6 +246,9 @@ class _Search:
         step = self._step_of(delivery)
         if not step.about and record[KIND] in {"work", "note"} and not is_end(record):
             step.about.append(record[TYPE])
+        objection = _objection_of(record)
+        if objection and objection not in step.about:
+            step.about.append(objection)
 
     def _on_call(self, entry: Entry, place: str) -> None:
         """Add the begin and the end of the call, once: a client may have told several nodes."""
@@ -289,6 +297,14 @@ class _Search:
             self._messages[record[MESSAGE_ID]] = step
             self._add(step)
         return step
+
+
+def _objection_of(record: Record) -> str:
+    """Return why a replica has not done a request; empty if it has, and for other records."""
+    is_of_replica = record[CHAIN_ID] and record[CAUSE_ID] and not record[MESSAGE_ID]
+    if record[KIND] != "note" or not is_of_replica:
+        return ""
+    return _OBJECTIONS.get(record[OUTCOME], "")
 
 
 def _step_of_reader(entry: Entry) -> HandlerStep:

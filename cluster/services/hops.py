@@ -15,7 +15,9 @@ from actors.calls import HopLog
 from cluster.core.messages.operations import (
     UNANSWERED,
     DirectWrite,
+    FailureCode,
     Origin,
+    Refused,
     ReplicaReadReply,
     ReplicaWrite,
     ReplicaWriteReply,
@@ -48,6 +50,11 @@ def _id_between_nodes(message: Any) -> int:
     return getattr(message, "round_id", 0) or getattr(message, "exchange_id", 0)
 
 
+def _refusal(kind: type, code: int) -> str:
+    """Return the name of an answer of this node, with the reason for which it refuses."""
+    return f"{kind.__name__} (refused: {FailureCode(code).name})"
+
+
 def read_from_client(
     hops: HopLog, session_id: int, requests: Iterable[Any], waited_s: float, took_s: float
 ) -> None:
@@ -69,16 +76,24 @@ def read_from_peer(hops: HopLog, peer: str, messages: Iterable[Any], took_s: flo
 def carry_to_client(hops: HopLog, session_id: int, replies: Iterable[Any]) -> None:
     """Record the replies that the next message takes to a session."""
     for reply in replies:
-        number = reply.round_id if type(reply) in _DIRECT_REPLIES else reply.request_id
-        hops.carry(chain_of(session_id, number), type(reply).__name__)
+        kind = type(reply)
+        if kind in _DIRECT_REPLIES:
+            number = reply.round_id
+            code = reply.refused
+        else:
+            number = reply.request_id
+            code = reply.code if kind is Refused else 0
+        hops.carry(chain_of(session_id, number), _refusal(kind, code) if code else kind.__name__)
 
 
 def carry_to_peer(hops: HopLog, peer: str, messages: Iterable[Any]) -> None:
     """Record what the next message takes to a link, and which writes it delivers late."""
     for message in messages:
+        kind = type(message)
         if subject := _id_between_nodes(message):
-            hops.carry(subject, type(message).__name__, peer)
-        if type(message) is ReplicaWrite and message.origin in _BACKGROUND:
+            code = getattr(message, "refused", 0)
+            hops.carry(subject, _refusal(kind, code) if code else kind.__name__, peer)
+        if kind is ReplicaWrite and message.origin in _BACKGROUND:
             delivery = next(filter(None, message.chains), subject)  # a read repair has none
             for write in write_ids(message.records):
                 hops.lead(write, delivery)

@@ -8,6 +8,9 @@ import trio
 
 from actors.testing import virtual
 from actors.tracing import TraceWriter
+from cluster.core.messages.operations import FailureCode
+from cluster.core.replicator.requests.replica import Replica
+from cluster.errors import ClusterError
 from tests.actors.kit.trace_files import run
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 from tests.redis.port.ordered.kit import ordered
@@ -78,6 +81,22 @@ async def test_a_set_has_all_its_handlers_and_none_of_the_calls_beside_it(traces
     begin = ["(reader) Write", "replicator ClientBatch", "link Outgoing", "link Outgoing"]
     coordinator = [*begin, *ACK, *ACK, "session Replies"]
     assert traces.ways(chain) == {"n1": coordinator, "n2": REPLICA, "n3": REPLICA}
+
+
+@pytest.mark.parametrize("direct", [False, True])
+@virtual()
+async def test_a_refusal_is_shown_with_its_reason(traces, monkeypatch, direct):
+    async with memory_cluster(**QUIET) as cluster, cluster.client(direct=direct) as cache:
+        await trio.sleep(1)
+        await cache.get("first")
+        monkeypatch.setattr(Replica, "no_room", lambda *_: FailureCode.FULL)
+        async with traces.of(cluster):
+            with pytest.raises(ClusterError) as failed:
+                await cache.set("key", 1, timeout=0.2)
+    rows = traces.rows("--chain", f"{failed.value.chain:x}")
+    said = {(row["message"], text.partition(" for ")[0]) for row in rows for text in row["about"]}
+    request, answer = ("ClientBatch", "Replies") if direct else ("PeerBatch", "Outgoing")
+    assert {(request, "refused"), (answer, "ReplicaWriteReply (refused: FULL)")} <= said
 
 
 @virtual()
