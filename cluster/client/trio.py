@@ -107,13 +107,21 @@ def connect(
         if access.tls is not None and environment is not None:
             raise ConfigError("tls: the network of the given environment has its own")
         network = environment
+        name = ""
         if transport is not None:
             _check_transport(transport, environment)
             network = real_environment(access.tls, transport)
+            name = type(transport).__name__
         # trio's own clock stops while the machine sleeps.
         now = host.now if environment is None else environment.now
         async with opened(
-            addresses, codec, network, settings.timeout_s, access, required=required
+            addresses,
+            codec,
+            network,
+            settings.timeout_s,
+            access,
+            required=required,
+            transport_name=name,
         ) as driver:
             held = near_cache(settings, driver, now, rest_every=1)
             yield Cache(driver, settings, held)

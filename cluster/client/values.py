@@ -331,7 +331,8 @@ class ValueCodec:
             _let_interruptions_pass(error)
             if self._serializer is None or inspect.isawaitable(value):
                 raise InvalidValue(_cannot_encode(value, error)) from error
-            text = f"the serializer cannot store a value of type {type_name(value)}: {error}"
+            why = _described(error)
+            text = f"the serializer cannot store a value of type {type_name(value)}: {why}"
             raise InvalidValue(text) from error
 
     def _packed(self, value: Any) -> bytes:
@@ -377,8 +378,9 @@ class ValueCodec:
                 return self._serializer.loads(value)
         except Exception as error:
             _let_interruptions_pass(error)
-            why = str(error) or type(error).__name__
-            raise InvalidValue(f"a stored value cannot be decoded: {why:.200}") from error
+            by = "" if encoding in (record.STR, record.MSGPACK) else " by the serializer"
+            text = f"a stored value cannot be decoded{by}: {_described(error)}"
+            raise InvalidValue(text) from error
         raise InvalidValue("the value was stored with a serializer: connect with the same one")
 
 
@@ -440,6 +442,12 @@ def expires_at(data: bytes) -> float | None:
     """Return when a record expires, in seconds since the epoch; None: never."""
     expiry_ms = record.expiry_of(data)
     return expiry_ms / _MS if expiry_ms else None
+
+
+def _described(error: Exception) -> str:
+    from cluster.parsing.plugin_errors import described  # noqa: PLC0415 - seldom needed
+
+    return described(error)
 
 
 def _let_interruptions_pass(error: Exception) -> None:

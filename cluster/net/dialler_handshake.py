@@ -14,6 +14,10 @@ if TYPE_CHECKING:
     from cluster.core.identity.proofs import Transcript
     from cluster.wire.credentials import Credential
 
+TOKEN_UNCHECKED: Final = (
+    "the node has asked for the token, but has not checked it in time; "  # noqa: S105 - no secret
+    "its log says whether its token verifier hangs"
+)
 _NO_HEADER: Final = FrameHeader(0, 0, 0)
 
 
@@ -68,6 +72,8 @@ class DiallerHandshake:
         self._credential = credential
         self._transcript: Transcript | None = None
         self._keys: Sequence[bytes] = ()
+        self.has_sent_token = False
+        """Whether the other side has got the token itself, which only a token verifier needs."""
 
     def begin(self, now: float) -> bytes:
         """The first frame."""
@@ -96,6 +102,7 @@ class DiallerHandshake:
 
             self._transcript = transcript_of(self._hello, answer)
             proof, self._keys = self._credential.prove(self._transcript, answer, remote)
+            self.has_sent_token = bool(proof.token)
             return self._codec.encode(_NO_HEADER, [proof], now)
         if isinstance(answer, Reject):
             raise _refusal(answer, f"{remote} refused the connection: {answer.reason}")

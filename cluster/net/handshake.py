@@ -46,8 +46,11 @@ async def dial_handshake(
     codec: Codec,
     timeout_s: float = HANDSHAKE_TIMEOUT_S,
     credential: Credential | None = None,
+    on_token_sent: Callable[[], None] = lambda: None,
 ) -> Welcome:
     """Introduces the dialler, which proves its identity by its credential.
+
+    `on_token_sent` is called when the wait for a token verifier begins.
 
     Raises:
         HandshakeRefused: one side refused the other; the message says which and why.
@@ -64,6 +67,8 @@ async def dial_handshake(
         try:
             while isinstance(answer, bytes):
                 await connection.send(answer)
+                if handshake.has_sent_token:
+                    on_token_sent()
                 answer = handshake.answered(await connection.receive(), now)
         except HandshakeRefused as error:
             await connection.aclose(str(error), CLOSE_REFUSED)

@@ -7,8 +7,8 @@ import threading
 from collections.abc import Mapping
 from typing import Any, Final
 
-from cluster.core.identity.masking import MASK
 from cluster.errors import ConfigError
+from cluster.parsing.plugin_errors import described
 
 CLASS_NAME: Final = r"[A-Za-z_][\w.]*:[A-Za-z_]\w*"
 SLOW_S: Final = 10.0
@@ -85,18 +85,9 @@ def _check_methods(interface: type, subject: str, plugin: object) -> None:
             )
 
 
-def described(error: BaseException) -> str:
-    """Return type and text of an error of a plug-in, in one line."""
-    while isinstance(error, BaseExceptionGroup):
-        error = error.exceptions[0]
-    return " ".join(f"{type(error).__name__}: {error!s:.300}".split()).removesuffix(":")
-
-
 def _why(error: BaseException, options: Mapping[str, Any]) -> str:
-    why = f"{type(error).__name__}: {error}"
-    for name, value in options.items():
-        if _OF_SECRET.search(name) and value:
-            why = why.replace(str(value), MASK)
+    secrets = [str(value) for name, value in options.items() if _OF_SECRET.search(name) and value]
+    why = described(error, secrets)
     if isinstance(error, ModuleNotFoundError):
         return f"{why}; install it, or add its folder to PYTHONPATH"
     return why

@@ -5,10 +5,8 @@ the reason. It may also take long, so it happens in a thread, and the node conti
 """
 
 import os
-import traceback
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 import attrs
@@ -16,6 +14,7 @@ import trio
 from loguru import logger
 
 from cluster.errors import ConfigError
+from cluster.parsing.plugin_errors import places_of
 
 LOOK_S: Final = 1.0
 """How often to check whether a file has changed. A file that is overwritten in place, instead of
@@ -128,8 +127,7 @@ class ReloadedFiles:
 
 def _mistake(error: BaseException) -> str:
     """Return type and place of an unforeseen error, without its text, which may hold a secret."""
-    *_, last = traceback.extract_tb(error.__traceback__)
-    return f"{type(error).__name__} in {last.name} ({Path(last.filename).name}:{last.lineno})"
+    return f"{type(error).__name__} in {places_of(error)[-1]}"
 
 
 def _state_of(paths: Iterable[str]) -> _State:

@@ -40,6 +40,7 @@ from cluster.core.storage import record as rec
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
 from tests.client.kit.fakes import stamp_at
+from tests.kit.transports import Unprintable
 
 STAMP = stamp_at(7)
 PLAIN = st.recursive(
@@ -179,6 +180,20 @@ def test_a_serializer_may_make_text():
         ValueCodec(SimpleNamespace(dumps=len)).encode(value)
     with pytest.raises(InvalidValue, match="the serializer cannot store a value of type set"):
         ValueCodec(json).encode({1})
+
+
+@pytest.mark.parametrize(
+    ("error", "said"),
+    [(KeyError("x"), "KeyError: 'x'"), (Unprintable(), "Unprintable .its __str__ raised Attr")],
+)
+def test_the_error_of_a_serializer_is_named(error, said):
+    def fail(_):
+        raise error
+
+    with pytest.raises(InvalidValue, match=f"the serializer cannot store .* list: {said}"):
+        ValueCodec(SimpleNamespace(dumps=fail)).encode([1])
+    with pytest.raises(InvalidValue, match=f"decoded by the serializer: {said}"):
+        through(ValueCodec(SimpleNamespace(dumps=json.dumps, loads=fail)), [1])
 
 
 def test_keys_of_mappings_may_be_numbers():

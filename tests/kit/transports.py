@@ -9,6 +9,11 @@ import trio
 from docs.examples.plugins.unix_sockets import UnixSockets
 
 
+class Unprintable(Exception):
+    def __str__(self):
+        return self.missing
+
+
 class Wrapped(UnixSockets):
     """A method misbehaves while the folder has a file of its name, whose text says how."""
 
@@ -19,6 +24,8 @@ class Wrapped(UnixSockets):
                 raise RuntimeError("out of\norder")
             case "raises a group":
                 raise BaseExceptionGroup("of its nursery", [CancelledError()])
+            case "is unprintable":
+                raise Unprintable
             case "exits":
                 sys.exit("no settings")
             case "hangs":

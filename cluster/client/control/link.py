@@ -30,6 +30,7 @@ from cluster.errors import (
     Unavailable,
     error_for,
 )
+from cluster.net.dialler_handshake import TOKEN_UNCHECKED
 from cluster.net.handshake import dial_handshake
 from cluster.net.interface import Connection
 from cluster.net.tls.trust import Trust
@@ -84,6 +85,8 @@ async def ask_node(
         raise Unavailable("its address is unknown: no --seed has led to it since the nodes moved")
     world = environment or RealEnvironment(None, WebSocketTransport(trust=trust, streams=streams))
     deadline = trio.current_time() + timeout_s
+    token_sent = trio.Event()
+    found = None
     try:
         with trio.fail_at(deadline):
             async with world.transport.dial(address, timeout_s=timeout_s) as connection:
@@ -91,7 +94,9 @@ async def ask_node(
                 codec = Codec()
                 credential = ClientAccess(token=token).credential(world.entropy)
                 hello = client_hello(session)
-                found = await dial_handshake(connection, hello, codec, timeout_s, credential)
+                found = await dial_handshake(
+                    connection, hello, codec, timeout_s, credential, token_sent.set
+                )
                 if node_id not in ("", found.node_id):
                     raise OtherNode(f"{address} leads to {found.node_id}, not to {node_id}")
                 if not accepts(found):
@@ -105,7 +110,9 @@ async def ask_node(
     except (ConnectionLost, HandshakeRefused) as error:
         raise Unavailable(str(error)) from error
     except trio.TooSlowError:
-        raise Timeout(f"{address} did not answer within {timeout_s:g} s") from None
+        way = "" if streams is None else f" by {type(streams).__name__}"
+        why = f": {TOKEN_UNCHECKED}" if token_sent.is_set() and found is None else ""
+        raise Timeout(f"{address}{way} did not answer within {timeout_s:g} s{why}") from None
 
 
 def is_stranger(found: Welcome, roots: Sequence[int]) -> bool:

@@ -21,13 +21,13 @@ from cluster.client.drivers.limits import (
 )
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.in_flight.explain import no_node
-from cluster.client.machine.links import NotAccepted
+from cluster.client.machine.links import FIRST_DIAL, NotAccepted
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.output import Flush
 from cluster.core.membership.tickets import NO_TICKET, TICKET_BYTES, OwnTickets, SentTickets
 from cluster.errors import HandshakeRefused, ProtocolError, Unauthorized
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_PROTOCOL_ERROR
-from cluster.net.dialler_handshake import DiallerHandshake
+from cluster.net.dialler_handshake import TOKEN_UNCHECKED, DiallerHandshake
 from cluster.net.websocket.dialled_opening import ClientWebSocket
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import SAME_MOMENT_S, Codec, CodecName
@@ -124,6 +124,7 @@ class ClientConnections:
         sockets: the driver's sockets.
         access: how the client encrypts connections and identifies itself.
         entropy: returns unpredictable bytes.
+        transport_name: the class of a plugged transport, for errors; empty without one.
         options: further arguments of `ClientCore`.
 
     Attributes:
@@ -140,8 +141,10 @@ class ClientConnections:
         sockets: Sockets,
         access: ClientAccess,
         entropy: Callable[[int], bytes] = host.entropy,
+        transport_name: str = "",
         **options: Any,
     ) -> None:
+        self._way: Final = f" by {transport_name}" if transport_name else ""
         self._entropy: Final = entropy
         self._unique: Final = host.UniqueRandom(entropy)
         session_id = self._unique.getrandbits(SESSION_ID_BITS)
@@ -196,8 +199,11 @@ class ClientConnections:
         Raises:
             Unavailable: none has; the message gives the reason for each address.
         """
-        if not self.has_answered:
-            raise no_node(self.core.failures(), None if self.is_refused else timeout_s)
+        if self.has_answered:
+            return
+        for address in self._channels:
+            self.core.explain_wait(address, self._why_late(address, FIRST_DIAL))
+        raise no_node(self.core.failures(), None if self.is_refused else timeout_s)
 
     @property
     def is_opening(self) -> bool:
@@ -368,9 +374,16 @@ class ClientConnections:
             if not channel.has_shaken_hands and channel.give_up_at <= now
         }
         for address, at in late.items():  # a late check does not delay the next attempt
-            self._end(address, f"cannot connect to {address}: no answer in time", at=at)
+            why = self._why_late(address, "no answer in time")
+            self._end(address, f"cannot connect to {why}", at=at)
         opening = (each for each in self._channels.values() if not each.has_shaken_hands)
         self._give_up_at = min((channel.give_up_at for channel in opening), default=inf)
+
+    def _why_late(self, address: str, silence: str) -> str:
+        """Return an address with what the attempt waits for, and the plug-ins that take part."""
+        handshake = self._channels[address].handshake
+        has_sent_token = handshake is not None and handshake.has_sent_token
+        return f"{address}{self._way}: {TOKEN_UNCHECKED if has_sent_token else silence}"
 
     def _welcomed(self, address: str, channel: _Channel, frame: bytes, now: float) -> None:
         """Handle the answer to the client's `Hello`, or to its proof of identity."""

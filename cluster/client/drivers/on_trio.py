@@ -89,6 +89,7 @@ class TrioDriver:
         nursery: trio.Nursery,
         codec: CodecName,
         access: ClientAccess,
+        transport_name: str,
     ) -> None:
         self.rng: Final = UniqueRandom(environment.entropy)
         self.now: Final = environment.now
@@ -97,7 +98,7 @@ class TrioDriver:
         self.new_block: Final = trio.CancelScope
         self._connections: Final = ClientConnections(
             seeds, codec, environment.random("client"), self.now, self, access, environment.entropy,
-            **_buggified_options(environment),
+            transport_name, **_buggified_options(environment),
         )  # fmt: skip
         self.core: Final[ClientCore] = self._connections.core
         self.statistics: Final = self.core.statistics

@@ -27,12 +27,18 @@ async def opened(
     access: ClientAccess,
     *,
     required: bool,
+    transport_name: str = "",
 ) -> AsyncIterator[TrioDriver]:
     """Run a driver that is connected to the cluster; for arguments and errors see `connect`."""
     failure: BaseException | None = None
     async with trio.open_nursery() as nursery:
         driver = TrioDriver(
-            seeds, environment or real_environment(access.tls), nursery, codec, access
+            seeds,
+            environment or real_environment(access.tls),
+            nursery,
+            codec,
+            access,
+            transport_name,
         )
         try:
             await driver.start(timeout_s, required=required)

@@ -197,6 +197,10 @@ class ClientCore:
         """Whether no node is connected, and connecting has failed at every address."""
         return self._links.all_away
 
+    def explain_wait(self, address: str, reason: str) -> None:
+        """Say what the first attempt to connect to an address waits for, for `failures`."""
+        self._links.explain_wait(address, reason)
+
     def failures(self) -> str:
         """Return every address without a connection, with the reason; empty if all have one."""
         return self._links.failures()

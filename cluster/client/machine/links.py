@@ -448,6 +448,12 @@ class Links:
             return []
         return [link for node_id, link in self.up.items() if node_id not in self.members]
 
+    def explain_wait(self, address: str, reason: str) -> None:
+        """Say what the first attempt to connect waits for. The reason of a failed one stays."""
+        link = self.by_address.get(address)
+        if link is not None and link.reason == FIRST_DIAL:
+            link.reason = reason
+
     def failures(self) -> str:
         """Return the addresses without a connection, each with the reason; empty if all have one.
 

@@ -43,6 +43,7 @@ from cluster.gateway.access.token_verifier import (
     VERIFIED_AT_ONCE_MAX,
     VERIFIED_MS,
     Questions,
+    VerifierFailed,
     whose_token,
 )
 from cluster.gateway.access.turns import ClientTurns
@@ -343,9 +344,9 @@ class AccessControl:
         with self._questions.asking(place_of(remote)):
             try:
                 found = await whose_token(verifier, token, self._limiter)
-            except Unavailable as error:  # the client may have given up by now
-                self._log_refusal("unknown", "log in", remote, str(error))
-                raise
+            except VerifierFailed as failure:  # the client may have given up by now
+                self._log_refusal("unknown", "log in", remote, failure.for_log)
+                raise Unavailable(str(failure)) from None
         if found is None:
             authority.forget_verified(claim)
         else:

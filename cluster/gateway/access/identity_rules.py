@@ -175,10 +175,10 @@ def parse_verified(row: Mapping[str, Any]) -> tuple[Identity, int]:
     try:
         found = structure(_CONVERTER, _with_plain_texts(row), _Vouched)
     except FieldError as error:
-        raise RulesError(f"the verifier: {error}") from None
+        raise RulesError(str(error)) from None
     for name, value in row.items():
         if value is None and name != "expires":  # None for key_prefixes would open all keys
-            raise RulesError(f"the verifier: {name} is None; leave it out if there is no limit")
+            raise RulesError(f"{name} is None; leave it out if there is no limit")
     return found.of(found.id), found.expires or 0
 
 

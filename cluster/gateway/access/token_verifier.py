@@ -12,15 +12,17 @@ from typing import Final
 import trio
 
 from cluster.core.identity.identity import Identity
+from cluster.core.identity.masking import MASK
 from cluster.core.identity.rules import RulesError, VerifierRule
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import Unavailable
 from cluster.gateway.access.identity_rules import parse_verified
 from cluster.parsing.plugin_classes import make_plugin
+from cluster.parsing.plugin_errors import kind_of, places_of
 from cluster.plugins import TokenVerifier
 
 VERIFY_TIMEOUT_S: Final = 3.0
-"""Longest wait for a verifier; shorter than a client waits for its `Welcome`."""
+"""Longest wait for a verifier. A client that gives up sooner names the verifier by itself."""
 VERIFIED_MS: Final = 5 * 60 * 1000
 """Milliseconds for which a verified token is accepted if the verifier names no expiry. Then the
 verifier is asked again, since the token may have been revoked."""
@@ -29,6 +31,18 @@ QUESTIONS_MAX: Final = 24
 QUESTIONS_OF_PLACE_MAX: Final = 16
 """Most tokens that wait for a verifier, in total and from one address; further ones are refused.
 HTTP handles 32 requests at once, so a verifier that hangs does not block all others."""
+
+
+class VerifierFailed(Exception):
+    """A verifier has raised, hung or given an invalid answer. The text is for the client.
+
+    Attributes:
+        for_log: the same with file and line, which a stranger must not learn.
+    """
+
+    def __init__(self, what: str, place: str = "") -> None:
+        super().__init__(f"the token verifier {what}")
+        self.for_log: Final = f"{self} in {place}" if place else str(self)
 
 
 class Questions:
@@ -89,28 +103,34 @@ async def whose_token(
         say); None if the token is unknown.
 
     Raises:
-        Unavailable: the verifier did not answer, or its answer was invalid.
+        VerifierFailed: it raised, did not return in time, or its answer was invalid.
     """
+    if limiter is None:
+        return _ask(verifier, token)
+    with trio.move_on_after(VERIFY_TIMEOUT_S):
+        return await trio.to_thread.run_sync(
+            _ask, verifier, token, abandon_on_cancel=True, limiter=limiter
+        )
+    raise VerifierFailed(f"did not return within {VERIFY_TIMEOUT_S:g} s")
 
-    def ask() -> tuple[Identity, int] | None:
-        found: object = verifier.verify(token)
-        if found is None:
-            return None
-        if not isinstance(found, Mapping):
-            raise RulesError(f"it returned {type(found).__name__}, not a mapping or None")
-        return parse_verified(found)
 
+def _ask(verifier: TokenVerifier, token: str) -> tuple[Identity, int] | None:
     try:
-        if limiter is None:
-            return ask()
-        with trio.fail_after(VERIFY_TIMEOUT_S):
-            return await trio.to_thread.run_sync(ask, abandon_on_cancel=True, limiter=limiter)
-    except trio.TooSlowError:
-        why = f"no answer within {VERIFY_TIMEOUT_S:g} s"
-    except RulesError as error:
-        why = str(error)
-    except trio.Cancelled:
-        raise
+        answer: object = verifier.verify(token)
+        try:
+            return _parsed(answer)
+        except RulesError as error:
+            failure = VerifierFailed(f"gave an invalid answer: {str(error).replace(token, MASK)}")
     except BaseException as error:  # noqa: BLE001 - the code of others; its text may hold the token
-        why = f"it raised {type(error).__name__}"
-    raise Unavailable(f"the token verifier does not answer: {why}")
+        places = places_of(error)[1:]
+        ends = dict.fromkeys(places[-1:] + places[:1])  # the innermost is often in a library
+        failure = VerifierFailed(f"raised {kind_of(error)}", ", called from ".join(ends))
+    raise failure
+
+
+def _parsed(answer: object) -> tuple[Identity, int] | None:
+    if answer is None:
+        return None
+    if not isinstance(answer, Mapping):
+        raise RulesError(f"{type(answer).__name__}, not a mapping or None")
+    return parse_verified(answer)

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import trio
 
-from cluster.parsing.plugin_classes import described
+from cluster.parsing.plugin_errors import described
 
 _INTERRUPTIONS: Final = (trio.Cancelled, KeyboardInterrupt, GeneratorExit)
 

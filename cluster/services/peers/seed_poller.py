@@ -13,7 +13,7 @@ import trio
 
 from actors import Behaviour, Context, Outcome
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.parsing.plugin_classes import described
+from cluster.parsing.plugin_errors import described
 from cluster.parsing.values import host_fixed_port
 from cluster.plugins import SeedSource
 from cluster.services.decisions import Decision

@@ -6,9 +6,11 @@ import pytest
 import trio
 
 from actors.testing import run_virtual, virtual
-from chaos.simulated.cluster import WALL_START_MS
+from chaos.simulated.cluster import PORT, WALL_START_MS
+from cluster.client.control.link import ask_node
 from cluster.core.identity.proofs import digest_of
 from cluster.errors import BatchError, ConfigError, Forbidden, Timeout, Unauthorized, Unavailable
+from cluster.gateway.access import access_control
 from cluster.wire import credentials
 from tests.cluster.kit.memory_cluster import QUIET, QUORUM, memory_cluster
 
@@ -281,6 +283,24 @@ class Vouches:
     def verify(self, token):
         self.asked += 1
         return {"id": token, "scopes": ["read", "write"]} if token in self.known else None
+
+
+@virtual()
+@pytest.mark.parametrize("timeout_s", [2, 15])
+async def test_a_client_names_a_verifier_that_hangs(identities, monkeypatch, timeout_s):
+    async def hang(*_):
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(credentials, "_is_local", lambda _: True)
+    monkeypatch.setattr(access_control, "whose_token", hang)
+    async with memory_cluster(1, auth_file=identities(), **QUIET) as cluster:
+        cluster["n1"].node.identities.verifier = Vouches()
+        with pytest.raises(Unavailable, match=r"token verifier hangs$"):
+            async with cluster.client(token="Bearer ada", timeout=timeout_s):
+                pass
+        options = {"environment": cluster._environment("shell", "shell"), "token": "Bearer ada"}
+        with pytest.raises(Timeout, match=r"token verifier hangs$"):
+            await ask_node(f"n1:{PORT}", "status", {}, 1, **options)
 
 
 @pytest.mark.swarm

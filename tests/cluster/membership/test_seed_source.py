@@ -16,6 +16,7 @@ from cluster.environment import RealEnvironment
 from cluster.services.messages.seed_names import SeedsFound
 from cluster.services.peers import seed_poller
 from tests.cluster.kit.memory_cluster import ALL, QUIET, empty_cluster
+from tests.kit.transports import Unprintable
 from tests.services.context import context_of
 
 OPTIONS = {"seed_source": f"{__name__}:Registry", **QUIET}
@@ -55,6 +56,7 @@ async def test_nodes_meet_once_they_are_named_and_stay_when_they_no_longer_are(a
     [
         (lambda _: 1 / 0, "raised ZeroDivisionError: division by zero"),
         (lambda _: map(sys.exit, ["late"]), "raised SystemExit: late"),
+        (lambda _: sys.exit(Unprintable()), "raised SystemExit (its __str__ raised Attr"),
         (lambda _: None, "returned NoneType, not a list"),
         (lambda _: "n2:1", "returned str, not a list"),
         (lambda _: itertools.count(), "returned int as an address"),

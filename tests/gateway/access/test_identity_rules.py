@@ -111,7 +111,7 @@ def test_a_token_that_expired_when_time_began_is_not_one_that_stays():
 @pytest.mark.parametrize("expires", [float("inf"), float("nan"), -1, True, "soon"])
 def test_a_verifier_that_names_no_time_is_not_believed(expires):
     assert parse_verified({"id": "a", "scopes": ["read"], "expires": 1.5})[1] == 1500
-    with pytest.raises(RulesError, match=r"^the verifier: expires: .* seconds since 1970"):
+    with pytest.raises(RulesError, match=r"^expires: .* seconds since 1970"):
         parse_verified({"id": "a", "scopes": ["read"], "expires": expires})
 
 
@@ -163,7 +163,7 @@ def test_any_verifier_result_is_an_identity_or_a_one_line_refusal(said):
 
 @pytest.mark.parametrize("limit", ["key_prefixes", "connections_max", "requests_max"])
 def test_a_verifier_that_says_none_of_a_limit_does_not_lift_it(limit):
-    with pytest.raises(RulesError, match=f"the verifier: {limit} is None; leave it out"):
+    with pytest.raises(RulesError, match=f"{limit} is None; leave it out"):
         parse_verified({"id": "a", "scopes": ["read"], limit: None})
     assert parse_verified({"id": "a", "scopes": ["read"], "expires": None})[1] == 0
 
@@ -185,5 +185,5 @@ def test_a_verifier_result_that_toml_could_not_express_is_refused():
     for scopes in (("read",), {"read"}, "read", ["\ud800"]):
         with pytest.raises(RulesError, match="scopes"):
             parse_verified({"id": "a", "scopes": scopes})
-    with pytest.raises(RulesError, match=r"the verifier: .*surrogates"):
+    with pytest.raises(RulesError, match=r"surrogates"):
         parse_verified({"id": "a", "scopes": ["read"], "key_prefixes": ["\ud800"]})

@@ -2,13 +2,15 @@
 
 import sys
 from asyncio import CancelledError
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 from cluster.core.identity.rules import VerifierRule
-from cluster.errors import ConfigError, Unavailable
-from cluster.gateway.access.token_verifier import make_verifier, whose_token
+from cluster.errors import ConfigError
+from cluster.gateway.access.token_verifier import VerifierFailed, make_verifier, whose_token
+from tests.kit.transports import Unprintable
 
 
 class Fails:
@@ -21,11 +23,21 @@ class Fails:
         raise self.error(f"no key for {token}")
 
 
-@pytest.mark.parametrize("error", [OSError, SystemExit, KeyboardInterrupt, CancelledError])
+@pytest.mark.parametrize(
+    "error", [OSError, SystemExit, KeyboardInterrupt, CancelledError, Unprintable]
+)
 async def test_a_verifier_cannot_end_the_node(error):
     for limiter in (None, trio.CapacityLimiter(1)):
-        with pytest.raises(Unavailable, match=f"it raised {error.__name__}"):
+        with pytest.raises(VerifierFailed, match=f"verifier raised {error.__name__}$") as failed:
             await whose_token(Fails(error), "secret", limiter)
+        line = Fails.verify.__code__.co_firstlineno + 1
+        assert failed.value.for_log == f"{failed.value} in verify (test_token_verifier.py:{line})"
+
+
+async def test_an_invalid_answer_is_described_without_the_token():
+    verifier = SimpleNamespace(verify=lambda token: {"id": "ada", "scopes": ["read"], token: 1})
+    with pytest.raises(VerifierFailed, match=r"gave an invalid answer: unknown field '\*\*\*'"):
+        await whose_token(verifier, "secret", None)
 
 
 class Odd(dict):
@@ -38,9 +50,9 @@ class Odd(dict):
         sys.exit("no items")
 
 
-async def test_a_verifier_result_that_calls_exit_raises_unavailable():
+async def test_a_verifier_result_that_calls_exit_is_a_failure():
     for limiter in (None, trio.CapacityLimiter(1)):
-        with pytest.raises(Unavailable, match="does not answer"):
+        with pytest.raises(VerifierFailed, match="raised SystemExit"):
             await whose_token(Odd(), "secret", limiter)
 
 
@@ -70,3 +82,13 @@ def test_secrets_of_a_verifier_are_not_repeated():
     options = {"client_secret": "hunter2", "issuer": "https://login.example"}
     with pytest.raises(ConfigError, match=r"https://login\.example does not take \*\*\*"):
         make_verifier(VerifierRule(f"{__name__}:NeedsSettings", options))
+
+
+class Unmakeable:
+    def __init__(self):
+        raise Unprintable
+
+
+def test_an_unprintable_error_of_a_constructor_is_named():
+    with pytest.raises(ConfigError, match="cannot be made: Unprintable"):
+        make_verifier(VerifierRule(f"{__name__}:Unmakeable"))

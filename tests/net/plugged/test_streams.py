@@ -7,7 +7,9 @@ import trio
 from loguru import logger
 
 from cluster.client import connect
-from cluster.errors import ConfigError, ConnectionLost
+from cluster.client.control.link import ask_node
+from cluster.client.drivers import client_connections
+from cluster.errors import ConfigError, ConnectionLost, Timeout, Unavailable
 from cluster.net.plugged import relay, streams
 from cluster.net.websocket.transport import LinkTransport, WebSocketTransport
 from tests.kit.transports import Wrapped
@@ -16,6 +18,7 @@ from tests.net.worlds import DIAL_S, PluggedWorld, RelayedWorld, connected, echo
 SAID = {
     "raises": "raised RuntimeError: out of order",
     "raises a group": "raised CancelledError",
+    "is unprintable": "raised Unprintable",
     "exits": "raised SystemExit: no settings",
     "returns": "returned int, not ",
     "hangs": "did not return within 0.01 s",
@@ -60,6 +63,20 @@ async def test_a_failure_to_dial_is_a_lost_connection(how):
 async def test_a_dial_that_hangs_names_the_transport():
     with pytest.raises(ConnectionLost, match="n1:1 by Wrapped: no answer within"):
         await round_trip(broken("dial", "hangs"), "n1:1", 0.01)
+
+
+@pytest.mark.parametrize("attempt_s", [0.001, 60])
+async def test_a_client_names_its_hanging_transport(attempt_s, monkeypatch):
+    monkeypatch.setattr(client_connections, "DIAL_TIMEOUT_S", attempt_s)
+    with pytest.raises(Unavailable, match="n1:1 by Wrapped: no answer"):
+        async with connect("n1:1", transport=broken("dial", "hangs").streams, timeout=0.05):
+            pass
+
+
+async def test_a_command_names_its_hanging_transport():
+    hanging = broken("dial", "hangs").streams
+    with pytest.raises(Timeout, match="n1:1 by Wrapped did not answer"):
+        await ask_node("n1:1", "status", {}, 0.01, streams=hanging)
 
 
 async def test_a_method_that_is_not_async_is_named():

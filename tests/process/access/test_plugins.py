@@ -116,22 +116,23 @@ async def test_a_failing_verifier_or_serializer_fails_one_call(monkeypatch, requ
     await trio.Path("auth.toml").write_text(rules)
 
     async def refused(how, said):
-        with pytest.raises(Unavailable, match=f"verifier does not answer: {said}"):
+        with pytest.raises(Unavailable, match=f"the token verifier {said}"):
             async with connect(node.address, token=f"Bearer {how}", timeout=PATIENCE_S):
                 pass
-        assert "audit: refused: the token verifier does not answer" in "".join(log)
+        assert f"audit: refused: the token verifier {said}" in "".join(log)
 
     with local.node(auth_file="auth.toml", log=True) as node:
         options = {"token": "Bearer good", "serializer": Moody(), "timeout": PATIENCE_S}
         async with connect(node.address, **options) as cache:
-            await refused("raises", "it raised KeyError")
-            await refused("returns", "it returned bool, not a mapping or None")
+            await refused("raises", "raised KeyError")
+            assert "KeyError in verify (test_plugins.py:" in "".join(log)
+            await refused("returns", "gave an invalid answer: bool, not a mapping or None")
             monkeypatch.setattr(token_verifier, "VERIFY_TIMEOUT_S", 0.01)
-            await refused("hangs", "no answer within")
+            await refused("hangs", "did not return within")
             Moody.over.set()
             for how, said in (("raises", "'raises'"), ("returns", "its dumps returned int")):
                 with pytest.raises(InvalidValue, match=f"the serializer cannot store .*{said}"):
                     await cache.set("key", [how])
             await cache.set("key", ["good"])
-            with pytest.raises(InvalidValue, match="cannot be decoded: Expecting"):
+            with pytest.raises(InvalidValue, match="by the serializer: JSONDecodeError: Expecting"):
                 await cache.get("key")
