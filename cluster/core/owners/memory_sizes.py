@@ -4,32 +4,45 @@ An eviction removes a value at all owners, and one full owner stops an ordered d
 smallest node would decide how much the whole cluster holds. That is right while the sizes are
 similar. But a node is **undersized** if far larger nodes are a majority of the owners of each of
 its partitions. They can do without it, so it only refuses what it cannot hold
-(`storage.memory.limit`).
+(`storage.memory.limit`). Once one of them is **gone**, that is away for longer than a restart
+takes, the node may be needed again.
 
 The **size** of a node is its `--memory-max`, or else the highest one that fits its machine.
 """
 
 from collections.abc import Iterable
+from math import inf
 from typing import Final
 
 from cluster.core.ring.ring import RingView
-from cluster.core.values import NodeId
+from cluster.core.values import NodeId, quorum
 
 LARGER_FACTOR: Final = 2
 """A far larger node has more than this many times the size. So limits can be halved or doubled node
 by node, and no node is undersized meanwhile."""
+
+GONE_S: Final = 120.0
+"""Seconds after which an unreachable peer is gone. No eviction can be undone, so they suffice to
+start a machine again, and to load its journal."""
 
 UNLIMITED_BYTES: Final = 1 << 62
 """The size of a node that has no limit, and does not know its machine."""
 
 
 class MemorySizes:
-    """The sizes of one node and its peers. A peer that is away keeps its last one."""
+    """The sizes of one node and its peers. A peer that is away keeps its last one until it is gone.
+
+    Attributes:
+        look_at: the time from which `follow_peers` is due, even if no peer comes or goes.
+    """
 
     def __init__(self, own: NodeId, own_bytes: int) -> None:
         self._own: Final = own
         self.own_bytes = own_bytes or UNLIMITED_BYTES
         self._peers: Final[dict[NodeId, int]] = {}
+        self._gone_at: dict[NodeId, float] = {}
+        self._gone: set[NodeId] = set()
+        self.look_at = inf
 
     def hear(self, node: NodeId, size_bytes: int, *, is_recovering: bool) -> bool:
         """Take the size of a peer, 0 if its release names none. Returns whether that is news.
@@ -43,16 +56,25 @@ class MemorySizes:
         self._peers[node] = size_bytes
         return size_bytes != known_bytes
 
+    def follow_peers(self, view: RingView, reachable: Iterable[NodeId], now: float) -> None:
+        """Note which members are away, and which of them are gone."""
+        members = {each.id for each in view.members}
+        away = members - {self._own, *reachable}
+        # Without a majority, this node may be the one that is cut off.
+        has_majority = len(members - away) >= quorum(len(members))
+        timed = away if has_majority else away & self._gone
+        self._gone_at = {node: self._gone_at.get(node, now + GONE_S) for node in timed}
+        self._gone = {node for node, at in self._gone_at.items() if at <= now}
+        self.look_at = min((at for at in self._gone_at.values() if at > now), default=inf)
+
     def is_undersized(self, view: RingView) -> bool:
         """Whether this node is undersized, or may be so: no eviction can be undone."""
-        unheard = {each.id for each in view.members} - self._peers.keys() - {self._own}
+        unheard = {each.id for each in view.members} - {self._own, *self._peers, *self._gone}
         return _is_outvoted(view, self._own, self._far_larger(view, self._own) | unheard)
 
-    def held_by_larger(self, view: RingView, partitions: Iterable[int]) -> list[int]:
-        """Return those of these partitions of which most owners are known to be far larger."""
-        larger = self._far_larger(view, self._own)
-        rows = view.table.rows
-        return [at for at in partitions if len(larger.intersection(rows[at])) >= view.quorum_size]
+    def is_surely_undersized(self, view: RingView) -> bool:
+        """Whether this node is undersized, whatever the sizes of the peers that were not heard."""
+        return _is_outvoted(view, self._own, self._far_larger(view, self._own))
 
     def peers_without_room(self, view: RingView, held_bytes: int) -> frozenset[NodeId]:
         """Return the undersized peers whose copies cannot fit, if the local ones take this much."""
@@ -78,7 +100,7 @@ class MemorySizes:
         owner = _owner_id(view, than)
         return {
             node
-            for node in larger
+            for node in larger - self._gone
             if sizes[node] * copies.get(owner, 0) > least_bytes * copies.get(node, 0)
         }
 

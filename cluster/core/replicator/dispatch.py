@@ -158,9 +158,11 @@ class Dispatcher:
         """Add a peer that can be reached, in this boot."""
         self.coordinator.peer_up(node, boot)
         self._announcer.peer_up(node, boot)
+        self.recovery.compare_sizes()
 
     def peer_down(self, node: NodeId) -> None:
         """Remove a peer that can no longer be reached."""
         self._other_rings.pop(node, None)
         self._announcer.peer_down(node)
         self.coordinator.peer_down(node)
+        self.recovery.compare_sizes()

@@ -76,6 +76,12 @@ class NodeReport:
     memory_max_bytes: int = 0
     """Most bytes that they may take in memory; 0 for no limit."""
 
+    is_too_small: bool = False
+    """Whether it is undersized, and has lately refused records."""
+
+    is_recovering: bool = False
+    """Whether some of its copies have no vote."""
+
 
 Reports: TypeAlias = Mapping[NodeId, NodeReport]
 """The report about each known node, including those that own nothing."""

@@ -28,7 +28,7 @@ from cluster.core.ring.decisions import begin
 from cluster.core.ring.placement.assign import moves
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import InvalidRingError, RingMember, RingSpec
-from cluster.core.ring.waiting import waiting_advice, waiting_text
+from cluster.core.ring.waiting import too_small_text, waiting_advice, waiting_text
 from cluster.core.slices import Steps
 from cluster.core.values import NodeId, quorum
 
@@ -162,7 +162,9 @@ def planning(
 
     Raises:
         ChangeRefusedError: the change has a price that was not accepted.
+        NotNowError: it needs copies for which a member has no room.
     """
+    _check_room(changing, target, reports)
     lost = _lost_partitions(changing)
     if lost and not accept_data_loss:
         raise ChangeRefusedError(
@@ -223,6 +225,29 @@ def _check_target(
             )
         if unfit := reports[each.id].unfit:
             raise ChangeRefusedError(f"{each.id} cannot own a part of this ring: {unfit}")
+
+
+def _check_room(changing: RingView, target: RingTarget, reports: Reports) -> None:
+    """Refuse a change for which a full undersized member would have to complete copies."""
+    for each in changing.members:
+        report = reports.get(each.id)
+        if report is None or not report.is_too_small or each.is_void:
+            continue
+        if report.is_recovering or _has_to_pull(changing, each.id):
+            command = f"remove {each.id}"
+            if target.joining:
+                command = f"replace {each.id} --with {min(target.joining)}"
+            raise NotNowError(
+                f"{too_small_text(each.id)}; or stop it, and give it up: "
+                f"hypercache plan {command} --commit"
+            )
+
+
+def _has_to_pull(changing: RingView, node: NodeId) -> bool:
+    """Whether a node is a target owner of a partition whose owners change."""
+    assert changing.target_table is not None, "a change has a target"
+    rows = zip(changing.table.rows, changing.target_table.rows, strict=True)
+    return any(node in after and set(before) != set(after) for before, after in rows)
 
 
 def _giving_up(away: Collection[NodeId], joining: Collection[NodeId]) -> str:

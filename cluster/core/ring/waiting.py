@@ -1,4 +1,4 @@
-"""Texts for people about a ring change that waits for unreachable nodes, or for disks."""
+"""Texts for people about a ring change that waits for unreachable nodes, disks or memory."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -23,6 +23,14 @@ def waiting_advice(nodes: Sequence[NodeId]) -> str:
     return (
         f"start {them} again, or cancel the ring change (hypercache cancel) and then replace or "
         f"remove {them}"
+    )
+
+
+def too_small_text(member: NodeId) -> str:
+    """Say that a change needs a full undersized member, and what to do."""
+    return (
+        f"{member} has no room for its copies, and the change could not end without them: start "
+        "it with the --memory-max of the other nodes"
     )
 
 

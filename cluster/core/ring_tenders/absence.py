@@ -13,6 +13,7 @@ docs/protocol/absence.md has the rules, and says why they are safe at any moment
 
 from collections.abc import Collection, Mapping
 from collections.abc import Set as AbstractSet
+from math import inf
 from typing import Final, TypeAlias
 
 import attrs
@@ -20,6 +21,7 @@ import attrs
 from cluster.core.anti_entropy.schedule import BURST_GAPS
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import VOID_ID_CHARS_MAX, RingMember
+from cluster.core.ring.waiting import too_small_text
 from cluster.core.ring_keeper.change_driver import AWAY_S
 from cluster.core.values import BootId, NodeId, quorum
 
@@ -87,7 +89,7 @@ class Observation:
             counts with the share of the leaves that it has found equal.
         marker_bytes: memory of its tombstones, expiry markers and retired registers.
         is_disk_behind: whether its journal lacks so much that comparisons with it would not count.
-        is_too_small: whether it is undersized, and has run out of room since its start.
+        is_too_small: whether it is undersized, and has lately refused records.
         is_hasty: whether to act at once, as if memory were short; only simulations set it.
     """
 
@@ -186,21 +188,38 @@ class AbsenceWatch:
         self._peers: dict[NodeId, _Peer] = {}
         self._needed_since_s: float | None = None
         """While this node is void: since when an owner is lost; None if none is."""
+        self._too_small_at_s = -inf
+        """When this node was last seen to be too small."""
+        self._stuck: Observation | None = None
+        """The observation since which a change waits for copies that do not fit into this node."""
 
     def due(self, view: RingView, seen: Observation) -> Due:
         """Take an observation, and return the request that follows from it, if any."""
         self._follow(view, seen)
+        self._follow_room(view, seen)
         if self._own in view.void:
             return Return() if self._may_return(view, seen) else None
         self._needed_since_s = None
         if self._own in view.removed:
             return None  # of the two ends of a broken link, the other one was quicker
+        if self._stuck is not None and seen.now_s - self._stuck.now_s >= AWAY_S:
+            return EndChange(too_small_text(self._own))
         awaited = self._awaited(view, seen).difference(view.removed)
         change = change_without(view, view.void | awaited) if awaited else None
         if change is not None and view.is_changing:
             return EndChange(f"it cannot end without {', '.join(sorted(awaited))}")
         holders = {each.id for each in view.members} - view.void - awaited
         return change if all(map(seen.is_whole, holders)) else None
+
+    def _follow_room(self, view: RingView, seen: Observation) -> None:
+        """Note whether this node is too small, and since when that holds up a change."""
+        if seen.is_too_small:
+            self._too_small_at_s = seen.now_s
+        lacking = seen.lacking.get(self._own, 0)
+        if not (seen.is_too_small and view.is_changing and lacking):
+            self._stuck = None
+        elif self._stuck is None or lacking != self._stuck.lacking[self._own]:
+            self._stuck = seen
 
     # ------------------------------------------------------------------ becoming void
 
@@ -253,11 +272,12 @@ class AbsenceWatch:
         assert own is not None, "it is a void member"
         holders = {each.id for each in view.members} - view.void
         is_needed = self._needed_for_s(view, seen) >= AWAY_S
-        if view.is_changing or seen.is_disk_behind or seen.is_too_small:
+        if view.is_changing or seen.is_disk_behind:
             return False
         has_paused = abs(seen.wall_ms - own.returned_ms) >= RETURN_PAUSE_S * 1000 or seen.is_hasty
         has_broken_link = not holders <= seen.reachable | seen.lost
-        return is_needed or (has_paused and not has_broken_link)
+        may_fit = seen.now_s - self._too_small_at_s >= RETURN_PAUSE_S
+        return is_needed or (has_paused and may_fit and not has_broken_link)
 
     def _needed_for_s(self, view: RingView, seen: Observation) -> float:
         """Note whether an owner is lost, and return for how long one has been."""

@@ -423,6 +423,7 @@ class ControlApi(ControlAccess):
             "bytes": held["records_bytes"],
             "memory_bytes": held["records_held_bytes"],
             "memory_max": total_of(self.registry, "memory_limit_bytes"),
+            "too_small": voting.is_too_small,
             "tombstone_bytes": held["records_marker_bytes"],
             "tombstone_bytes_max": self._config.tombstone_max_bytes,
             "disk": await self._disk(timeout_s),

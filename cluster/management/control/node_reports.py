@@ -89,4 +89,6 @@ def _told(report: NodeReport, status: Mapping[str, Any]) -> NodeReport:
         held_bytes=status["bytes"],
         memory_bytes=status["bytes"] + RECORD_OVERHEAD_BYTES * status["records"],
         memory_max_bytes=status.get("memory_max", 0),
+        is_too_small=status.get("too_small", False),
+        is_recovering=bool(status.get("warming")),
     )

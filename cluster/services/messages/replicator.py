@@ -379,6 +379,7 @@ class RecoveryStatus:
         without_quorum: partitions whose keys cannot be used at `QUORUM` now.
         loss: the writes that may be lost; None: there are none, or that was acknowledged.
         without_room: the undersized peers that have no room for new keys.
+        is_too_small: whether this node is undersized, and has lately refused records.
     """
 
     warming: int
@@ -387,6 +388,7 @@ class RecoveryStatus:
     without_quorum: int = 0
     loss: PossibleLoss | None = None
     without_room: frozenset[str] = frozenset()
+    is_too_small: bool = False
 
 
 @attrs.frozen
@@ -403,13 +405,11 @@ class PurgingStatus:
         compared: by node that shares partitions with it, the sum of their comparisons since it
             does. Each counts with the share of the leaves that it has found equal.
         is_disk_behind: whether its journal is far behind, or lacks the current ring.
-        is_too_small: whether it is undersized, and has run out of room since its start.
     """
 
     marker_bytes: int
     compared: dict[str, float]
     is_disk_behind: bool
-    is_too_small: bool = False
 
 
 @attrs.frozen

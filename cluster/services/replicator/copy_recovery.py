@@ -484,6 +484,7 @@ class CopyRecovery:
     def status(self) -> RecoveryStatus:
         """Return how many partitions are recovering, here and at peers."""
         voting = self.voting
+        limit = self._coordinator.copies.memory_limit
         return RecoveryStatus(
             warming=voting.recovering_count,
             owned=voting.owned,
@@ -491,6 +492,7 @@ class CopyRecovery:
             without_quorum=self._without_quorum(),
             loss=self.recovery.judge.loss,
             without_room=self.recovery.peers_without_room(),
+            is_too_small=limit is not None and limit.stays_behind(self._coordinator.time.now),
         )
 
     def _recovering_at_peers(self) -> dict[str, int]:

@@ -284,11 +284,7 @@ class DigestAnswers:
         journal = self._journal
         lacks_ring = journal is not None and journal.saved.state.ring != journal.ring
         is_disk_behind = lacks_ring or self._is_disk_behind()
-        limit = self._copies.memory_limit
-        is_too_small = limit is not None and limit.is_too_small
-        return PurgingStatus(
-            self._table.marker_bytes, dict(self._compared), is_disk_behind, is_too_small
-        )
+        return PurgingStatus(self._table.marker_bytes, dict(self._compared), is_disk_behind)
 
     def _purge_interval_s(self) -> float:
         often = self._node.environment.buggify("purge_often")

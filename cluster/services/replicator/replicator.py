@@ -353,6 +353,9 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._phase = _Phase.CHANGING
         if self._time.now >= self._parts.memory_watch.look_at:
             self._parts.memory_watch.look()
+        recovery = self._parts.recovering.recovery
+        if self._time.now >= recovery.sizes.look_at:
+            recovery.compare_sizes()
 
     @property
     def _journal(self) -> JournalExchange:

@@ -101,7 +101,7 @@ class AbsenceTender(Tender):
             compared=purging.compared,
             marker_bytes=purging.marker_bytes,
             is_disk_behind=purging.is_disk_behind,
-            is_too_small=purging.is_too_small,
+            is_too_small=recovery.is_too_small,
             is_hasty=node.environment.buggify("tender_voids_hastily", 1.0),
         )
 

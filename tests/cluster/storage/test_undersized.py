@@ -6,7 +6,10 @@ import trio
 from actors.testing import virtual
 from cluster.core.journal import upkeep
 from cluster.core.messages.operations import FailureCode
+from cluster.core.owners import memory_sizes
 from cluster.core.reserved_keys import ROOM_PREFIX
+from cluster.core.ring_tenders import absence
+from cluster.errors import Unavailable
 from tests.cluster.kit.memory_cluster import ALL, memory_cluster
 from tests.cluster.kit.reserved_session import ReservedSession, page
 from tests.cluster.storage.test_memory import metric
@@ -114,3 +117,120 @@ async def test_the_limit_is_changed_node_by_node(disk, limit):
             assert (await cluster.ask(name, "status"))["ready"] is not is_undersized
             await write(cluster, (f"{name}-{number}" for number in range(20)))
         assert max(await metric(cluster, "memory_bytes")) <= limit
+
+
+@virtual()
+async def test_its_disk_stays_whole_while_some_partitions_have_an_unheard_owner():
+    async with memory_cluster(5, **OPTIONS, **DISK) as cluster:
+        await write(cluster, VALUES)
+        await cluster.stop("n5")
+        await restart(cluster, "n1", LOW, **DISK)
+        await restart(cluster, "n1", LIMIT, **DISK)
+        await start(cluster, "n5", LIMIT, **DISK)
+        await trio.sleep(20)
+        assert await kept(cluster) == len(VALUES)
+
+
+@pytest.mark.parametrize("was_heard", [True, False])
+@virtual()
+async def test_it_evicts_and_serves_once_a_larger_owner_is_gone(monkeypatch, was_heard):
+    monkeypatch.setattr(memory_sizes, "GONE_S", 20.0)
+    async with memory_cluster(3, **OPTIONS, **DISK) as cluster:
+        await write(cluster, (f"old-{number}" for number in range(130)))
+        await restart(cluster, "n2", 5 * LIMIT, **DISK)
+        if was_heard:
+            await restart(cluster, "n3", 5 * LIMIT, **DISK)
+            await write(cluster, VALUES)
+        await cluster.stop("n3")
+        if not was_heard:
+            await restart(cluster, "n1", LIMIT, **DISK)
+        before = await held_bytes(cluster, "n2")
+        await trio.sleep(10)
+        assert await held_bytes(cluster, "n2") == before, "n3 may only be restarting"
+        await trio.sleep(15)
+        await write(cluster, (f"new-{number}" for number in range(40)))
+
+
+async def members(cluster):
+    """Return the members that hold copies, in a ring that must be stable."""
+    ring = await cluster.ask("n2", "ring")
+    assert not ring["change"]
+    return [each["id"] for each in ring["nodes"] if not each["void"]]
+
+
+@pytest.mark.parametrize("is_needed", [True, False], ids=["needed", "fits again"])
+@virtual()
+async def test_it_does_not_stay_void(monkeypatch, is_needed):
+    monkeypatch.setattr(absence, "LONG_AWAY_S", absence.AWAY_S)
+    monkeypatch.setattr(absence, "SYNC_INTERVALS_MIN", 1)
+    monkeypatch.setattr(memory_sizes, "GONE_S", 30.0)
+    options = {"tombstone_max_bytes": 10_000}
+    async with memory_cluster(3, **OPTIONS, **options) as cluster:
+        await restart(cluster, "n1", LOW, **options)
+        await write(cluster, VALUES)
+        await trio.sleep(15)
+        async with cluster.only("n2") as cache:
+            await cache.delete_many([f"gone-{number}" for number in range(100)])
+            await trio.sleep(60)
+            assert await members(cluster) == ["n2", "n3"]
+            if is_needed:
+                cluster.kill("n3")
+            else:
+                await cache.delete_many(list(VALUES)[3:])
+                monkeypatch.setattr(absence, "RETURN_PAUSE_S", 30.0)
+        await trio.sleep(50)
+        assert (await cluster.ask("n1", "status"))["ready"]
+        await write(cluster, ["new"])
+
+
+async def fill_small_node(cluster, *, votes):
+    """Leave n1 without room, and start n4."""
+    if votes:
+        await restart(cluster, "n1", LOW)
+    await write(cluster, VALUES)
+    if not votes:
+        await restart(cluster, "n1", LOW)
+    await start(cluster, "n4", LIMIT)
+
+
+@pytest.mark.parametrize(
+    ("votes", "leave", "is_replaced"), [(True, {}, False), (False, {"leave": "n1"}, True)]
+)
+@virtual()
+async def test_a_change_that_needs_it_is_refused_with_advice_that_works(votes, leave, is_replaced):
+    async with memory_cluster(3, **OPTIONS) as cluster:
+        await fill_small_node(cluster, votes=votes)
+        await trio.sleep(40)
+        with pytest.raises(Unavailable, match=r"--memory-max .* stop it.* replace n1 --with n4"):
+            await cluster.ask("n2", "change", join="n4", **leave)
+        await cluster.stop("n1")
+        if is_replaced:
+            await cluster.ask("n2", "change", replace="n1=n4")
+        else:
+            await start(cluster, "n1", LIMIT)
+            await cluster.ask("n2", "change", join="n4")
+        await trio.sleep(10)
+        assert "n4" in await members(cluster)
+        async with cluster.only("n4") as cache:
+            assert await cache.get_many(VALUES, consistency=ALL) == VALUES
+
+
+@virtual()
+async def test_it_is_replaced_while_it_runs_if_its_copies_vote():
+    async with memory_cluster(3, **OPTIONS) as cluster:
+        await fill_small_node(cluster, votes=True)
+        await cluster.ask("n2", "change", replace="n1=n4")
+        await trio.sleep(10)
+        assert await members(cluster) == ["n2", "n3", "n4"]
+
+
+@virtual()
+async def test_it_cancels_a_change_during_which_it_runs_out_of_room():
+    async with memory_cluster(3, **OPTIONS) as cluster:
+        await write(cluster, VALUES)
+        await start(cluster, "n4", LIMIT, no_rebalance=True)
+        await cluster.ask("n2", "change", join="n4")
+        await restart(cluster, "n1", LOW)
+        await trio.sleep(25)
+        assert await members(cluster) == list(NODES)
+        assert await kept(cluster) == len(VALUES)

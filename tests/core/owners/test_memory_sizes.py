@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.core.owners.memory_sizes import UNLIMITED_BYTES, MemorySizes
+from cluster.core.owners.memory_sizes import GONE_S, UNLIMITED_BYTES, MemorySizes
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 
@@ -62,5 +62,21 @@ def test_a_peer_with_a_raised_limit_is_larger_once_it_has_its_copies():
 
 
 def test_copies_are_left_only_to_peers_that_were_heard():
-    assert beside(900, None).held_by_larger(ring(3), [1, 2]) == []
-    assert beside(900, 900).held_by_larger(ring(3), [1, 2]) == [1, 2]
+    assert not beside(900, 900, 900, None).is_surely_undersized(ring(5))
+    assert beside(900, 900).is_surely_undersized(ring(3))
+
+
+@pytest.mark.parametrize("size_bytes", [900, None])
+def test_a_peer_does_not_count_while_it_is_gone(size_bytes):
+    sizes, view = beside(900, size_bytes), ring(3)
+    for now, reachable, is_undersized in [
+        (0, [], True),
+        (1000, [], True),  # the time in which this node is cut off does not count
+        (1000, ["n2"], True),
+        (999 + GONE_S, ["n2"], True),
+        (1000 + GONE_S, ["n2"], False),
+        (2000, [], False),
+        (2000, ["n2", "n3"], True),
+    ]:
+        sizes.follow_peers(view, reachable, now)
+        assert sizes.is_undersized(view) is is_undersized

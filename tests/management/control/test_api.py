@@ -45,6 +45,7 @@ async def test_status():
             "ready": True,
             "reason": "",
             "safe_to_restart": False,
+            "too_small": False,
             "unsafe_reason": "n3 cannot be reached; it keeps hints for n2, n3",
             "unsafe_lasts": False,
             "ending": False,

@@ -61,6 +61,7 @@ class Recovery:
 
     Attributes:
         disk: the rules for a node with a journal; None without one.
+        sizes: the memory of this node and of its peers.
         receiver: merges the pages that this node pulls.
         judge: decides whether a pulled copy is complete, and keeps the possible loss.
         giver: makes the pages that other owners pull.
@@ -78,16 +79,14 @@ class Recovery:
         self._table: Final = coordinator.copies.table
         self._journal: Final = journal
         settings = coordinator.settings
-        self._sizes: Final = MemorySizes(settings.node_id, settings.memory_max)
+        self.sizes: Final = MemorySizes(settings.node_id, settings.memory_max)
         self._is_undersized = False
         self.counters: Final = RecoveryCounters()
         self.disk: Final = None if journal is None else DiskRecovery(journal, voting, coordinator)
         self.receiver: Final = PageReceiver(coordinator, self.counters)
         self.judge: Final = CopyJudge(voting, coordinator, self.disk, self.counters)
         self.giver: Final = PageGiver(voting, coordinator, self.disk, self.counters)
-        self.announcer: Final = Announcer(
-            voting, coordinator, self.disk, self._sizes, self.counters
-        )
+        self.announcer: Final = Announcer(voting, coordinator, self.disk, self.sizes, self.counters)
         self.peer_news: Final = PeerNews(coordinator, self.counters)
         self.stray_writes: Final = StrayWrites(coordinator, self.counters)
         self.attempt = 0
@@ -127,7 +126,7 @@ class Recovery:
                 self._table.watermarks.lacking = self._voting.incomplete & ~self._restored
         self.announcer.enter_ring(view)
         self._discard_superseded()
-        self._compare_sizes()
+        self.compare_sizes()
         self._discard_trimmed()
         self._publish_copies()
         self.stray_writes.set_aside(astray)
@@ -185,10 +184,10 @@ class Recovery:
 
     def follow_size(self, size_bytes: int) -> None:
         """Take this node's present size (`memory_sizes`). It may just have got a memory limit."""
-        if size_bytes != self._sizes.own_bytes:
-            self._sizes.own_bytes = size_bytes
+        if size_bytes != self.sizes.own_bytes:
+            self.sizes.own_bytes = size_bytes
             self.announcer.note_change()
-            self._compare_sizes()
+            self.compare_sizes()
         self._tell_memory_limit()
 
     @property
@@ -200,13 +199,18 @@ class Recovery:
         """Return the undersized peers that have no room for new keys."""
         if self._view is None:
             return frozenset()
-        return self._sizes.peers_without_room(self._view, self._table.held_bytes)
+        return self.sizes.peers_without_room(self._view, self._table.held_bytes)
 
-    def _compare_sizes(self) -> None:
-        """Find out whether this node is undersized. If not, what it could not load is evicted."""
+    def compare_sizes(self) -> None:
+        """Find out whether this node is undersized. If not, what it could not load is evicted.
+
+        Call it when a peer comes or goes, and from `MemorySizes.look_at` on.
+        """
         if self._view is None:
             return
-        self._is_undersized = self._sizes.is_undersized(self._view)
+        reachable = self._coordinator.routes.reachable()
+        self.sizes.follow_peers(self._view, reachable, self._coordinator.time.now)
+        self._is_undersized = self.sizes.is_undersized(self._view)
         self._tell_memory_limit()
         if self._journal is not None and not self._is_undersized:
             self._journal.evict_trimmed(self._coordinator.time.now)
@@ -217,10 +221,14 @@ class Recovery:
             limit.set_undersized(self._is_undersized)
 
     def _discard_trimmed(self) -> None:
-        """Discard the copies that did not fit when they were loaded, if larger owners hold them."""
+        """Discard the copies that did not fit when they were loaded, if larger owners hold them.
+
+        All go at once: the journal then begins again, and would save the watermarks of the rest.
+        """
         if self._view is None or self._journal is None or not self._journal.trimmed:
             return
-        if partitions := self._sizes.held_by_larger(self._view, self._journal.trimmed):
+        if self.sizes.is_surely_undersized(self._view):
+            partitions = self._journal.trimmed
             self.counters.copies_too_large += len(partitions)
             self._discard(bitmap(partitions, self._table.partitions))
 
@@ -283,8 +291,8 @@ class Recovery:
         if heard.is_new:
             if self.disk is not None:
                 self._on_disk_news(self.disk, sender, boot, message)
-            if self._sizes.hear(sender, message.memory_bytes, is_recovering=any(message.warming)):
-                self._compare_sizes()
+            if self.sizes.hear(sender, message.memory_bytes, is_recovering=any(message.warming)):
+                self.compare_sizes()
                 self._discard_trimmed()
         return [WarmBitsHeard(message.version)] if heard.may_confirm else []
 

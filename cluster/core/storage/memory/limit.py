@@ -133,11 +133,6 @@ class MemoryLimit:
             self.evicts = self.has_victims = self._is_eviction_allowed and not is_undersized
             self.missing = 0
 
-    @property
-    def is_too_small(self) -> bool:
-        """Whether this node is undersized, and has run out of room since its start."""
-        return self.is_undersized and self.refusals.value > 0
-
     def stays_behind(self, now: float) -> bool:
         """Whether this node is undersized, and has lately refused records.
 
