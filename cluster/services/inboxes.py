@@ -15,6 +15,7 @@ from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.messages.anti_entropy import Burst, DigestHeard, MarkDirty, SyncNow
 from cluster.services.messages.failure_detector import (
     ForgetMember,
+    IsShaky,
     Leave,
     LinkTo,
     MemberVerdict,
@@ -191,6 +192,7 @@ ToFailureDetector: TypeAlias = (
     | SwimHeard
     | ProbeNow
     | Leave
+    | IsShaky
     | Republish[MemberVerdict]
 )
 

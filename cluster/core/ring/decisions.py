@@ -90,7 +90,7 @@ def reinstate(ring: RingSpec, node: NodeId, wall_ms: int) -> RingSpec:
     if ring.is_changing or node not in ring.void:
         raise InvalidRingError(f"{node} cannot return to the ring of epoch {ring.epoch}")
     members = [
-        attrs.evolve(each, is_void=False, returned_ms=wall_ms) if each.id == node else each
+        attrs.evolve(each, is_void=False, pause_from_ms=wall_ms) if each.id == node else each
         for each in ring.members
     ]
     return attrs.evolve(ring, epoch=ring.epoch + 1, members=members)

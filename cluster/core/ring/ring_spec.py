@@ -52,7 +52,7 @@ Phase: TypeAlias = Literal["stable"]
 MemberWire: TypeAlias = tuple[Any, ...]
 """Id, address, weight, zone; and the placement id, if it differs from the id. A void member has the
 id of its placeholder and `UNKNOWN_ADDRESS` there, and its own address as a sixth field. A seventh
-one has `returned_ms`, unless that is 0."""
+one has `pause_from_ms`, unless that is 0."""
 
 RingWire: TypeAlias = tuple[Any, ...]
 """Epoch, phase, virtual nodes, replication factor, members. A ring that came from another one by
@@ -105,9 +105,10 @@ class RingMember:
     is_void: bool = attrs.field(default=False, kw_only=True)
     """Whether it holds no copies for now. It still votes on the ring, and nodes dial it."""
 
-    returned_ms: int = attrs.field(default=0, kw_only=True, eq=False)
-    """Its wall clock when it last returned from being void; 0: it has not. That only delays its
-    next return, so it is no part of the digest, and earlier releases may drop it."""
+    pause_from_ms: int = attrs.field(default=0, kw_only=True, eq=False)
+    """The wall clock when it last returned from being void, or became void again soon after that;
+    0: never. That only delays its next return, so it is no part of the digest, and earlier releases
+    may drop it."""
 
     def __attrs_post_init__(self) -> None:
         check_node_id(self.id)
@@ -125,8 +126,8 @@ class RingMember:
                 f"{self.id}: a weight is a float from {WEIGHT_MIN} to {WEIGHT_MAX}, "
                 f"not {self.weight!r:.80}"
             )
-        if type(self.returned_ms) is not int:
-            raise InvalidRingError(f"{self.id}: not a time: {self.returned_ms!r:.80}")
+        if type(self.pause_from_ms) is not int:
+            raise InvalidRingError(f"{self.id}: not a time: {self.pause_from_ms!r:.80}")
         if type(self.zone) is not str or _ZONE.fullmatch(self.zone) is None:
             raise InvalidRingError(
                 f"{self.id}: a zone has at most {ZONE_CHARS_MAX} letters, digits, '.', '_', ':' "
@@ -142,8 +143,8 @@ class RingMember:
         """Describe the member by a tuple of strings and numbers."""
         address = UNKNOWN_ADDRESS if self.is_void else self.address
         row = (self.owner_id, address, self.weight, self.zone, self.placement_id, self.address)
-        if self.returned_ms:
-            return (*row, self.returned_ms)
+        if self.pause_from_ms:
+            return (*row, self.pause_from_ms)
         if self.is_void:
             return row
         return row[:4] if self.placement_id == self.id else row[:5]
@@ -152,14 +153,16 @@ class RingMember:
     def from_wire(cls, wire: Any) -> "RingMember":
         """Read the result of `as_wire`; further fields are ignored."""
         name, address, weight, zone, *more = _fields(wire, 4, 7, "a ring member")
-        returned_ms = more[2] if more[2:] else 0
+        pause_from_ms = more[2] if more[2:] else 0
         is_placeholder = type(name) is str and name.startswith(VOID_PREFIX)
         if not (is_placeholder and address == UNKNOWN_ADDRESS and more):
-            return cls(name, address, weight, zone, *more[:1], returned_ms=returned_ms)
+            return cls(name, address, weight, zone, *more[:1], pause_from_ms=pause_from_ms)
         # A node of an earlier release passes the ring on without the sixth field.
         placement_id, address = (*more, UNKNOWN_ADDRESS)[:2]
         name = name.removeprefix(VOID_PREFIX)
-        return cls(name, address, weight, zone, placement_id, is_void=True, returned_ms=returned_ms)
+        return cls(
+            name, address, weight, zone, placement_id, is_void=True, pause_from_ms=pause_from_ms
+        )
 
 
 def _by_id(members: Iterable[RingMember]) -> tuple[RingMember, ...]:

@@ -46,8 +46,8 @@ STEADY_S: Final = 120.0
 """How long a boot has to run with all its copies until retired registers can have been purged."""
 
 RETURN_PAUSE_S: Final = 600.0
-"""Least time between two returns of a member. Each ring makes purging begin again, which takes
-minutes, so a member that keeps failing has to stay void for long enough."""
+"""A member that becomes void again within this time of its return stays void for as long. Each ring
+makes purging begin again, which takes minutes."""
 
 
 @attrs.frozen
@@ -90,6 +90,7 @@ class Observation:
         marker_bytes: memory of its tombstones, expiry markers and retired registers.
         is_disk_behind: whether its journal lacks so much that comparisons with it would not count.
         is_too_small: whether it is undersized, and has lately refused records.
+        is_shaky: whether most peers answer it late, so that missing comparisons are its own fault.
         is_hasty: whether to act at once, as if memory were short; only simulations set it.
     """
 
@@ -104,6 +105,7 @@ class Observation:
     marker_bytes: int
     is_disk_behind: bool = False
     is_too_small: bool = False
+    is_shaky: bool = False
     is_hasty: bool = False
 
     def is_whole(self, node: NodeId) -> bool:
@@ -209,7 +211,9 @@ class AbsenceWatch:
         if change is not None and view.is_changing:
             return EndChange(f"it cannot end without {', '.join(sorted(awaited))}")
         holders = {each.id for each in view.members} - view.void - awaited
-        return change if all(map(seen.is_whole, holders)) else None
+        if change is None or not all(map(seen.is_whole, holders)):
+            return None
+        return _with_renewed_pauses(change, awaited, seen.wall_ms)
 
     def _follow_room(self, view: RingView, seen: Observation) -> None:
         """Note whether this node is too small, and since when that holds up a change."""
@@ -258,6 +262,8 @@ class AbsenceWatch:
             for node, peer in self._peers.items()
             if peer.pressed is not None and seen.now_s - peer.pressed.now_s >= self._patience_s
         }
+        if seen.is_shaky and not pressed.keys() <= seen.lost:
+            return set()
         for node in seen.compared.keys() - pressed.keys():
             compared = (seen.compared[node] - at.compared.get(node, 0) for at in pressed.values())
             if any(each < OTHERS_COMPARED_MIN for each in compared):
@@ -274,10 +280,10 @@ class AbsenceWatch:
         is_needed = self._needed_for_s(view, seen) >= AWAY_S
         if view.is_changing or seen.is_disk_behind:
             return False
-        has_paused = abs(seen.wall_ms - own.returned_ms) >= RETURN_PAUSE_S * 1000 or seen.is_hasty
+        has_waited = seen.is_hasty or not (seen.is_shaky or _is_in_pause(own, seen.wall_ms))
         has_broken_link = not holders <= seen.reachable | seen.lost
         may_fit = seen.now_s - self._too_small_at_s >= RETURN_PAUSE_S
-        return is_needed or (has_paused and may_fit and not has_broken_link)
+        return is_needed or (has_waited and may_fit and not has_broken_link)
 
     def _needed_for_s(self, view: RingView, seen: Observation) -> float:
         """Note whether an owner is lost, and return for how long one has been."""
@@ -290,6 +296,21 @@ class AbsenceWatch:
         if self._needed_since_s is None:
             self._needed_since_s = seen.now_s
         return seen.now_s - self._needed_since_s
+
+
+def _is_in_pause(member: RingMember, wall_ms: int) -> bool:
+    return abs(wall_ms - member.pause_from_ms) < RETURN_PAUSE_S * 1000
+
+
+def _with_renewed_pauses(change: BeginChange, failed: set[NodeId], wall_ms: int) -> BeginChange:
+    """Give the members a whole pause that have failed again within their last one."""
+    target = tuple(
+        attrs.evolve(each, pause_from_ms=wall_ms)
+        if each.id in failed and _is_in_pause(each, wall_ms)
+        else each
+        for each in change.target
+    )
+    return attrs.evolve(change, target=target)
 
 
 def change_without(view: RingView, away: Collection[NodeId]) -> BeginChange | None:

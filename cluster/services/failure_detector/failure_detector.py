@@ -22,6 +22,7 @@ from cluster.services.following import FollowedRing
 from cluster.services.inboxes import ToFailureDetector
 from cluster.services.messages.failure_detector import (
     ForgetMember,
+    IsShaky,
     Leave,
     LinkTo,
     MemberVerdict,
@@ -102,7 +103,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._carry_out(ctx, self._swim.begin(now))
         self.settled(ctx)
 
-    def receive(self, ctx: _Context, message: FailureDetectorMessage) -> None:  # noqa: C901 - one case for each message
+    def receive(self, ctx: _Context, message: FailureDetectorMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
         """Pass a message to the core, and carry out its output."""
         match message:
             case SwimHeard():
@@ -122,6 +123,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             case Republish():
                 for verdict in self._verdicts.values():
                     message.to.tell_control(_as_message(verdict), cause=ctx.message_id)
+            case IsShaky():
+                ctx.answer(message, self._is_shaky)
             case Leave():
                 self._leaving.append(ctx.answer_later(message))
                 self._carry_out(ctx, self._swim.leave(ctx.now()))

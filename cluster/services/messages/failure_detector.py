@@ -56,3 +56,8 @@ class MemberVerdict:
 @attrs.frozen
 class Leave(Request[None]):
     """Asks the failure detector to announce that this node stops; answered once it has."""
+
+
+@attrs.frozen
+class IsShaky(Request[bool]):
+    """Asks whether most peers answer this node late, so that the fault is its own."""

@@ -236,6 +236,28 @@ def test_a_second_return_waits_unless_the_member_is_needed():
     assert Watcher(view, "n3").due_within(AWAY_S, lost=["n2"]) == Return()
 
 
+@pytest.mark.parametrize(("well_s", "void_s"), [(300, RETURN_PAUSE_S), (RETURN_PAUSE_S, 0)])
+def test_a_member_that_soon_fails_again_stays_void_for_a_whole_pause(well_s, void_s):
+    other = Watcher(returned(voided(ring(), "n3"), "n3"))
+    assert other.due_within(well_s) is None
+    change = other.due_within(LONG_AWAY_S, ROOM, lost=["n3"])
+    void = finish(begin(other.view.spec, change.target, removed=change.removed))
+    member = Watcher(RingView.of(void), "n3")
+    member.now_s = other.now_s
+    assert member.due_within(LONG_S) == Return()
+    assert member.now_s - other.now_s == pytest.approx(void_s, abs=5)
+
+
+def test_a_shaky_node_blames_only_a_dead_member_and_returns_only_if_it_is_needed():
+    assert Watcher(ring()).due_within(LONG_S, ROOM, unreachable=["n3"], is_shaky=True) is None
+    assert void_after(Watcher(ring()).due_within(LONG_S, ROOM, lost=["n3"], is_shaky=True)) == [
+        "n3"
+    ]
+    member = Watcher(voided(ring(), "n3"), "n3")
+    assert member.due_within(LONG_S, is_shaky=True) is None
+    assert member.due_within(AWAY_S, lost=["n2"], is_shaky=True) == Return()
+
+
 def test_a_member_that_is_needed_returns_despite_a_broken_link():
     watcher = Watcher(voided(ring(5), "n3"), "n3")
     assert watcher.due_within(LONG_S, unreachable=["n2"]) is None
@@ -286,7 +308,7 @@ def test_a_return_changes_only_the_name_and_earlier_releases_agree():
     back = returned(void, "n3", 7)
     assert (back.rows, back.table_number) == (ring(5).rows, void.table_number)
     for each in (back, voided(back, "n3")):
-        assert RingSpec.from_wire(each.as_wire()).member("n3").returned_ms == WALL_MS + 7000
+        assert RingSpec.from_wire(each.as_wire()).member("n3").pause_from_ms == WALL_MS + 7000
         assert as_earlier_releases_read(each.as_wire()).digest == each.digest
     for view in (back, begun(void)):
         with pytest.raises(InvalidRingError, match="n3 cannot return"):
