@@ -36,7 +36,7 @@ DELETES: Final = 12
 MUCH_PER_NODE: Final = 150
 KEYS: Final = 10
 """Keys that are deleted when the illness has begun, and as many that are kept."""
-PAGES: Final = 40
+PAGES_PER_NODE: Final = 14
 PAGE: Final = "p" * 2000
 """The values that fill the memory. They are written once, and never expire."""
 RESULT: Final = "r" * 200
@@ -65,7 +65,8 @@ class ThinLoad:
         self._holds: Final = list[locks.Hold]()
         self._kept: Final = [f"kept-{number}" for number in range(KEYS)]
         self._doomed: Final = [f"doomed-{number}" for number in range(KEYS)]
-        self._pages: Final = [f"page-{number}" for number in range(PAGES)]
+        page_count = PAGES_PER_NODE * len(case.world.nodes)
+        self._pages: Final = [f"page-{number}" for number in range(page_count)]
 
     # ------------------------------------------------------------------ single steps
 
@@ -114,7 +115,7 @@ class ThinLoad:
 
     async def missing_pages(self) -> int:
         """Count the values of `fill` that are gone."""
-        return PAGES - len(await self._client.cache.get_many(self._pages))
+        return len(self._pages) - len(await self._client.cache.get_many(self._pages))
 
     def check_locks(self) -> None:
         """Report holders of the lock that overlap, and tokens that do not rise."""
