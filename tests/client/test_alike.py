@@ -33,7 +33,8 @@ def test_no_client_lacks_a_method_or_an_argument_of_one(other):
 
 @pytest.mark.parametrize("other", [asyncio, blocking])
 def test_all_connect_with_the_same_arguments(other):
-    expected = [each for each in arguments_of(trio.connect) if each[0] != "environment"]
+    of_trio_alone = ("environment", "transport")
+    expected = [each for each in arguments_of(trio.connect) if each[0] not in of_trio_alone]
     assert arguments_of(other.connect) == expected
     assert other.__all__ == trio.__all__
 
