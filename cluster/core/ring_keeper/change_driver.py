@@ -9,7 +9,8 @@ does not act, since a restarted node has forgotten that it was the driver.
 The driver finishes the change when every target member has reported, in its current boot, that it
 has all its copies, also on its disk if it has one. It cancels the change when a joining node has
 been unreachable for `AWAY_S`. If the change makes a member void, that holds for every other member,
-too: writes need all remaining owners of their key, though the one to be void may be back.
+too, and for its disk: writes need all remaining owners of their key, though the one to be void may
+be back.
 """
 
 from math import inf
@@ -26,6 +27,9 @@ AWAY_S: Final = 10.0
 
 SAVING_S: Final = 2.0
 """Seconds that a target member may take to save its copies before people are told of its disk."""
+
+STUCK_DISK_S: Final = 30.0
+"""Seconds after which such a disk ends a change that makes a member void."""
 
 NOT_REPORTED: Final = -1
 """Stands for the number of missing partitions of a member that has not reported it."""
@@ -156,6 +160,8 @@ class ChangeDriver:
         watched = {each.id for each in ring.target if not each.is_void}
         if len(watched) == len(ring.target):
             watched.difference_update(each.id for each in ring.members)
+        elif any(now - since >= STUCK_DISK_S for since in self._saving_since.values()):
+            return cancel(ring)
         if any(self._is_gone(node, now) for node in watched):
             return cancel(ring)
         return None if any(self.unsynced().values()) else finish(ring)

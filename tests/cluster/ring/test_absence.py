@@ -8,6 +8,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.rebalancer import pulls, remote_source
+from cluster.core.ring_keeper.change_driver import STUCK_DISK_S
 from cluster.core.ring_tenders import absence
 from cluster.errors import ClusterError, Unavailable
 from tests.cluster.kit.memory_cluster import memory_cluster
@@ -171,6 +172,22 @@ async def test_a_member_with_a_full_disk_is_void_and_returns_beside_another_full
         await trio.sleep(3)
         cluster.kill("n1")
         await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
+
+
+@virtual()
+async def test_a_member_keeps_its_copies_if_another_disk_fills_while_it_becomes_void():
+    async with filled(**DISKS) as cluster:
+        faults = cut_off(cluster, "n3")
+        await delete_without(cluster, "n3")
+        with trio.fail_after(60):
+            while not cluster.logged("the copies of n3 become void"):  # noqa: ASYNC110
+                await trio.sleep(0.005)
+        cluster.disks["n2"].break_down(0, errno.ENOSPC)
+        for fault in faults:
+            fault.stop()
+        await trio.sleep(STUCK_DISK_S + 3)
+        assert cluster.logged("n1 info ring of epoch 3")
+        assert not cluster.logged("the copies of n3 are void")
 
 
 @pytest.mark.parametrize("is_lossy", [False, True])
