@@ -48,7 +48,9 @@ def test_without_faults_everything_holds_and_takes_about_the_planned_time():
     assert result.verdict is Verdict.HELD
     assert not result.failed
     assert not result.too_quiet
-    assert SAFETY_S + GRACE_S < result.simulated_s < 40.0
+    (rest,) = (each for each in played.run.events if each.text == "settle")
+    assert SAFETY_S + GRACE_S < rest.end_s < 30.0
+    assert rest.end_s < result.simulated_s < 60.0, "a trial with lost frames follows"
 
 
 def test_steps_begin_and_end_at_their_times_and_overlap():
