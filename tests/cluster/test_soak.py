@@ -51,6 +51,8 @@ SESSIONS = "sessions"
 """The number of sessions. An ended session is dropped when the next one ends, so the last one
 stays.
 """
+RECENT = ("_recent_crashes", "_recent_late_probes")
+"""Endings of gauges that count the random faults of the last minutes. At rest they have to be 0."""
 PASSING = ("_max_seconds", "_gap_seconds", "_clock_offset_seconds", "_version")
 """Endings of gauges that may grow: a longest time, the time since an event, the estimate of how far
 clocks differ, or a version number.
@@ -225,7 +227,7 @@ async def test_an_hour_of_churn_leaves_nothing_behind():
             assert above(looks[-1].of(*WORK), fresh.of(*WORK), 1) == {}, f"after cycle {cycle}"
         level, last = looks[FIRST_LEVEL - 1], looks[-1]
         assert churn.done > 0.5 * RATE * CYCLES * CYCLE_S
-        assert above(last.gauges, level.gauges, GROWTH_MAX) == {}
+        assert above(last.without(*RECENT), level.gauges, GROWTH_MAX) == {}
         grown = last.resident_bytes - level.resident_bytes
         assert grown < RESIDENT_GROWTH_BYTES_MAX, f"{grown >> 20} MiB more than half an hour before"
         await trio.sleep(PURGED_S)
