@@ -51,7 +51,7 @@ def members_body(members: Members) -> dict[str, Any]:
                 "incarnation": [each.boot, each.counter],
                 "zone": each.zone,
                 "weight": each.weight,
-                "warming": each.warming,
+                "warming": each.recovering,
                 "role": "owner" if each.is_owner else "coordinator",
             }
             for each in members

@@ -220,13 +220,13 @@ def measure_routes(members):
         routes.peer_up(member.id, 1)
     everything = (1 << PARTITIONS) - 1
     for member in view.members:
-        clock.time("set warming", routes.set_warming, member.id, everything)
+        clock.time("set recovering", routes.set_recovering, member.id, everything)
     clock.time("a restart", routes.learn_boot, "n2", 2)
     clock.time("every route", lambda: [routes.route(g) for g in dict.fromkeys(routes.groups)])
     clock.time("set view", routes.set_view, view)
     for left in range(PARTITIONS, 0, -64):
         for member in view.members:
-            clock.time("get warm", routes.set_warming, member.id, (1 << left - 1) - 1)
+            clock.time("get warm", routes.set_recovering, member.id, (1 << left - 1) - 1)
     clock.show(f"routes of {members}")
 
 

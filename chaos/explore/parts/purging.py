@@ -252,7 +252,7 @@ class _Owner(Extension):
             purges_early=purges_early,
         )  # fmt: skip
         self._responder: Final = DigestResponder(
-            node.name, node.boot, node.table, warming=lambda: node.voting.incomplete,
+            node.name, node.boot, node.table, recovering=lambda: node.voting.incomplete,
             purges_early=purges_early,
         )  # fmt: skip
         self._sessions: Final[dict[str, RepairSession]] = {}

@@ -31,7 +31,7 @@ def obstacles(
     node: NodeId,
     view: RingView | None,
     reachable: set[NodeId],
-    warming: set[NodeId],
+    recovering: set[NodeId],
     hints: Mapping[NodeId, int],
     *,
     without_room: frozenset[NodeId] = frozenset(),
@@ -46,7 +46,7 @@ def obstacles(
         node: the node to stop.
         view: the current ring; None if there is none, so that nothing was ever written.
         reachable: the nodes that this one can reach.
-        warming: the nodes that are recovering copies. They do not count, whichever copies these
+        recovering: the nodes that are recovering copies. They do not count, whichever copies these
             are.
         hints: how many hints the node keeps, by the peer that missed the writes.
         without_room: the undersized nodes that refuse new keys. They do not count either.
@@ -55,7 +55,7 @@ def obstacles(
     """
     found = []
     if view is not None and view.member(node) is not None:
-        found = _missing(node, view, reachable, warming, without_room)
+        found = _missing(node, view, reachable, recovering, without_room)
         if has_disk and found == [ONLY_COPY]:
             found = [SAVED_COPY]
         if view.is_changing and node not in view.removed:
@@ -71,7 +71,7 @@ def _missing(
     node: NodeId,
     view: RingView,
     reachable: set[NodeId],
-    warming: set[NodeId],
+    recovering: set[NodeId],
     without_room: frozenset[NodeId],
 ) -> list[str]:
     """List the reasons for which the node's copies are needed."""
@@ -81,7 +81,7 @@ def _missing(
     found = [TWO_COPIES] if copies - 1 < view.quorum_size else []
     spare = copies - 1 - view.quorum_size  # other owners that may be missing
     names = {each.owner_id: each.id for each in view.members}
-    unfit = {owner for owner in names if owner not in reachable or owner in warming}
+    unfit = {owner for owner in names if owner not in reachable or owner in recovering}
     unfit |= without_room.intersection(names)
     unfit.discard(node)
     if len(unfit) <= spare:
@@ -95,8 +95,8 @@ def _missing(
         found.append(f"{_listed(away)} cannot be reached")
     if small := needed & reachable & without_room:
         found.append(f"the memory of {_listed(small)} is too small to take its place")
-    if recovering := (needed & reachable) - without_room:
-        found.append(f"copies are being recovered at {_listed(recovering)}")
+    if awaited := (needed & reachable) - without_room:
+        found.append(f"copies are being recovered at {_listed(awaited)}")
     return found
 
 

@@ -135,7 +135,7 @@ class Origin(enum.IntEnum):
     read found, a touch or an expire."""
 
 
-class Uncounted(enum.IntFlag):
+class NonVoting(enum.IntFlag):
     """Where the answer of an owner does not count; the bits are part of the protocol."""
 
     CURRENT = 1
@@ -544,7 +544,7 @@ class ReplicaWriteReply:
     higher: list[tuple[int, bytes]]
     refused: int = 0
     warming: int = 0
-    """Where this ack does not count, although the records are merged: a set of `Uncounted`."""
+    """Where this ack does not count, although the records are merged: a set of `NonVoting`."""
     boots: list[tuple[str, int]] = attrs.field(factory=list)
     """Boots of nodes that the receiver may not know: answers from older boots no longer count."""
     forgotten: bytes = b""
@@ -599,7 +599,7 @@ class ReplicaReadReply:
     """Indices of keys for which a ballot above the copy is promised, so that the copy does not
     vote."""
     warming: int = 0
-    """Where this answer does not count: a set of `Uncounted`."""
+    """Where this answer does not count: a set of `NonVoting`."""
     left_out: list[tuple[str, int]] = attrs.field(factory=list)
     """Owners that recent writes to the replica have left out, as in `ReplicaWrite`."""
     room_bytes: int = 0

@@ -53,7 +53,7 @@ class RegisterPromise:
         refused: a `FailureCode`, or 0. If it is set, the other columns mean nothing.
         boots: boots of nodes that the receiver may not know: answers from older boots no longer
             count.
-        warming: where this promise does not count: a set of `operations.Uncounted`.
+        warming: where this promise does not count: a set of `operations.NonVoting`.
     """
 
     round_id: int
@@ -99,7 +99,7 @@ class RegisterAccepted:
         higher: positions at which nothing was accepted, each with the ballot that blocks it.
         refused: a `FailureCode`, or 0. If it is set, nothing was accepted.
         warming: where this answer does not count, although the records are stored: a set of
-            `operations.Uncounted`.
+            `operations.NonVoting`.
         boots: boots of nodes that the receiver may not know; see `RegisterPromise`.
     """
 

@@ -31,14 +31,14 @@ class Copies:
         current: partitions owned in the current table.
         target: partitions owned in the target table.
         moving: partitions of `target` whose set of owners is different there.
-        warming: partitions of `current` whose copy does not vote.
+        recovering: partitions of `current` whose copy does not vote.
         unpulled: partitions of `moving` that are not synced yet.
     """
 
     current: int = 0
     target: int = 0
     moving: int = 0
-    warming: int = 0
+    recovering: int = 0
     unpulled: int = 0
 
     @property
@@ -49,12 +49,12 @@ class Copies:
     @property
     def unsynced(self) -> int:
         """Partitions of the target whose copy would not vote if the target were current now."""
-        return self.unpulled | self.warming & self.target & ~self.moving
+        return self.unpulled | self.recovering & self.target & ~self.moving
 
     @property
     def incomplete(self) -> int:
         """Partitions whose copy may lack writes from before it began."""
-        return self.held & ~(self.current & ~self.warming) & ~(self.target & ~self.unsynced)
+        return self.held & ~(self.current & ~self.recovering) & ~(self.target & ~self.unsynced)
 
 
 def bitmap(partitions: Iterable[int], size: int) -> int:
@@ -74,7 +74,7 @@ def begin(node: NodeId, view: RingView) -> Copies:
         target = bitmap((p for p, row in enumerate(rows) if node in row), size)
     moves = [current_set != target_set for current_set, target_set in view.owner_sets]
     moving = target and target & bitmap((p for p, g in enumerate(view.groups) if moves[g]), size)
-    return Copies(current, target, moving, warming=current, unpulled=moving)
+    return Copies(current, target, moving, recovering=current, unpulled=moving)
 
 
 def carry_over(node: NodeId, view: RingView, old_view: RingView, old: Copies) -> tuple[Copies, int]:
@@ -91,9 +91,9 @@ def carry_over(node: NodeId, view: RingView, old_view: RingView, old: Copies) ->
     """
     new = begin(node, view)
     if view.table_number == old_view.table_number:
-        kept, warming = old.current, old.warming
+        kept, recovering = old.current, old.recovering
     elif old_view.is_changing and view.table_number == old_view.epoch:
-        kept, warming = old.target, old.unsynced
+        kept, recovering = old.target, old.unsynced
     else:
-        kept = warming = 0
-    return attrs.evolve(new, warming=new.warming & ~kept | warming), old.held & ~kept
+        kept = recovering = 0
+    return attrs.evolve(new, recovering=new.recovering & ~kept | recovering), old.held & ~kept

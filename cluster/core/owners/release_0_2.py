@@ -15,7 +15,7 @@ Once all nodes are upgraded, no owner is left out and nothing is estimated.
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from cluster.core.messages.operations import Origin, ReplicaWrite, ReplicaWriteReply, Uncounted
+from cluster.core.messages.operations import NonVoting, Origin, ReplicaWrite, ReplicaWriteReply
 from cluster.core.storage.clock import hlc_of, is_ballot, is_final, stamp
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp, partition_of, partition_shift
@@ -67,7 +67,7 @@ class OldPeers:
         """Leave this node out after an ack without a vote, also in its replies to write-backs."""
         if message.origin == Origin.WRITE_BACK:
             if now < self._last_until and self._own_left_out_until(message.keys) > now:
-                reply.warming |= Uncounted.CURRENT
+                reply.warming |= NonVoting.CURRENT
         elif reply.warming and message.origin == Origin.CLIENT and not message.is_strict:
             self._last_until = now + LEFT_OUT_MS / 1000
             self._own_until.update(dict.fromkeys(self._partitions(message.keys), self._last_until))

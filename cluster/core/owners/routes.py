@@ -53,7 +53,7 @@ class Route:
     """Number of answers to wait for, by the number of the level."""
     serves: tuple[bool, ...]
     """Whether enough owners can vote now, by the number of the level."""
-    warming: tuple[NodeId, ...] = ()
+    recovering: tuple[NodeId, ...] = ()
     """Owners, reachable or not, that are believed to be recovering their copies: they cannot
     vote."""
     votes: bool = True
@@ -84,7 +84,7 @@ class Routes:
         """Takes every new boot; it is read where nodes are let in."""
         self._cache: dict[int, Route] = {}
         self._by_owners: dict[tuple[NodeId, ...], Route] = {}
-        self._warming: dict[NodeId, int] = {}
+        self._recovering: dict[NodeId, int] = {}
         """The partitions that each node is recovering, as a bitmap; nodes without any are left
         out."""
         self.groups: Sequence[int] = ()
@@ -95,7 +95,7 @@ class Routes:
         """Groups beyond those of the ring: for each the ring's group, and the owners that are
         recovering."""
         self._numbers: dict[tuple[int, tuple[NodeId, ...]], int] = {}
-        self.warming_changes = 0
+        self.recovering_changes = 0
         """How often a node began or finished recovering partitions."""
         self.boots_learned = 0
         """How often a new boot was learned."""
@@ -153,7 +153,7 @@ class Routes:
         self.known_boots.note(node, boot)
         self.boots_learned += 1
         if known != 0 and self.view is not None:  # it has restarted, and may have lost all copies
-            self.set_warming(node, (1 << len(self.view.table.rows)) - 1)
+            self.set_recovering(node, (1 << len(self.view.table.rows)) - 1)
         return known != 0
 
     def known_boot(self, node: NodeId) -> BootId:
@@ -192,19 +192,21 @@ class Routes:
         """The number of nodes of which a boot is known."""
         return len(self._known_boot)
 
-    def warming_of(self, node: NodeId) -> int:
+    def recovering_of(self, node: NodeId) -> int:
         """The partitions that a node is believed to be recovering, as a bitmap."""
-        return self._warming.get(node, 0)
+        return self._recovering.get(node, 0)
 
-    def is_warming(self, node: NodeId, partition: int) -> bool:
+    def is_recovering(self, node: NodeId, partition: int) -> bool:
         """Whether a node is believed to be recovering a partition."""
-        return bool(self._warming.get(node, 0) >> partition & 1)
+        return bool(self._recovering.get(node, 0) >> partition & 1)
 
-    def any_warming(self, keys: Sequence[bytes]) -> bool:
+    def any_recovering(self, keys: Sequence[bytes]) -> bool:
         """Whether an owner of one of these keys is believed to be recovering its copy."""
-        return bool(self._warming) and any(self.route(at).warming for at in self.groups_of(keys))
+        return bool(self._recovering) and any(
+            self.route(at).recovering for at in self.groups_of(keys)
+        )
 
-    def set_warming(self, node: NodeId, bits: int) -> None:
+    def set_recovering(self, node: NodeId, bits: int) -> None:
         """Note which partitions of the ring a node is recovering, and no others.
 
         This refines the groups of the ring. The number of a group keeps its meaning until no
@@ -214,15 +216,15 @@ class Routes:
             node: the node.
             bits: the partitions, as a bitmap.
         """
-        before = self._warming.get(node, 0)
+        before = self._recovering.get(node, 0)
         if bits == before:
             return
-        self.warming_changes += 1
+        self.recovering_changes += 1
         if bits:
-            self._warming[node] = bits
+            self._recovering[node] = bits
         else:
-            self._warming.pop(node, None)
-        if not self._warming:
+            self._recovering.pop(node, None)
+        if not self._recovering:
             self._regroup()
         elif self.view is not None:
             rows = self.view.table.rows
@@ -236,7 +238,7 @@ class Routes:
         if view is not None:
             self.groups = view.groups
             self.group_count = len(view.owner_sets)
-            if self._warming:
+            if self._recovering:
                 self._refine(range(len(view.groups)))
         self._forget()
 
@@ -247,16 +249,16 @@ class Routes:
         groups = list(self.groups)
         size = (len(groups) + 7) // 8
         # A bit of bytes is found at once; shifting a large integer would copy it each time.
-        bitmaps = {node: bits.to_bytes(size, "little") for node, bits in self._warming.items()}
+        bitmaps = {node: bits.to_bytes(size, "little") for node, bits in self._recovering.items()}
         for partition in partitions:
             base = view.groups[partition]
             owners, _ = view.owner_sets[base]
             byte, bit = divmod(partition, 8)
-            warming = tuple(n for n in owners if n in bitmaps and bitmaps[n][byte] >> bit & 1)
-            if warming and (base, warming) not in self._numbers:
-                self._numbers[base, warming] = len(view.owner_sets) + len(self._refined)
-                self._refined.append((base, warming))
-            groups[partition] = self._numbers[base, warming] if warming else base
+            recovering = tuple(n for n in owners if n in bitmaps and bitmaps[n][byte] >> bit & 1)
+            if recovering and (base, recovering) not in self._numbers:
+                self._numbers[base, recovering] = len(view.owner_sets) + len(self._refined)
+                self._refined.append((base, recovering))
+            groups[partition] = self._numbers[base, recovering] if recovering else base
         self.groups = groups
         self.group_count = len(view.owner_sets) + len(self._refined)
 
@@ -319,12 +321,14 @@ class Routes:
         if route is None:
             assert self.view is not None, "no request is routed before a ring is in force"
             sets = self.view.owner_sets
-            base, warming = (group, ()) if group < len(sets) else self._refined[group - len(sets)]
+            base, recovering = (
+                (group, ()) if group < len(sets) else self._refined[group - len(sets)]
+            )
             current, target = sets[base]
             if current != target:
-                route = self._make_joint(current, target, warming)
+                route = self._make_joint(current, target, recovering)
             else:
-                route = self._make(current, warming) if warming else self.to(current)
+                route = self._make(current, recovering) if recovering else self.to(current)
             self._cache[group] = route
         return route
 
@@ -335,12 +339,12 @@ class Routes:
             route = self._by_owners[owners] = self._make(owners)
         return route
 
-    def _make(self, owners: tuple[NodeId, ...], warming: tuple[NodeId, ...] = ()) -> Route:
-        """Compute the route to these owners, of which those in `warming` are recovering."""
+    def _make(self, owners: tuple[NodeId, ...], recovering: tuple[NodeId, ...] = ()) -> Route:
+        """Compute the route to these owners, of which those in `recovering` are recovering."""
         others = tuple(self.reached(owners))
         local = self.node_id in owners
-        votes = self._confirmed and self.node_id not in warming
-        reachable = len([node for node in others if node not in warming])
+        votes = self._confirmed and self.node_id not in recovering
+        reachable = len([node for node in others if node not in recovering])
         if local and votes:
             reachable += 1
         needed = (0, *(level.needed(len(owners)) for level in Level))
@@ -352,20 +356,23 @@ class Routes:
             reachable=reachable,
             needed=needed,
             serves=tuple(reachable >= each for each in needed),
-            warming=warming,
+            recovering=recovering,
             votes=votes,
-            mixes=votes and not warming,
+            mixes=votes and not recovering,
             unreachable=tuple(node for node in owners if node not in (self.node_id, *others)),
         )
 
     def _make_joint(
-        self, current: tuple[NodeId, ...], target: tuple[NodeId, ...], warming: tuple[NodeId, ...]
+        self,
+        current: tuple[NodeId, ...],
+        target: tuple[NodeId, ...],
+        recovering: tuple[NodeId, ...],
     ) -> Route:
         """Compute the route to the owners of both tables, while the ring is changing."""
         own = self.node_id
-        current_only = self._make(current, warming)
+        current_only = self._make(current, recovering)
         every = self._make((*current, *(node for node in target if node not in current)))
-        votes = self._confirmed and (own in target or own not in warming)
+        votes = self._confirmed and (own in target or own not in recovering)
         joints = [JointQuorum.of(current, target, level) for level in Level]
         able = (*every.others, own) if every.local and votes else every.others
         return attrs.evolve(
@@ -373,8 +380,8 @@ class Routes:
             quorum=current_only.quorum,
             reachable=current_only.reachable,
             needed=current_only.needed,
-            serves=(True, *(joint.is_met(able, warming) for joint in joints)),
-            warming=warming,
+            serves=(True, *(joint.is_met(able, recovering) for joint in joints)),
+            recovering=recovering,
             votes=votes,
             joints=(None, *joints),
             current_only=current_only,
@@ -409,7 +416,7 @@ def mixed(found: list[tuple[Route, Sequence[int]]]) -> list[tuple[Route, Sequenc
     return [(mixing[0][0], together, True), *apart]
 
 
-def recovering(nodes: Sequence[NodeId]) -> str:
+def recovering_remark(nodes: Sequence[NodeId]) -> str:
     """The part of an error text that names recovering owners; empty if there are none."""
     return f", where copies are being recovered at {', '.join(nodes)}" if nodes else ""
 

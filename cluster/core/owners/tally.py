@@ -7,7 +7,7 @@ content is never judged by what became known of the owner earlier or later.
 from collections.abc import Collection
 from typing import Generic, NamedTuple, TypeVar
 
-from cluster.core.messages.operations import Uncounted
+from cluster.core.messages.operations import NonVoting
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.values import BootId, NodeId
 
@@ -20,21 +20,21 @@ class QuorumAnswer(NamedTuple, Generic[T]):
     Attributes:
         node: the owner.
         boot: the boot in which it answered.
-        uncounted: where the answer does not count, a set of `Uncounted`; 0: its copy votes.
+        non_voting: where the answer does not count, a set of `NonVoting`; 0: its copy votes.
         content: depends on the question.
     """
 
     node: NodeId
     boot: BootId
-    uncounted: int
+    non_voting: int
     content: T
 
 
-def counts(node: NodeId, uncounted: int, joint: JointQuorum | None) -> bool:
+def counts(node: NodeId, non_voting: int, joint: JointQuorum | None) -> bool:
     """Whether an answer counts among the current owners, or at least among the target owners."""
-    if not uncounted:
+    if not non_voting:
         return True
-    return joint is not None and node in joint.target and not uncounted & Uncounted.TARGET
+    return joint is not None and node in joint.target and not non_voting & NonVoting.TARGET
 
 
 class QuorumTally(dict[NodeId, QuorumAnswer[T]]):
@@ -45,7 +45,7 @@ class QuorumTally(dict[NodeId, QuorumAnswer[T]]):
     def add(self, answer: QuorumAnswer[T]) -> None:
         """Take an answer, unless its boot has voted already: resends may arrive in any order."""
         known = self.get(answer.node)
-        if known is None or known.uncounted or known.boot < answer.boot:
+        if known is None or known.non_voting or known.boot < answer.boot:
             self[answer.node] = answer
 
     def void(self, node: NodeId, boot: BootId) -> bool:
@@ -57,11 +57,11 @@ class QuorumTally(dict[NodeId, QuorumAnswer[T]]):
 
     def has_vote(self, node: NodeId) -> bool:
         """Whether an owner has answered with a vote, so that it need not be asked again."""
-        return node in self and not self[node].uncounted
+        return node in self and not self[node].non_voting
 
     def counted(self, joint: JointQuorum | None = None) -> list[NodeId]:
         """The owners whose answers count in either table."""
-        return [node for node, each in self.items() if counts(node, each.uncounted, joint)]
+        return [node for node, each in self.items() if counts(node, each.non_voting, joint)]
 
     def is_quorum(
         self, need: int, joint: JointQuorum | None, nodes: Collection[NodeId] | None = None
@@ -76,10 +76,10 @@ class QuorumTally(dict[NodeId, QuorumAnswer[T]]):
         if nodes is None:
             nodes = self
         if joint is not None:
-            able = [n for n in nodes if n not in self or counts(n, self[n].uncounted, joint)]
-            return joint.is_met(able, [node for node, each in self.items() if each.uncounted])
+            able = [n for n in nodes if n not in self or counts(n, self[n].non_voting, joint)]
+            return joint.is_met(able, [node for node, each in self.items() if each.non_voting])
         votes = len(nodes)
         for each in self.values():  # a generator would cost three times as much
-            if each.uncounted and each.node in nodes:
+            if each.non_voting and each.node in nodes:
                 votes -= 1
         return votes >= need

@@ -1,9 +1,9 @@
 """Decides which copies of this node may vote, and when a recovering copy gets its vote.
 
-A node loses its memory when it exits. In its next boot every partition that it owns is *recovering*
-(`warming` in names). Such a copy takes writes but has no vote, neither with its acks nor with its
-answers, until it certainly holds again everything that was acknowledged. The argument, with n
-owners, W = quorum(n) and R = n - W + 1:
+A node loses its memory when it exits. In its next boot every partition that it owns is
+*recovering*. Such a copy takes writes but has no vote, neither with its acks nor with its answers,
+until it certainly holds again everything that was acknowledged. The argument, with n owners, W =
+quorum(n) and R = n - W + 1:
 
 * A write is done when W voting owners have acked it, none of them known to have restarted since.
   Call these owners Q. All n - W others may lack the write.
@@ -69,7 +69,7 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.copies import CopyState, DiskReport
-from cluster.core.messages.operations import Uncounted
+from cluster.core.messages.operations import NonVoting
 from cluster.core.owners.local_copies import Copies, begin, bitmap, carry_over
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import FIRST_EPOCH
@@ -95,14 +95,14 @@ class PulledFrom:
 
     Attributes:
         boot: the boot in which it answered.
-        warming: whether its copy was recovering at any moment of the pull.
+        recovering: whether its copy was recovering at any moment of the pull.
         remembers: whether it recovers its copy though it has forgotten nothing.
         copy: where the records of its copy come from; None if it has no journal.
         disk: the state of its journal when the pull began; None if it has none.
     """
 
     boot: BootId
-    warming: bool
+    recovering: bool
     remembers: bool = False
     copy: CopyState | None = None
     disk: DiskReport | None = None
@@ -122,8 +122,8 @@ def is_enough(others: int, heard: Iterable[PulledFrom], gone: int = 0) -> bool:
         gone: number of other owners that are not waited for.
     """
     said = list(heard)
-    warm = sum(not each.warming for each in said)
-    return warm >= sources_needed(others + 1) or len(said) + gone >= others
+    voters = sum(not each.recovering for each in said)
+    return voters >= sources_needed(others + 1) or len(said) + gone >= others
 
 
 def bits_of(bits: int) -> Iterator[int]:
@@ -219,7 +219,7 @@ class VotingCopies:
         self.remembered = self.remembered & ~dropped | self.returning
         self._set(copies)
         self._heard.clear()
-        may_be_new = copies.warming if view.table_number > FIRST_EPOCH else 0
+        may_be_new = copies.recovering if view.table_number > FIRST_EPOCH else 0
         self.refusing_bits = self._still_closed(copies.target & ~copies.current | may_be_new)
         return list(bits_of(dropped))
 
@@ -265,10 +265,10 @@ class VotingCopies:
         return bits != 0 and any(bits >> (hash_of(key) >> shift) & 1 for key in keys)
 
     def non_voting_in(self, keys: Iterable[bytes]) -> int:
-        """Where this node's answers about these keys do not count: a set of `Uncounted`."""
+        """Where this node's answers about these keys do not count: a set of `NonVoting`."""
         if not self.confirmed:
-            return Uncounted.CURRENT | Uncounted.TARGET
-        return Uncounted.CURRENT if self.any_of(self.non_voting_bits, keys) else 0
+            return NonVoting.CURRENT | NonVoting.TARGET
+        return NonVoting.CURRENT if self.any_of(self.non_voting_bits, keys) else 0
 
     def answers(self, keys: Iterable[bytes]) -> bool:
         """Whether this node's answers about these keys count in the current or the target table."""
@@ -309,8 +309,8 @@ class VotingCopies:
 
     def set_votes(self, partitions: int, *, votes: bool) -> None:
         """Let the copies in a bitmap vote, or keep them recovering."""
-        warming = self._copies.warming & ~partitions | (0 if votes else partitions)
-        self._set(attrs.evolve(self._copies, warming=warming))
+        recovering = self._copies.recovering & ~partitions | (0 if votes else partitions)
+        self._set(attrs.evolve(self._copies, recovering=recovering))
 
     def pull_again(self, partitions: int) -> None:
         """Note that records of these copies, which do not vote, were removed."""
@@ -322,18 +322,20 @@ class VotingCopies:
     def _complete_copy(
         self, partition: int, others: list[NodeId], valid: Mapping[NodeId, PulledFrom]
     ) -> VotingRule | None:
-        if not self._copies.warming >> partition & 1:
+        if not self._copies.recovering >> partition & 1:
             return None
         gone = self.lost_sources.intersection(others) - valid.keys()
         needed = 1 if self.returning >> partition & 1 else sources_needed(len(others) + 1)
-        has_voters = sum(not each.warming for each in valid.values()) >= needed
+        has_voters = sum(not each.recovering for each in valid.values()) >= needed
         if not has_voters and not is_enough(len(others), valid.values(), len(gone)):
             return None
         self.set_votes(1 << partition, votes=True)
         if has_voters:
             return VotingRule.QUORUM
         forgetful = {
-            node: said.boot for node, said in valid.items() if said.warming and not said.remembers
+            node: said.boot
+            for node, said in valid.items()
+            if said.recovering and not said.remembers
         }
         if not self.remembered >> partition & 1:
             forgetful[self._node_id] = self._boot
@@ -347,9 +349,9 @@ class VotingCopies:
     ) -> VotingRule | None:
         assert self._view is not None, "there is a target"
         copies, sources = self._copies, self._sources(partition)
-        if not all(node in valid and not valid[node].warming for node in sources):
+        if not all(node in valid and not valid[node].recovering for node in sources):
             return None
-        votes = len(sources) + ((copies.current & ~copies.warming) >> partition & 1)
+        votes = len(sources) + ((copies.current & ~copies.recovering) >> partition & 1)
         is_lost = votes <= owners - self._view.quorum_size  # then a majority may be among the rest
         if is_lost and not self._view.loss:
             return None
@@ -370,7 +372,10 @@ class VotingCopies:
 
     def _set(self, copies: Copies) -> None:
         self._copies = copies
-        self.returning &= copies.warming
-        self.recovering_bits, self.recovering_count = copies.warming, copies.warming.bit_count()
+        self.returning &= copies.recovering
+        self.recovering_bits, self.recovering_count = (
+            copies.recovering,
+            copies.recovering.bit_count(),
+        )
         self.unsynced, self.incomplete = copies.unsynced, copies.incomplete
-        self.non_voting_bits = copies.held & ~(copies.current & ~copies.warming)
+        self.non_voting_bits = copies.held & ~(copies.current & ~copies.recovering)

@@ -126,7 +126,7 @@ class SourceQueue:
         if index == 0 and cursor is not None and cursor.partition == request.partitions[0]:
             # The earlier pages lack the records that the source has recovered since, so a state
             # that has improved meanwhile does not count.
-            is_recovering = is_recovering or cursor.answer.warming
+            is_recovering = is_recovering or cursor.answer.recovering
             disk = cursor.answer.disk
             if copy is not None and copy.is_whole:
                 copy = cursor.answer.copy

@@ -168,7 +168,7 @@ class WantedPartitions:
 
     def _may_change(self, partition: int, node: NodeId, absent: AbstractSet[NodeId]) -> bool:
         answer = self._heard[partition][node]
-        return answer.warming or (bool(absent) and self._depends_on_majority(partition, absent))
+        return answer.recovering or (bool(absent) and self._depends_on_majority(partition, absent))
 
     def _depends_on_majority(self, partition: int, absent: AbstractSet[NodeId]) -> bool:
         """Whether a partition is urgent and has an absent owner, so that `majority` decides."""

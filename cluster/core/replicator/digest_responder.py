@@ -87,7 +87,7 @@ class DigestResponder:
         table: RecordTable,
         *,
         reply_bytes_max: int = 1 << 21,
-        warming: Callable[[], int] = lambda: 0,
+        recovering: Callable[[], int] = lambda: 0,
         is_behind: Callable[[], bool] = bool,
         interval_ms: int = 0,
         purges_early: bool = False,
@@ -99,7 +99,7 @@ class DigestResponder:
             boot: its boot.
             table: its records.
             reply_bytes_max: most bytes of one answer, at most half a frame.
-            warming: returns the partitions whose local copy is not complete yet, as a bitmap.
+            recovering: returns the partitions whose local copy is not complete yet, as a bitmap.
             is_behind: whether the journal or memory of this node lacks too much for purging.
             interval_ms: the interval of this node's own comparisons; 0: it begins none.
             purges_early: whether this node purges tombstones early if all owners do.
@@ -108,7 +108,7 @@ class DigestResponder:
         self._boot: Final = boot
         self._table: Final = table
         self._bytes_max: Final = reply_bytes_max
-        self._which_are_warming: Final = warming
+        self._which_are_recovering: Final = recovering
         self._is_behind: Final = is_behind
         self._interval_ms: Final = interval_ms
         self._purges_early: Final = purges_early
@@ -223,23 +223,23 @@ class DigestResponder:
         shared = self.shared(asker)
         self.work += len(shared) * _ITEM_WORK[0]
         roots = self._table.digests.roots(shared)
-        warming = self._warming(shared)
-        is_equal = question.root and not warming and root_sum(roots) == question.root
+        recovering = self._recovering(shared)
+        is_equal = question.root and not recovering and root_sum(roots) == question.root
         sums = b"" if is_equal else packed(roots)
         return self._reply(
             question,
             sums=sums,
-            warming=warming,
+            warming=recovering,
             hinted=list(shared) if self._is_behind() else [],
             interval_ms=self._interval_ms,
             purges_early=self._purges_early,
         )
 
-    def _warming(self, shared: Sequence[int]) -> bytes:
-        warming = self._which_are_warming()
-        if not warming:
+    def _recovering(self, shared: Sequence[int]) -> bytes:
+        recovering = self._which_are_recovering()
+        if not recovering:
             return b""
-        bits = sum(1 << at for at, partition in enumerate(shared) if warming >> partition & 1)
+        bits = sum(1 << at for at, partition in enumerate(shared) if recovering >> partition & 1)
         return bits.to_bytes((len(shared) + 7) // 8, "little") if bits else b""
 
     def _pairs(self, question: DigestRequest) -> DigestReply:

@@ -237,8 +237,8 @@ class ControlAccess:
             return f"the ring is in conflict: {ring.conflict}; {advice}"
         if self._node.node_id in ring.view.void:
             return "its copies are void after a long absence: it pulls them again from the others"
-        if voting.warming:
-            found = [f"recovering {voting.warming} of {voting.owned} partitions"]
+        if voting.recovering:
+            found = [f"recovering {voting.recovering} of {voting.owned} partitions"]
             if not ring.confirmed:  # most members have restarted, so that each of them is needed
                 found += [f"no connection to {each.address}: {each.reason}" for each in silent]
             return "; ".join(found)
@@ -413,7 +413,7 @@ class ControlApi(ControlAccess):
             "ring": ring_head(ring.view),
             "members": len(members),
             "members_alive": sum(each.state == STATE_ALIVE for each in members),
-            "warming": voting.warming,
+            "warming": voting.recovering,
             "partitions": 0 if ring.view is None else ring.view.virtual_nodes,
             "replication_factor": self._config.replication_factor,
             "partitions_without_quorum": voting.without_quorum,
@@ -441,9 +441,9 @@ class ControlApi(ControlAccess):
         """All members that this node knows, as it sees them."""
         members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
         voting = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
-        warming = voting.peers | {self._node.node_id: voting.warming}
+        recovering = voting.peers | {self._node.node_id: voting.recovering}
         return members_body(
-            tuple(attrs.evolve(each, warming=warming.get(each.id, 0)) for each in members)
+            tuple(attrs.evolve(each, recovering=recovering.get(each.id, 0)) for each in members)
         )
 
     async def _stats(self, _: Arguments, timeout_s: float) -> Any:

@@ -90,7 +90,7 @@ class MemberStatus:
     boot: int
     zone: str
     weight: float
-    warming: int
+    recovering: int
     counter: int = 0
     """How often it has refuted a suspicion in this boot."""
     is_owner: bool = True

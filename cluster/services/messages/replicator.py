@@ -373,7 +373,7 @@ class RecoveryStatus:
     """How many partitions of this node are recovering, and how many those of its peers.
 
     Attributes:
-        warming: partitions whose local copy is recovering and does not vote.
+        recovering: partitions whose local copy is recovering and does not vote.
         owned: partitions that this node owns.
         peers: number of recovering partitions by node, as last reported.
         without_quorum: partitions whose keys cannot be used at `QUORUM` now.
@@ -382,7 +382,7 @@ class RecoveryStatus:
         is_too_small: whether this node is undersized, and has lately refused records.
     """
 
-    warming: int
+    recovering: int
     owned: int
     peers: dict[str, int]
     without_quorum: int = 0

@@ -479,7 +479,7 @@ class Peers(Behaviour[PeersMessage]):
                 boot=status.entry.boot,
                 zone=status.entry.zone,
                 weight=status.entry.weight,
-                warming=0,
+                recovering=0,
                 counter=status.counter,
                 is_owner=self._ring.view is None
                 or self._ring.view.member(status.entry.id) is not None,

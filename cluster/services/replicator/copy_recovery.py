@@ -486,7 +486,7 @@ class CopyRecovery:
         voting = self.voting
         limit = self._coordinator.copies.memory_limit
         return RecoveryStatus(
-            warming=voting.recovering_count,
+            recovering=voting.recovering_count,
             owned=voting.owned,
             peers=self._recovering_at_peers(),
             without_quorum=self._without_quorum(),
@@ -498,7 +498,7 @@ class CopyRecovery:
     def _recovering_at_peers(self) -> dict[str, int]:
         """Return how many partitions each peer still recovers, as last reported."""
         routes = self._coordinator.routes
-        return {node: routes.warming_of(node).bit_count() for node, _ in routes.boots()}
+        return {node: routes.recovering_of(node).bit_count() for node, _ in routes.boots()}
 
     def _without_quorum(self) -> int:
         """Count the partitions whose keys cannot be used at `QUORUM` now, as this node sees it."""

@@ -144,7 +144,7 @@ class DigestAnswers:
             settings.boot,
             table,
             reply_bytes_max=settings.reply_bytes_max,
-            warming=lambda: voting.incomplete,
+            recovering=lambda: voting.incomplete,
             is_behind=lambda: self._is_disk_behind() or self._is_memory_behind(),
             interval_ms=options.sync_interval_ms,
             purges_early=bool(settings.memory_max),

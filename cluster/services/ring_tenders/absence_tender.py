@@ -91,7 +91,7 @@ class AbsenceTender(Tender):
         purging = await ask(node.refs.replicator, GetPurging(), ASK_TIMEOUT_S)
         detector = node.refs.failure_detector
         is_shaky = detector is not None and await ask(detector, IsShaky(), ASK_TIMEOUT_S)
-        lacking = Counter({**recovery.peers, node.node_id: recovery.warming})
+        lacking = Counter({**recovery.peers, node.node_id: recovery.recovering})
         lacking.update({name: count for name, count in ring.unsynced.items() if count > 0})
         return Observation(
             now_s=node.environment.now(),
@@ -100,7 +100,7 @@ class AbsenceTender(Tender):
             reachable={each.id for each in known if each.state == STATE_ALIVE},
             lost={each.id for each in known if _is_lost(each)},
             lacking=lacking,
-            is_recovering=bool(recovery.warming),
+            is_recovering=bool(recovery.recovering),
             compared=purging.compared,
             marker_bytes=purging.marker_bytes,
             is_disk_behind=purging.is_disk_behind,

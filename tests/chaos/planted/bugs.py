@@ -52,7 +52,7 @@ def a_restarted_node_votes() -> Iterator[None]:
         self: VotingCopies, view: Any, boot: Any, founding: Any, *, confirmed: bool
     ) -> list[int]:
         dropped = original(self, view, boot, founding, confirmed=confirmed)
-        self._set(attrs.evolve(self._copies, warming=0, unpulled=0))
+        self._set(attrs.evolve(self._copies, recovering=0, unpulled=0))
         return dropped
 
     with patch.object(VotingCopies, "enter_ring", own):

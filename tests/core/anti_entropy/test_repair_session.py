@@ -185,12 +185,12 @@ def test_an_empty_peer_removes_nothing():
     assert len(here.table) == len(KEYS)
 
 
-def test_partitions_that_either_is_warming_are_left_out():
+def test_partitions_that_either_is_recovering_are_left_out():
     here, there = owners()
     for key in KEYS:
         here.put(key, value(5))
     asleep = [hash_of(key) >> SHIFT for key in KEYS[:10]]
-    here.warming, there.warming = asleep[:5], asleep[5:]
+    here.recovering, there.recovering = asleep[:5], asleep[5:]
     result = Pair(here, there).run()
     left_out = [key for key in KEYS if hash_of(key) >> SHIFT in asleep]
     assert sorted(there.table) == sorted(set(KEYS) - set(left_out))

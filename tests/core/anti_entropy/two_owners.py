@@ -43,7 +43,7 @@ class Owner:
     def __init__(self, name, boot=7, few=1000, shared=tuple(range(PARTITIONS))):
         self.name, self.boot, self.few, self.shared = name, boot, few, list(shared)
         self.table = {}
-        self.warming = []
+        self.recovering = []
         self.hinted = []
         self.refused = 0
         self.asked = []
@@ -67,7 +67,7 @@ class Owner:
         if level == 0:
             of_partitions = sums_of(self.table, LEAVES)
             roots = [of_partitions[each] for each in self.shared]
-            own = sum(n for at, n in enumerate(roots) if at not in self.warming) % (1 << 64)
+            own = sum(n for at, n in enumerate(roots) if at not in self.recovering) % (1 << 64)
             sums = b"" if own == request.root else packed(roots)
         elif level == 3:
             leaves = defaultdict(list)
@@ -80,8 +80,8 @@ class Owner:
         else:
             of_runs = sums_of(self.table, LEAVES // 16**level)
             sums = packed(of_runs[item * 16 + n] for item in items for n in range(16))
-        bitmap = bytearray((len(self.shared) + 7) // 8 if self.warming else 0)
-        for at in self.warming:
+        bitmap = bytearray((len(self.shared) + 7) // 8 if self.recovering else 0)
+        for at in self.recovering:
             bitmap[at // 8] |= 1 << at % 8
         first = level == 0
         return DigestReply(

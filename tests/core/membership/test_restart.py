@@ -24,40 +24,40 @@ def worlds(draw):
     return ring(nodes, copies), draw(ids) | {"n1"}, draw(ids)
 
 
-def left_of(row, reachable, warming):
+def left_of(row, reachable, recovering):
     """Return the owners that can serve a partition without n1."""
-    return [each for each in row if each != "n1" and each in reachable and each not in warming]
+    return [each for each in row if each != "n1" and each in reachable and each not in recovering]
 
 
 @pytest.mark.slow
 @given(worlds())
 def test_it_may_end_if_and_only_if_a_majority_of_the_owners_is_left_everywhere(world):
-    view, reachable, warming = world
+    view, reachable, recovering = world
     own = [row for row in view.table.rows if "n1" in row]
-    safe = all(len(left_of(row, reachable, warming)) >= quorum(len(row)) for row in own)
-    assert (not obstacles("n1", view, reachable, warming, {})) == safe
+    safe = all(len(left_of(row, reachable, recovering)) >= quorum(len(row)) for row in own)
+    assert (not obstacles("n1", view, reachable, recovering, {})) == safe
 
 
 @given(worlds(), st.data())
 def test_one_more_that_is_fit_never_stands_in_the_way(world, data):
-    view, reachable, warming = world
+    view, reachable, recovering = world
     one = data.draw(st.sampled_from([each.id for each in view.members]))
-    if not obstacles("n1", view, reachable, warming, {}):
-        assert not obstacles("n1", view, reachable | {one}, warming - {one}, {})
+    if not obstacles("n1", view, reachable, recovering, {}):
+        assert not obstacles("n1", view, reachable | {one}, recovering - {one}, {})
 
 
 @given(worlds())
 def test_obstacles_name_only_nodes_that_a_quorum_needs(world):
-    view, reachable, warming = world
-    text = "; ".join(obstacles("n1", view, reachable, warming, {}))
+    view, reachable, recovering = world
+    text = "; ".join(obstacles("n1", view, reachable, recovering, {}))
     for other in [each.id for each in view.members if each.id in text]:
         own = [row for row in view.table.rows if "n1" in row and other in row]
-        assert any(len(left_of(row, reachable, warming)) < quorum(len(row)) for row in own)
-        assert other not in reachable or other in warming
+        assert any(len(left_of(row, reachable, recovering)) < quorum(len(row)) for row in own)
+        assert other not in reachable or other in recovering
 
 
 @pytest.mark.parametrize(
-    ("nodes", "copies", "away", "warming", "told"),
+    ("nodes", "copies", "away", "recovering", "told"),
     [
         (3, 3, "", "", ""),
         (3, 3, "n2", "", "n2 cannot be reached"),
@@ -73,10 +73,10 @@ def test_obstacles_name_only_nodes_that_a_quorum_needs(world):
         (3, 1, "", "", "it holds the only copy of keys, which would be lost"),
     ],
 )
-def test_obstacles_describe_why_a_node_may_not_stop(nodes, copies, away, warming, told):
+def test_obstacles_describe_why_a_node_may_not_stop(nodes, copies, away, recovering, told):
     view = ring(nodes, copies)
     reachable = {each.id for each in view.members} - {*away.split()}
-    assert "; ".join(obstacles("n1", view, reachable, {*warming.split()}, {})) == told
+    assert "; ".join(obstacles("n1", view, reachable, {*recovering.split()}, {})) == told
 
 
 @pytest.mark.parametrize(("nodes", "copies"), [(1, 3), (3, 1)])

@@ -14,7 +14,7 @@ from typing import Any
 
 import attrs
 
-from cluster.core.messages.operations import Uncounted
+from cluster.core.messages.operations import NonVoting
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies
 from cluster.core.values import quorum
 
@@ -166,7 +166,7 @@ class World:
         """The boot in which each node has reported that it lacks nothing for the target."""
         for node in self.nodes.values():
             self.adopt(node, self.rings[0], confirmed=True)
-        everyone = {name: PulledFrom(1, warming=True) for name in NODES}
+        everyone = {name: PulledFrom(1, recovering=True) for name in NODES}
         for node in self.nodes.values():
             node.voting.try_complete(0, everyone, node.is_current)
 
@@ -483,9 +483,9 @@ class World:
         ring, counted = operation.ring, operation.answers
         if self.without != "boots":
             counted = {n: a for n, a in counted.items() if a[0] >= who.boots.get(n, 0)}
-        tables = [(ring.current, Uncounted.CURRENT)]
+        tables = [(ring.current, NonVoting.CURRENT)]
         if ring.is_changing and self.without != "both tables":
-            tables.append((ring.target, Uncounted.TARGET))
+            tables.append((ring.target, NonVoting.TARGET))
         return all(
             sum(each in counted and not counted[each][1] & flag for each in owners)
             >= (1 if operation.one else quorum(len(owners)))

@@ -4,17 +4,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.messages.operations import Uncounted
+from cluster.core.messages.operations import NonVoting
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally
 from cluster.core.values import Level, quorum
 
 NODES = tuple("abcdefg")
-LATE, NOWHERE = Uncounted.CURRENT, Uncounted.CURRENT | Uncounted.TARGET
+LATE, NOWHERE = NonVoting.CURRENT, NonVoting.CURRENT | NonVoting.TARGET
 
 owners = st.sets(st.sampled_from(NODES), min_size=1, max_size=5).map(lambda s: tuple(sorted(s)))
-uncounted = st.lists(st.sampled_from([0, 0, 0, LATE, NOWHERE]), min_size=7, max_size=7)
-answers = st.tuples(st.permutations(NODES), uncounted).map(
+non_voting = st.lists(st.sampled_from([0, 0, 0, LATE, NOWHERE]), min_size=7, max_size=7)
+answers = st.tuples(st.permutations(NODES), non_voting).map(
     lambda both: list(zip(*both, strict=True))
 )
 
@@ -26,9 +26,9 @@ def joint_of(current, target, level=Level.QUORUM):
 def first_quorum(current, target, acks):
     """Return the first owners that are enough, and those without a vote; None: all are too few."""
     joint, tally = joint_of(current, target) if current != target else None, QuorumTally()
-    for node, uncounted in acks:
+    for node, non_voting in acks:
         if node in (*current, *target):
-            tally.add(QuorumAnswer(node, 1, uncounted, None))
+            tally.add(QuorumAnswer(node, 1, non_voting, None))
             if tally.is_quorum(quorum(len(current)), joint):
                 return set(tally.counted(joint)), {n for n in tally if not tally.has_vote(n)}
     return None

@@ -12,7 +12,7 @@ from cluster.core.ring.ring_spec import RingMember
 from tests.core.replicator.replication.coordination import view_of
 
 PARTITIONS = 256
-WARM, COLD = PulledFrom(1, warming=False), PulledFrom(1, warming=True)
+VOTING, RECOVERING = PulledFrom(1, recovering=False), PulledFrom(1, recovering=True)
 ALL = (1 << PARTITIONS) - 1
 
 
@@ -53,7 +53,7 @@ def in_ring(node, view, *, warm=True):
 def pull(made, view, partitions=range(PARTITIONS), **options):
     """Let the node pull these partitions from every owner at this epoch."""
     for each in partitions:
-        heard = {node: PulledFrom(1, warming=False) for node in view.table.rows[each]}
+        heard = {node: PulledFrom(1, recovering=False) for node in view.table.rows[each]}
         made.try_complete(each, heard, current, **options)
 
 
@@ -142,10 +142,10 @@ def test_the_same_ring_once_more_changes_nothing():
 @pytest.mark.parametrize(
     ("heard", "how"),
     [
-        ({"n1": WARM, "n2": WARM, "n3": WARM}, VotingRule.QUORUM),
-        ({"n1": WARM, "n2": WARM}, None),
-        ({"n1": WARM, "n2": WARM, "n3": COLD}, None),
-        ({"n1": WARM, "n2": WARM, "n4": WARM}, None),
+        ({"n1": VOTING, "n2": VOTING, "n3": VOTING}, VotingRule.QUORUM),
+        ({"n1": VOTING, "n2": VOTING}, None),
+        ({"n1": VOTING, "n2": VOTING, "n3": RECOVERING}, None),
+        ({"n1": VOTING, "n2": VOTING, "n4": VOTING}, None),
     ],
 )
 def test_a_copy_for_the_target_takes_every_owner_and_each_of_them_warm(heard, how):
@@ -167,8 +167,8 @@ def test_an_owner_in_both_tables_syncs_with_the_others_where_owners_change():
     assert set(bits_of(made.unsynced)) == moving
     assert (made.recovering_bits, made.incomplete, made.refusing_bits) == (0, 0, 0)
     partition = min(moving)
-    assert made.try_complete(partition, {"n2": WARM}, current) is None
-    assert made.try_complete(partition, {"n2": WARM, "n3": WARM}, current) is VotingRule.QUORUM
+    assert made.try_complete(partition, {"n2": VOTING}, current) is None
+    assert made.try_complete(partition, {"n2": VOTING, "n3": VOTING}, current) is VotingRule.QUORUM
 
 
 @pytest.mark.parametrize(
@@ -188,7 +188,7 @@ def test_recovery_skips_removed_members_and_too_few_sources_are_a_loss(removed, 
     changing = begun(founded, *rest, 4, 5, removed=removed, loss=loss)
     made.enter_ring(changing, 1, {})
     partition = min(owned(changing, "n4", target=True))
-    assert made.try_complete(partition, dict.fromkeys(heard, WARM), current) is how
+    assert made.try_complete(partition, dict.fromkeys(heard, VOTING), current) is how
     assert made.lost == (how is VotingRule.LOSS)
     assert bool(made.refusing_bits) == (len(removed) < 3), "who has nobody to ask waits for nobody"
 

@@ -37,7 +37,7 @@ def keep_everything(node, view, _, old):
     """A node that held a copy of the partition keeps it, whatever happened in between."""
     new = local_copies.begin(node, view)
     kept = old.held & new.held
-    return attrs.evolve(new, warming=new.warming & ~kept), old.held & ~new.held
+    return attrs.evolve(new, recovering=new.recovering & ~kept), old.held & ~new.held
 
 
 def trust_common_owners(node, view):
@@ -49,8 +49,8 @@ def trust_common_owners(node, view):
 def sync_from_some(self, partition, owners, valid):
     """Finish after pulling from as few voting owners as a restarted node needs."""
     copies = self._copies
-    votes = sum(not each.warming for each in valid.values())
-    if votes + (copies.current & ~copies.warming) < sources_needed(owners):
+    votes = sum(not each.recovering for each in valid.values())
+    if votes + (copies.current & ~copies.recovering) < sources_needed(owners):
         return None
     self._set(attrs.evolve(copies, unpulled=0))
     return VotingRule.QUORUM

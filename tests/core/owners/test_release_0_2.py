@@ -3,11 +3,11 @@
 import pytest
 
 from cluster.core.messages.operations import (
+    NonVoting,
     Origin,
     ReplicaReadReply,
     ReplicaWrite,
     ReplicaWriteReply,
-    Uncounted,
 )
 from cluster.core.owners.release_0_2 import LEFT_OUT_MS, REMEMBERED_MS, YOUNG_MS, OldPeers
 from cluster.core.replicator.replication.quorum import ReadRound
@@ -42,7 +42,7 @@ def test_an_owner_is_reported_for_a_while_and_never_for_longer():
 
 @pytest.mark.parametrize("is_old", [True, False])
 def test_a_recovering_owner_leaves_itself_out_only_for_the_keys_of_an_old_coordinator(is_old):
-    peers, ack = OldPeers("n1", RecordTable()), ReplicaWriteReply(1, 1, [], 0, Uncounted.CURRENT)
+    peers, ack = OldPeers("n1", RecordTable()), ReplicaWriteReply(1, 1, [], 0, NonVoting.CURRENT)
     peers.note_ack(write_of([b"k"], is_strict=not is_old), ack, 1.0)
     assert [node for node, _ in peers.left_out([b"k"], 1.1)] == ["n1"] * is_old
     assert peers.left_out([b"other"], 1.1) == []

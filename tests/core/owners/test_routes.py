@@ -150,9 +150,9 @@ def test_copies_of_a_node_that_has_not_made_sure_of_the_ring_do_not_count():
 def test_a_target_owner_that_recovers_its_copy_counts_where_it_is_going_to_be():
     made = routes(3, own="n2")
     made.peer_up("n1", 1)
-    made.set_warming("n2", (1 << 256) - 1)
+    made.set_recovering("n2", (1 << 256) - 1)
     route = changing(made, "n1", "n2")
-    assert (route.warming, route.votes) == (("n2",), True)
+    assert (route.recovering, route.votes) == (("n2",), True)
     assert not route.serves[Level.QUORUM], "only n1 votes in the table in force"
     made.peer_up("n3", 1)
     assert changing(made, "n1", "n2").serves[Level.QUORUM]

@@ -16,8 +16,8 @@ from cluster.core.values import quorum
 from tests.core.replicator.replication.coordination import view_of
 from tests.core.ring_tenders.test_absence import returned, voided
 
-WARM = PulledFrom(1, warming=False)
-COLD = PulledFrom(1, warming=True)
+VOTING = PulledFrom(1, recovering=False)
+RECOVERING = PulledFrom(1, recovering=True)
 
 
 def current(_node, _boot):
@@ -40,15 +40,15 @@ def test_the_sources_and_a_write_quorum_without_this_node_always_overlap(owners)
 @pytest.mark.parametrize(
     ("others", "heard", "enough"),
     [
-        (2, [WARM, WARM], True),
-        (2, [WARM], False),
-        (2, [WARM, COLD], True),
-        (2, [COLD], False),
-        (1, [WARM], True),
-        (1, [COLD], True),
-        (4, [WARM, WARM, WARM], True),
-        (4, [WARM, WARM, COLD], False),
-        (4, [WARM, WARM, COLD, COLD], True),
+        (2, [VOTING, VOTING], True),
+        (2, [VOTING], False),
+        (2, [VOTING, RECOVERING], True),
+        (2, [RECOVERING], False),
+        (1, [VOTING], True),
+        (1, [RECOVERING], True),
+        (4, [VOTING, VOTING, VOTING], True),
+        (4, [VOTING, VOTING, RECOVERING], False),
+        (4, [VOTING, VOTING, RECOVERING, RECOVERING], True),
         (0, [], True),
     ],
 )
@@ -56,10 +56,10 @@ def test_is_enough_decides_whether_the_sources_heard_suffice(others, heard, enou
     assert is_enough(others, heard) is enough
 
 
-@given(st.lists(st.sampled_from([WARM, COLD]), max_size=3))
+@given(st.lists(st.sampled_from([VOTING, RECOVERING]), max_size=3))
 def test_more_sources_never_make_it_wait_longer(heard):
     if is_enough(4, heard):
-        assert all(is_enough(4, [*heard, more]) for more in (WARM, COLD))
+        assert all(is_enough(4, [*heard, more]) for more in (VOTING, RECOVERING))
 
 
 @given(st.sets(st.integers(0, 300)))
@@ -73,7 +73,7 @@ def test_before_a_ring_is_known_nothing_votes():
     assert made.any_of(made.recovering_bits, [b"key"])
 
 
-def test_every_own_partition_begins_warming_and_others_are_none_of_its_business():
+def test_every_own_partition_begins_recovering_and_others_are_none_of_its_business():
     made = voting(5)
     rows = view_of(5).table.rows
     own = [p for p in range(256) if "n1" in rows[p]]
@@ -82,9 +82,9 @@ def test_every_own_partition_begins_warming_and_others_are_none_of_its_business(
     assert [p for p in range(256) if made.is_own(p)] == own
 
 
-def test_the_same_ring_again_makes_nothing_warming_again():
+def test_the_same_ring_again_makes_nothing_recovering_again():
     made = voting()
-    assert made.try_complete(7, {"n2": WARM, "n3": WARM}, current) is VotingRule.QUORUM
+    assert made.try_complete(7, {"n2": VOTING, "n3": VOTING}, current) is VotingRule.QUORUM
     assert made.enter_ring(view_of(3), 1, {}) == []
     assert not made.is_non_voting(7)
     assert made.recovering_count == 255
@@ -92,7 +92,7 @@ def test_the_same_ring_again_makes_nothing_warming_again():
 
 def test_a_source_that_has_restarted_counts_no_more():
     made = voting()
-    heard = {"n2": WARM, "n3": WARM}
+    heard = {"n2": VOTING, "n3": VOTING}
     assert made.try_complete(7, heard, lambda node, _: node != "n3") is None
     assert made.is_non_voting(7)
     assert made.try_complete(7, heard, current) is VotingRule.QUORUM
@@ -103,7 +103,7 @@ def test_a_non_owner_is_no_source_for_a_partition():
     made = voting(5)
     partition = next(bits_of(made.recovering_bits))
     others = set(view_of(5).table.rows[partition])
-    strangers = {f"n{each}": WARM for each in range(2, 6) if f"n{each}" not in others}
+    strangers = {f"n{each}": VOTING for each in range(2, 6) if f"n{each}" not in others}
     assert len(strangers) == 2
     assert made.try_complete(partition, strangers, current) is None
 
@@ -111,18 +111,18 @@ def test_a_non_owner_is_no_source_for_a_partition():
 @pytest.mark.parametrize(
     ("founding", "heard", "how"),
     [
-        ({}, {"n2": WARM, "n3": COLD}, VotingRule.LOSS),
-        ({}, {"n2": COLD, "n3": COLD}, VotingRule.LOSS),
-        ({"n1": 1, "n2": 1, "n3": 1}, {"n2": COLD, "n3": COLD}, VotingRule.EVERYONE),
-        ({"n1": 1, "n2": 1, "n3": 1}, {"n2": WARM, "n3": COLD}, VotingRule.EVERYONE),
-        ({"n1": 1, "n2": 1, "n3": 9}, {"n2": WARM, "n3": COLD}, VotingRule.EVERYONE),
-        ({"n1": 9, "n2": 1, "n3": 1}, {"n2": WARM, "n3": COLD}, VotingRule.EVERYONE),
-        ({"n1": 9, "n2": 1, "n3": 9}, {"n2": WARM, "n3": COLD}, VotingRule.LOSS),
-        ({"n1": 1, "n2": 9, "n3": 9}, {"n2": COLD, "n3": COLD}, VotingRule.LOSS),
-        ({"n1": 9, "n2": 9, "n3": 9}, {"n2": WARM, "n3": WARM}, VotingRule.QUORUM),
+        ({}, {"n2": VOTING, "n3": RECOVERING}, VotingRule.LOSS),
+        ({}, {"n2": RECOVERING, "n3": RECOVERING}, VotingRule.LOSS),
+        ({"n1": 1, "n2": 1, "n3": 1}, {"n2": RECOVERING, "n3": RECOVERING}, VotingRule.EVERYONE),
+        ({"n1": 1, "n2": 1, "n3": 1}, {"n2": VOTING, "n3": RECOVERING}, VotingRule.EVERYONE),
+        ({"n1": 1, "n2": 1, "n3": 9}, {"n2": VOTING, "n3": RECOVERING}, VotingRule.EVERYONE),
+        ({"n1": 9, "n2": 1, "n3": 1}, {"n2": VOTING, "n3": RECOVERING}, VotingRule.EVERYONE),
+        ({"n1": 9, "n2": 1, "n3": 9}, {"n2": VOTING, "n3": RECOVERING}, VotingRule.LOSS),
+        ({"n1": 1, "n2": 9, "n3": 9}, {"n2": RECOVERING, "n3": RECOVERING}, VotingRule.LOSS),
+        ({"n1": 9, "n2": 9, "n3": 9}, {"n2": VOTING, "n3": VOTING}, VotingRule.QUORUM),
     ],
 )
-def test_a_loss_is_possible_if_a_majority_is_warming_in_boots_after_the_founding(
+def test_a_loss_is_possible_if_a_majority_is_recovering_in_boots_after_the_founding(
     founding, heard, how
 ):
     made = voting(founding=founding)
@@ -145,11 +145,11 @@ def after_return(void, *, was_confirmed=True):
 @pytest.mark.parametrize(
     ("was_confirmed", "heard", "rule"),
     [
-        (True, {"n2": WARM}, VotingRule.QUORUM),
-        (True, {"n2": COLD}, None),
-        (True, {"n2": COLD, "n3": PulledFrom(1, True, True)}, VotingRule.EVERYONE),
-        (True, {"n2": COLD, "n3": COLD}, VotingRule.LOSS),
-        (False, {"n2": WARM}, None),
+        (True, {"n2": VOTING}, VotingRule.QUORUM),
+        (True, {"n2": RECOVERING}, None),
+        (True, {"n2": RECOVERING, "n3": PulledFrom(1, True, True)}, VotingRule.EVERYONE),
+        (True, {"n2": RECOVERING, "n3": RECOVERING}, VotingRule.LOSS),
+        (False, {"n2": VOTING}, None),
     ],
 )
 def test_a_member_that_returns_has_forgotten_nothing_unless_an_earlier_boot_may_have_voted(

@@ -19,7 +19,12 @@ import pytest
 
 OWNERS = (0, 1, 2)
 QUORUM = 2
-RULES = ("warming counts nowhere", "old acks are void", "answers carry boots", "pulls carry boots")
+RULES = (
+    "recovering counts nowhere",
+    "old acks are void",
+    "answers carry boots",
+    "pulls carry boots",
+)
 
 
 @attrs.frozen(cache_hash=True)
@@ -111,7 +116,7 @@ def arrive(state, ack, rules):
     if "answers carry boots" in rules:
         known = newer(known, knows)
     counted = state.counted
-    if warm or "warming counts nowhere" not in rules:
+    if warm or "recovering counts nowhere" not in rules:
         counted = counted | {(at, boot)}
     if "old acks are void" in rules:
         counted = frozenset(each for each in counted if each[1] >= known[each[0]])
@@ -150,7 +155,7 @@ def test_with_all_rules_no_acknowledged_write_is_lost(crashes):
 @pytest.mark.parametrize(
     ("left_out", "crashes"),
     [
-        ("warming counts nowhere", 2),
+        ("recovering counts nowhere", 2),
         ("old acks are void", 1),
         ("answers carry boots", 1),
     ],

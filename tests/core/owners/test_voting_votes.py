@@ -29,7 +29,7 @@ def recovered(cluster, *nodes):
 def tell(cluster, node, about, bits):
     """Set which copies of a node are recovering, as another node or that node itself sees it."""
     told = cluster.nodes[node]
-    told.coordinator.set_warming(about, bits)
+    told.coordinator.set_recovering(about, bits)
     cluster.pump(told)
 
 
@@ -176,9 +176,9 @@ def test_an_answer_that_names_a_boot_far_ahead_counts_nowhere_and_voids_nothing(
 def test_a_node_that_restarted_is_believed_to_recover_until_it_tells():
     cluster = Cluster()
     routes = cluster.nodes["n1"].coordinator.routes
-    assert routes.warming_of("n2") == 0
+    assert routes.recovering_of("n2") == 0
     cluster.nodes["n1"].coordinator.learn_boot("n2", 9999)
-    assert routes.warming_of("n2") == ALL
+    assert routes.recovering_of("n2") == ALL
     assert routes.route(routes.groups[0]).reachable == 2
     tell(cluster, "n1", "n2", NOBODY)
     assert routes.route(routes.groups[0]).reachable == 3

@@ -51,7 +51,7 @@ class Source:
         self.boots = [("n9", 9)]
 
     def warm(self):
-        others = {f"n{each}": PulledFrom(1, warming=False) for each in range(1, 10)}
+        others = {f"n{each}": PulledFrom(1, recovering=False) for each in range(1, 10)}
         for partition in range(PARTITIONS):
             self.voting.try_complete(partition, others, lambda *_: True)
 
@@ -329,7 +329,7 @@ def test_an_answer_of_a_boot_that_is_gone_is_no_answer():
     assert world.pulls.on_reply(node, old, world.now) is None
 
 
-def test_owners_that_are_warming_too_give_what_they_have_once_all_are_there():
+def test_owners_that_are_recovering_too_give_what_they_have_once_all_are_there():
     world = World()
     world.sources["n3"] = Source("n3", world.view, warm=False)
     world.sources["n3"].put(*texts(10, "b"))
@@ -341,7 +341,7 @@ def test_owners_that_are_warming_too_give_what_they_have_once_all_are_there():
     assert len(world.table) == 20
 
 
-def test_a_source_that_was_warming_is_asked_again_later():
+def test_a_source_that_was_recovering_is_asked_again_later():
     world = World(nodes=5, copies=5)
     world.sources["n2"] = Source("n2", world.view, warm=False)
     world.begin("n2", "n3", "n4")
@@ -427,9 +427,9 @@ def ask(source, partitions, after=b"", bytes_max=1 << 20, removals=0, **options)
     return source.answer(TransferRead(1, partitions, [], after, bytes_max, removals), **options)
 
 
-def test_a_page_says_who_is_warming_and_which_boots_are_known():
+def test_a_page_says_who_is_recovering_and_which_boots_are_known():
     source = Source("n2", view_of(3), warm=False)
-    others = {"n1": PulledFrom(1, warming=False), "n3": PulledFrom(1, warming=False)}
+    others = {"n1": PulledFrom(1, recovering=False), "n3": PulledFrom(1, recovering=False)}
     source.voting.try_complete(1, others, lambda *_: True)
     reply = ask(source, [0, 1, 2])
     assert reply.done == 3

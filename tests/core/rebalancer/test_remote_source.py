@@ -53,7 +53,7 @@ def test_a_source_that_recovers_after_the_first_page_counts_as_recovering(middle
     for _ in range(middle_pages):
         assert queue.advance(REQUEST, attrs.evolve(PAGE, done=0, after=b"later")) == {}
     answers = queue.advance(REQUEST, attrs.evolve(PAGE, done=2))
-    assert answers == {7: PulledFrom(1, warming=True), 8: PulledFrom(1, warming=False)}
+    assert answers == {7: PulledFrom(1, recovering=True), 8: PulledFrom(1, recovering=False)}
 
 
 def test_a_withheld_partition_returns_to_the_queue_after_a_pause():

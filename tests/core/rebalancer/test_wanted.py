@@ -6,7 +6,7 @@ from tests.core.replicator.replication.coordination import view_of
 
 URGENT = 0
 MOVE = 1
-VOTING = PulledFrom(1, warming=False)
+VOTING = PulledFrom(1, recovering=False)
 
 
 def wanted_by_n1():
@@ -22,7 +22,7 @@ def test_an_answer_of_an_earlier_boot_does_not_complete_a_partition():
     assert wanted.void_answers("n2", 1) == []
     assert wanted.void_answers("n2", 2) == [URGENT]
     assert wanted.note_answer(URGENT, "n3", VOTING, set()) is None
-    again = PulledFrom(2, warming=False)
+    again = PulledFrom(2, recovering=False)
     assert wanted.note_answer(URGENT, "n2", again, set()).heard == {"n2": again, "n3": VOTING}
 
 

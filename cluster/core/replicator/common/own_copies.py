@@ -5,7 +5,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.messages.operations import Uncounted
+from cluster.core.messages.operations import NonVoting
 from cluster.core.owners.routes import Route, Routes
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.reserved_keys import PREFIX
@@ -59,15 +59,15 @@ class OwnCopies:
         """Whether the local copy of a key votes, if this node is an owner."""
         return self.route_for(key, self._routes.of_key(key)).votes
 
-    def uncounted(self, keys: Sequence[bytes]) -> int:
-        """Where an answer of the local copies would not count now: a set of `Uncounted`."""
+    def non_voting_in(self, keys: Sequence[bytes]) -> int:
+        """Where an answer of the local copies would not count now: a set of `NonVoting`."""
         routes = self._routes
         own = routes.node_id
-        if routes.confirmed and not (routes.warming_of(own) or self.is_disk_stuck):
+        if routes.confirmed and not (routes.recovering_of(own) or self.is_disk_stuck):
             return 0
         if not all(map(self.votes_on, keys)):
-            return Uncounted.CURRENT | Uncounted.TARGET
-        return Uncounted.CURRENT if any(own in routes.of_key(key).warming for key in keys) else 0
+            return NonVoting.CURRENT | NonVoting.TARGET
+        return NonVoting.CURRENT if any(own in routes.of_key(key).recovering for key in keys) else 0
 
     def is_above_ceiling(self, records: Iterable[bytes]) -> bool:
         """Whether one of these records is a lock whose token could be forgotten in a power cut."""

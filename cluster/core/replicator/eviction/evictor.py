@@ -385,7 +385,7 @@ class Evictor:
         routes = self._routes
         view, reachable = routes.view, routes.reachable()
         assert view is not None, "nothing is evicted until a ring is in force"
-        seen = (reachable, routes.warming_changes)
+        seen = (reachable, routes.recovering_changes)
         if view is self._view and seen == self._seen:
             return
         self._view, self._seen = view, seen
@@ -393,11 +393,11 @@ class Evictor:
         others: list[int] = []
         node = routes.node_id
         for partition, owners in enumerate(view.table.rows):
-            if not routes.is_warming(node, partition) and node == deciding_owner(
+            if not routes.is_recovering(node, partition) and node == deciding_owner(
                 owners,
                 node,
                 lambda each, at=partition: (  # type: ignore[misc]  # a default binds the loop's
-                    routes.is_reachable(each) and not routes.is_warming(each, at)
+                    routes.is_reachable(each) and not routes.is_recovering(each, at)
                 ),
             ):
                 own.append(partition)

@@ -17,7 +17,8 @@ A round of accepts stays open until all owners that were asked have answered, or
 resent.
 
 A *look* is a prepare without a ballot: it only reads. A round is *mixed*, and has `shares`, if its
-keys have different owners. An answer is `uncounted` where its copy has no vote, as during recovery.
+keys have different owners. An answer is `non_voting` where its copy has no vote, as during
+recovery.
 """
 
 from bisect import bisect_left
@@ -243,7 +244,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             return others, ()
         view = self._routes.view
         is_changing = view is not None and view.target_table is not None
-        if is_changing or any(map(self._routes.warming_of, others)):
+        if is_changing or any(map(self._routes.recovering_of, others)):
             return others, ()
         # The ids after this node's come first, then those before it.
         following = sorted(others, key=lambda node: (node < own, node))
@@ -263,16 +264,16 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         is_closed = self._routes.closed and self._routes.is_closed(keys)
         if is_closed or self._copies.is_above_ceiling(records):
             return  # a new owner takes no writes yet, or the disk could forget a lock; see `repeat`
-        own = QuorumAnswer(node, self._settings.boot, self._copies.uncounted(keys), None)
+        own = QuorumAnswer(node, self._settings.boot, self._copies.non_voting_in(keys), None)
         round_.answered.add(own)
-        if round_.accepts and not own.uncounted:  # the usual case: all keys at once
+        if round_.accepts and not own.non_voting:  # the usual case: all keys at once
             self._accept_share(round_, own, keys, records)
             return
         for proposal in [round_.proposals[at] for at in round_.current(node)]:
             answer = own
-            if own.uncounted:  # that may concern only some of the keys
-                answer = own._replace(uncounted=self._copies.uncounted((proposal.key,)))
-            if not counts(node, answer.uncounted, round_.joint):
+            if own.non_voting:  # that may concern only some of the keys
+                answer = own._replace(non_voting=self._copies.non_voting_in((proposal.key,)))
+            if not counts(node, answer.non_voting, round_.joint):
                 if round_.accepts:  # the copy has no vote, and only stores the record
                     self._copies.table.apply(proposal.key, proposal.record)
             elif round_.accepts:
@@ -295,7 +296,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         ancestry = self._acceptor.ancestry_of(key, held)
         retired = self._copies.table.retired_registers.of(key)
         answer = OwnerAnswer(promised, held, ancestry, retired)
-        proposal.on_answer(QuorumAnswer(own.node, own.boot, own.uncounted, answer))
+        proposal.on_answer(QuorumAnswer(own.node, own.boot, own.non_voting, answer))
 
     def _accept_one(self, round_: PaxosRound, proposal: Proposal, own: QuorumAnswer[None]) -> None:
         """Let the local copy accept the record of one proposal."""

@@ -39,9 +39,9 @@ def present_owner(heard: PulledFrom) -> PresentOwner:
     """Return a source as `majority` sees it; one without a journal has no more than its vote."""
     if heard.copy is None or heard.disk is None:
         copy = CopyState(heard.boot, is_whole=True) if heard.remembers else NO_COPY
-        copy = copy if heard.warming else CopyState(heard.boot, is_whole=True)
-        return PresentOwner(not heard.warming, copy, DiskReport())
-    return PresentOwner(not heard.warming, heard.copy, heard.disk)
+        copy = copy if heard.recovering else CopyState(heard.boot, is_whole=True)
+        return PresentOwner(not heard.recovering, copy, DiskReport())
+    return PresentOwner(not heard.recovering, heard.copy, heard.disk)
 
 
 class DiskRecovery:
@@ -215,7 +215,7 @@ class DiskRecovery:
         if news is not None and news.has_saved:
             self._routes.known_boots.note_proven(node, boot)
         # A node without a journal has no copy that outlasts its boot, and supersedes none.
-        lacking = bitmap_of(self._routes.warming_of(node))
+        lacking = bitmap_of(self._routes.recovering_of(node))
         self.copies.hear(node, news or DiskNews(lacking=lacking))
 
     def outdated_for_target(self, node: NodeId, boot: BootId, news: DiskNews) -> int:

@@ -56,7 +56,7 @@ class PeerNews:
         is_new = (boot, message.version) > self._latest.get(sender, (0, 0))
         if is_new:
             self._latest[sender] = (boot, message.version)
-            self._coordinator.set_warming(sender, int.from_bytes(message.warming, "little"))
+            self._coordinator.set_recovering(sender, int.from_bytes(message.warming, "little"))
         # After a confirmation, the peer relies on this node to know all of those boots.
         return HeardNews(is_new=is_new, may_confirm=believes_boots)
 

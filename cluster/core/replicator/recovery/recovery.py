@@ -366,7 +366,7 @@ class Recovery:
         overwritten.non_voting = voting.non_voting_bits
         overwritten.begin_again(bits_of(new_votes), self._coordinator.clock.last)
         routes = self._coordinator.routes
-        self._coordinator.set_warming(routes.node_id, voting.recovering_bits)
+        self._coordinator.set_recovering(routes.node_id, voting.recovering_bits)
         routes.confirmed = voting.confirmed
         routes.closed = voting.refusing_bits
         if isinstance(self._table, EvictingTable):

@@ -22,7 +22,7 @@ from cluster.core.messages.operations import (
     Touch,
     Write,
 )
-from cluster.core.owners.routes import Route, Routes, names_of, recovering, void_remark
+from cluster.core.owners.routes import Route, Routes, names_of, recovering_remark, void_remark
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import GET, PendingRequest
@@ -111,7 +111,8 @@ def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:
     if route.unreachable:
         needed += f" (not {names_of(route.unreachable)}{void_remark(route.unreachable)})"
     return (
-        f"{request.verb} at {request.level_name} needs {needed}{recovering(route.warming)}: "
+        f"{request.verb} at {request.level_name} needs {needed}"
+        f"{recovering_remark(route.recovering)}: "
         f"{nothing}try again later"
     )
 

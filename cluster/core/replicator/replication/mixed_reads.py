@@ -127,7 +127,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         read = round_.read
         own = self._settings.node_id
         keys = round_.share(own, round_.keys)
-        if self._copies.uncounted(keys):  # the ring has changed since the round was gathered
+        if self._copies.non_voting_in(keys):  # the ring has changed since the round was gathered
             return
         read.choose((own,))
         copies = self._copies.table.read_many(keys)

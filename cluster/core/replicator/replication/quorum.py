@@ -254,9 +254,9 @@ class WriteRound(RequestRound):
         record = self.records[position]
         owners = self.owners_at(position)
         said = QuorumTally[Said]()
-        for node, boot, uncounted, refusals in self.answers.values():
+        for node, boot, non_voting, refusals in self.answers.values():
             if node in owners:
-                said.add(QuorumAnswer(node, boot, uncounted, refusals.about(position, record)))
+                said.add(QuorumAnswer(node, boot, non_voting, refusals.about(position, record)))
         assert not (self.kind is WriteKind.GUESS and is_final(record)), (
             "a final stamp never changes"
         )
@@ -356,8 +356,8 @@ class WriteRound(RequestRound):
         """How many owners of a key have given an answer that counts."""
         owners = self.owners_at(position)
         count = 0
-        for node, _, uncounted, _ in self.answers.values():
-            if node in owners and (not uncounted or counts(node, uncounted, self.joint)):
+        for node, _, non_voting, _ in self.answers.values():
+            if node in owners and (not non_voting or counts(node, non_voting, self.joint)):
                 count += 1
         return count
 
@@ -470,10 +470,12 @@ class ReadRound(RequestRound):
         )  # fmt: skip
 
     def answer_own(
-        self, node: NodeId, boot: BootId, uncounted: int, promised: Collection[int]
+        self, node: NodeId, boot: BootId, non_voting: int, promised: Collection[int]
     ) -> None:
         """Count `copies` as the answer of this node."""
-        self.answers.add(QuorumAnswer(node, boot, uncounted, _Copies(len(self.keys), {}, promised)))
+        self.answers.add(
+            QuorumAnswer(node, boot, non_voting, _Copies(len(self.keys), {}, promised))
+        )
 
     def answer(self, node: NodeId, reply: ReplicaReadReply, wall_ms: int) -> bool:
         """Take a reply about the next keys; False if this owner has to be asked for more."""
@@ -481,14 +483,14 @@ class ReadRound(RequestRound):
             self.left_out.note(reply.left_out, wall_ms)
         differing = dict(zip(reply.indices, reply.records, strict=True)) if reply.indices else {}
         told = _Copies(reply.covered, differing, reply.promised)
-        uncounted = reply.warming
+        non_voting = reply.warming
         if first := self.begun.pop(node, None):  # the reply continues a large answer
             assert first.boot == reply.boot, "a newer boot voids the parts of an older one"
             told = first.content.followed_by(told)
-            uncounted |= first.uncounted  # it counts only where all its parts do
+            non_voting |= first.non_voting  # it counts only where all its parts do
         is_whole = told.covered >= len(self.keys)
         tally = self.answers if is_whole else self.begun
-        tally.add(QuorumAnswer(node, reply.boot, uncounted, told))
+        tally.add(QuorumAnswer(node, reply.boot, non_voting, told))
         return is_whole
 
     def covered(self, node: NodeId) -> int:

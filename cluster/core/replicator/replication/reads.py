@@ -75,7 +75,9 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         for route, indices, is_mixed in lots:
             # Requests share a round if their slots are equal.
             owners = (
-                ANY_OWNERS if mixes and route.mixes else (route.owners, route.warming, route.votes)
+                ANY_OWNERS
+                if mixes and route.mixes
+                else (route.owners, route.recovering, route.votes)
             )
             slot = owners, route.needed[request.level], route.joints[request.level], alike
             for some, size in pieces(indices, request.keys, None, self._settings.round_bytes_max):
@@ -115,7 +117,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             request.stage is RequestStage.ASKING_FIRST,
             joint=joint,
         )
-        for node in route.warming:
+        for node in route.recovering:
             if joint is None or node not in joint.target:  # a target owner may count all the same
                 round_.refused[node] = FailureCode.WARMING
         return round_
@@ -163,7 +165,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             first = others[:1]  # the others follow its answer: they may be enough without it
         else:  # the owners change, so the read needs a quorum of the old and of the new ones
             answered = self._settings.node_id if round_.answers else None
-            recovering = self._routes.of_key(round_.keys[0]).warming
+            recovering = self._routes.of_key(round_.keys[0]).recovering
             chosen = round_.joint.choose(others, answered, recovering)
             first = [node for node in others if node in chosen]
         for node in first:
@@ -177,15 +179,15 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _read_own(self, round_: ReadRound, own: NodeId) -> None:
         """Count the local copies as the first answer, unless they have no vote."""
         keys = round_.keys
-        uncounted = self._copies.uncounted(keys)
-        if uncounted and not counts(own, uncounted, round_.joint):
+        non_voting = self._copies.non_voting_in(keys)
+        if non_voting and not counts(own, non_voting, round_.joint):
             round_.refused[own] = FailureCode.WARMING
             return
         round_.copies = self._copies.table.read_many(keys)
         promised = (
             self._copies.promises.with_open_promise(keys) if self._copies.promises.open else ()
         )
-        round_.answer_own(own, self._settings.boot, uncounted, promised)
+        round_.answer_own(own, self._settings.boot, non_voting, promised)
         if left_out := self._old_peers.left_out(keys, self._time.now):
             round_.left_out.note(left_out, self._time.wall_ms)
 
@@ -386,7 +388,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         route = attrs.evolve(
             self._routes.to(round_.owners),
             reachable=len(able),
-            warming=tuple(node for node in round_.refused if not round_.may_answer(node)),
+            recovering=tuple(node for node in round_.refused if not round_.may_answer(node)),
             joints=(round_.joint,) * (1 + len(Level)),
         )
 

@@ -138,7 +138,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             need = route.needed[request.level]
             joint = route.joints[request.level]
             # Requests share a round if their slots are equal.
-            owners = ANY_OWNERS if mixes and route.mixes else (route.owners, route.warming)
+            owners = ANY_OWNERS if mixes and route.mixes else (route.owners, route.recovering)
             slot = owners, need, joint, alike
             for some, size in pieces(
                 indices, request.keys, records, self._settings.round_bytes_max
@@ -373,7 +373,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             # A record that this copy held before a newer one replaced it counts as acked.
             higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
             refused = Refusals(dict(round_.located(own, higher) or ()), forgotten)
-        return QuorumAnswer(own, self._settings.boot, self._copies.uncounted(keys), refused)
+        return QuorumAnswer(own, self._settings.boot, self._copies.non_voting_in(keys), refused)
 
     def _hand_over_registers(self, round_: WriteRound, own: QuorumAnswer[Refusals]) -> bool:
         """Hand the registers among a client's writes over before anything is sent.
@@ -405,10 +405,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             # Owners of release 0.2.0 do not say what they may have forgotten, so it is estimated.
             forgotten = reply.forgotten or self._old_peers.forgotten(reply.boot, self._time.wall_ms)
             refused = Refusals(higher, forgotten)
-        uncounted = reply.warming
-        if uncounted and round_.kind is WriteKind.COPY and len(round_.owners) == 1:
-            uncounted = 0  # a push to one owner needs no vote, only its arrival
-        self._count(round_, QuorumAnswer(sender, reply.boot, uncounted, refused))
+        non_voting = reply.warming
+        if non_voting and round_.kind is WriteKind.COPY and len(round_.owners) == 1:
+            non_voting = 0  # a push to one owner needs no vote, only its arrival
+        self._count(round_, QuorumAnswer(sender, reply.boot, non_voting, refused))
         return True
 
     def refused(self, round_: WriteRound) -> None:
@@ -430,7 +430,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     def _count(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
         """Count an answer, pass on the keys that leave the round, and answer what is complete."""
-        is_plain_ack = not answer.content.higher and not answer.uncounted
+        is_plain_ack = not answer.content.higher and not answer.non_voting
         if not is_plain_ack:
             self._output.send_held()  # the round may need the slower owners now
             if not self._check_stamps(round_, answer):
@@ -460,9 +460,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
         A write at level ONE may have been answered before this owner reported a register.
         """
-        if answer.uncounted:
+        if answer.non_voting:
             reach(Rare.ACK_WITHOUT_VOTE)
-            if not counts(answer.node, answer.uncounted, round_.joint):
+            if not counts(answer.node, answer.non_voting, round_.joint):
                 self._counters.acks_warming += 1
         if answer.content.higher and round_.kind is not WriteKind.COPY and round_.is_partial:
             self._propose_late_writes(round_, answer.content.higher)

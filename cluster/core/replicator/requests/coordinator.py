@@ -698,10 +698,10 @@ class Coordinator:
         """Note that this node, as a new owner, accepts writes for more partitions."""
         self._apply_own(self._parts.writes.offered_to_own_copy())
 
-    def set_warming(self, node: NodeId, bits: int) -> None:
+    def set_recovering(self, node: NodeId, bits: int) -> None:
         """Note which partitions a node, this one or a peer, is recovering, as a bitmap."""
         # No flush: after a ring change, rounds must not start before the local copies are marked.
-        self.routes.set_warming(node, bits)
+        self.routes.set_recovering(node, bits)
         if node != self.settings.node_id:
             self._parts.writes.recovered(node)
 

@@ -133,7 +133,7 @@ class DirectOwner:
             replica.counters.replica_expired += 1
             return None
         refused = refused or self._bad_records(session_id, keys, records)
-        if not refused and (replica.is_write_refused(keys) or self._routes.any_warming(keys)):
+        if not refused and (replica.is_write_refused(keys) or self._routes.any_recovering(keys)):
             refused = FailureCode.WARMING
         if refused:
             return ReplicaWriteReply(message.request_id, self._settings.boot, [], refused)

@@ -74,20 +74,20 @@ class PaxosReplica:
             return RegisterAccepted(message.round_id, self._boot, higher=[], refused=refused)
         if replica.is_write_refused(keys) or self._copies.is_above_ceiling(records):
             return None  # both pass soon, and the proposer resends
-        uncounted = replica.non_voting_in(keys)
-        if uncounted and not replica.answers(keys):  # the copy counts in no quorum
+        non_voting = replica.non_voting_in(keys)
+        if non_voting and not replica.answers(keys):  # the copy counts in no quorum
             self._copies.table.apply_many(keys, records)
-            return RegisterAccepted(message.round_id, self._boot, higher=[], warming=uncounted)
+            return RegisterAccepted(message.round_id, self._boot, higher=[], warming=non_voting)
         higher = self._acceptor.accept_many(keys, records, message.ancestries)
-        return RegisterAccepted(message.round_id, self._boot, higher, warming=uncounted)
+        return RegisterAccepted(message.round_id, self._boot, higher, warming=non_voting)
 
     def _prepare(self, message: RegisterPrepare, *, same_ring: bool) -> RegisterPromise:
         """Answer a prepare or a look, unless this owner has to refuse it."""
         replica = self._replica
         ballots = [ballot for ballot in message.ballots if ballot]
         refused = replica.refusal(same_ring=same_ring) or replica.bad_ballots(ballots)
-        uncounted = replica.non_voting_in(message.keys)
-        if not refused and uncounted and not replica.answers(message.keys):
+        non_voting = replica.non_voting_in(message.keys)
+        if not refused and non_voting and not replica.answers(message.keys):
             replica.counters.replica_refused_warming += 1
             refused = FailureCode.WARMING
         reply = RegisterPromise(
@@ -97,7 +97,7 @@ class PaxosReplica:
             records=[],
             ancestries=[],
             refused=refused,
-            warming=uncounted,
+            warming=non_voting,
         )
         if not refused:
             self._promise_all(message, reply)

@@ -225,10 +225,10 @@ class Replica:
         if higher and origin in AWAITED:
             # A record that this copy held before a newer one replaced it counts as acked.
             higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
-        uncounted = self.non_voting_in(keys)
-        if uncounted:
+        non_voting = self.non_voting_in(keys)
+        if non_voting:
             counters.replica_acks_warming += 1
-        return ReplicaWriteReply(round_id, self._boot, higher, 0, uncounted, [], forgotten)
+        return ReplicaWriteReply(round_id, self._boot, higher, 0, non_voting, [], forgotten)
 
     def merge_requested(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
         """Merge records that an owner has sent on request.
@@ -313,8 +313,8 @@ class Replica:
         if deadline <= self._time.now:
             counters.replica_expired += 1
             return None
-        uncounted = 0 if refused else self.non_voting_in(keys)
-        if uncounted and not self.answers(keys):
+        non_voting = 0 if refused else self.non_voting_in(keys)
+        if non_voting and not self.answers(keys):
             counters.replica_refused_warming += 1
             refused = FailureCode.WARMING
         if refused:
@@ -336,7 +336,7 @@ class Replica:
         promised = promises.with_open_promise(keys[:covered]) if promises.open else []
         left_out = self._old_peers.left_out(keys, self._time.now)
         return ReplicaReadReply(
-            round_id, self._boot, covered, indices, records, 0, after, [], promised, uncounted,
+            round_id, self._boot, covered, indices, records, 0, after, [], promised, non_voting,
             left_out, self._room_bytes() if stamps_only else 0,
         )  # fmt: skip
 
@@ -391,7 +391,7 @@ class Replica:
         return table.watermarks.marker_for(key) if isinstance(table, EvictingTable) else b""
 
     def non_voting_in(self, keys: Sequence[bytes]) -> int:
-        """Where answers about these keys do not count: a set of `Uncounted`, usually empty."""
+        """Where answers about these keys do not count: a set of `NonVoting`, usually empty."""
         voting = self._voting
         return 0 if voting is None or not voting.non_voting_bits else voting.non_voting_in(keys)
 

@@ -231,7 +231,7 @@ def test_an_unanswered_proposal_times_out_but_may_take_effect():
     assert [value(each) for each in read(cluster, "n2")] == [2], "they had it"
 
 
-def test_an_owner_that_was_warming_is_asked_again():
+def test_an_owner_that_was_recovering_is_asked_again():
     """Its first accept had no vote; now it votes, and another owner is unreachable."""
     cluster = RegisterCluster()
     increment(cluster, "n1")

@@ -49,7 +49,7 @@ class RegisterCluster(Cluster):
     def __init__(self, nodes: int = 3, seed: int = 0, *, replication_factor: int = 3) -> None:
         self.founders = {f"n{number}": number * BOOTS_APART for number in range(1, nodes + 1)}
         super().__init__(nodes, seed, replication_factor=replication_factor)
-        heard = {node: PulledFrom(boot, warming=True) for node, boot in self.founders.items()}
+        heard = {node: PulledFrom(boot, recovering=True) for node, boot in self.founders.items()}
         for node in self.nodes.values():
             everything = [(each, heard) for each in range(self.view.virtual_nodes)]
             node.recovery.try_complete(everything)

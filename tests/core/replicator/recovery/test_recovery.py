@@ -71,13 +71,13 @@ def test_news_of_a_life_that_is_over_are_not_confirmed():
     world.hear(b"\x01")
     world.coordinator.learn_boot("n2", world.boot + 1)
     assert world.hear(version=4) == [], "a late one"
-    assert world.routes.warming_of("n2") == (1 << PARTITIONS) - 1
+    assert world.routes.recovering_of("n2") == (1 << PARTITIONS) - 1
 
 
 def test_bits_of_all_partitions_are_taken_and_confirmed():
     world = World()
     assert world.hear(b"\xff" * (PARTITIONS // 8)) == [WarmBitsHeard(1)]
-    assert world.routes.warming_of("n2") == (1 << PARTITIONS) - 1
+    assert world.routes.recovering_of("n2") == (1 << PARTITIONS) - 1
     assert world.recovery.counters.warm_bits_refused == 0
 
 
@@ -85,7 +85,7 @@ def test_bits_of_all_partitions_are_taken_and_confirmed():
 def test_bits_of_partitions_that_there_are_not_are_refused_and_counted(size):
     world = World()
     assert world.hear(b"\xff" * size) == []
-    assert world.routes.warming_of("n2") == 0
+    assert world.routes.recovering_of("n2") == 0
     assert world.recovery.counters.warm_bits_refused == 1
     assert world.hear(b"\x01") == [WarmBitsHeard(1)], "the next one is heard all the same"
 
@@ -120,7 +120,7 @@ def test_a_boot_that_is_far_ahead_silences_nobody_and_is_not_passed_on():
     assert world.hear(boots=[("n3", boot_at(WALL_MS + 365 * 86_400_000))]) == []
     assert world.routes.is_current("n3", REAL)
     assert ("n3", REAL) in world.routes.boots()
-    assert world.routes.warming_of("n3") == 0
+    assert world.routes.recovering_of("n3") == 0
     assert world.coordinator.counters.boots_refused == 1
 
 
@@ -146,7 +146,7 @@ def test_a_peer_may_report_an_implausible_boot_that_is_already_known():
 def test_bits_count_though_boots_are_not_believed_and_are_confirmed_once_they_are():
     world = World()
     assert world.hear(b"\x05", [("n3", TOO_LATE)]) == []
-    assert world.routes.warming_of("n2") == 5
+    assert world.routes.recovering_of("n2") == 5
     world.coordinator.learn_boot("n3", TOO_LATE)
     assert world.hear(b"\x05", [("n3", TOO_LATE)]) == [WarmBitsHeard(1)]
 
@@ -284,7 +284,7 @@ def test_acceptors_that_restarted_together_refuse_ballots_from_before(has_disk, 
     if has_disk:
         recovery.restored(is_whole=True)
     partition = partition_of(KEY, view_of(3).shift)
-    heard = {name: PulledFrom(world.boot, warming=others_recover) for name in ("n2", "n3")}
+    heard = {name: PulledFrom(world.boot, recovering=others_recover) for name in ("n2", "n3")}
     assert recovery.try_complete([(partition, heard)]).whole == [partition]
     before, now = (ballot(ms << COUNTER_BITS, 1) for ms in (WALL_MS - 1, WALL_MS + 1))
     is_refused = has_disk and others_recover

@@ -46,7 +46,7 @@ def test_an_overtaken_announcement_is_confirmed_and_changes_no_route(coordinator
     news = PeerNews(coordinator, RecoveryCounters())
     assert news.hear("n2", 1, WarmBits(2, b"\x01", [])).is_new
     assert news.hear("n2", 1, WarmBits(1, b"\x03", [])) == HeardNews(is_new=False, may_confirm=True)
-    assert coordinator.routes.warming_of("n2") == 1
+    assert coordinator.routes.recovering_of("n2") == 1
 
 
 def test_no_peer_counts_as_informed_between_a_change_and_the_refresh(voting, coordinator):
@@ -65,7 +65,7 @@ def test_no_peer_counts_as_informed_between_a_change_and_the_refresh(voting, coo
 
 def test_the_answer_of_a_source_that_has_restarted_gives_no_vote(voting, coordinator):
     judge = CopyJudge(voting, coordinator, None, RecoveryCounters())
-    heard = dict.fromkeys(("n2", "n3"), PulledFrom(1, warming=False))
+    heard = dict.fromkeys(("n2", "n3"), PulledFrom(1, recovering=False))
     assert judge.decide(VIEW, [(0, heard)]) == [CopyVerdict(0, VotingRule.QUORUM)]
     coordinator.learn_boot("n2", 2)
     assert judge.decide(VIEW, [(1, heard)]) == [CopyVerdict(1, None)]
@@ -73,7 +73,7 @@ def test_the_answer_of_a_source_that_has_restarted_gives_no_vote(voting, coordin
 
 def test_a_possible_loss_is_kept_until_it_is_acknowledged(voting, coordinator):
     judge = CopyJudge(voting, coordinator, None, RecoveryCounters())
-    heard = dict.fromkeys(("n2", "n3"), PulledFrom(1, warming=True))
+    heard = dict.fromkeys(("n2", "n3"), PulledFrom(1, recovering=True))
     judge.decide(VIEW, [(0, heard), (1, heard)])
     assert judge.acknowledge_loss().partitions == 2
     assert judge.loss is None

@@ -1,6 +1,6 @@
 """Counting answers: acks per stamp, votes per boot, and the result of a complete read."""
 
-from cluster.core.messages.operations import ReplicaReadReply, Uncounted
+from cluster.core.messages.operations import NonVoting, ReplicaReadReply
 from cluster.core.owners.tally import QuorumAnswer
 from cluster.core.replicator.replication.quorum import ReadRound, Refusals, WriteRound
 from cluster.core.replicator.replication.verdict import WriteKind, WriteVerdict
@@ -19,9 +19,9 @@ def writing(need=2, kind=WriteKind.GUESS):
     return WriteRound(1, OWNERS, need, kind, keys=list(KEYS), records=[value(5)] * 3)
 
 
-def ack(round_, node, boot, refused=(), *, held=b"", forgotten=b"", uncounted=0):
+def ack(round_, node, boot, refused=(), *, held=b"", forgotten=b"", non_voting=0):
     higher = dict.fromkeys(refused, held or stamp(9 << 16, 1))
-    return round_.take(QuorumAnswer(node, boot, uncounted, Refusals(higher, forgotten)))
+    return round_.take(QuorumAnswer(node, boot, non_voting, Refusals(higher, forgotten)))
 
 
 def reading(need=2, *, own="n1", copies=(None, None, None)):
@@ -80,10 +80,10 @@ class TestWrites:
 
     def test_an_answer_with_a_vote_replaces_one_without_and_is_never_replaced(self):
         round_ = writing()
-        ack(round_, "n1", 10, uncounted=Uncounted.CURRENT)
+        ack(round_, "n1", 10, non_voting=NonVoting.CURRENT)
         assert round_.awaits("n1")
         ack(round_, "n1", 10, [1])
-        ack(round_, "n1", 10, uncounted=Uncounted.CURRENT)
+        ack(round_, "n1", 10, non_voting=NonVoting.CURRENT)
         assert ack(round_, "n2", 10, [1]) == {WriteVerdict.RESTAMP: [1]}
 
     def test_a_round_of_which_every_key_has_moved_is_over(self):
@@ -229,6 +229,6 @@ class TestReads:
 
     def test_an_answer_counts_only_where_all_its_parts_do(self):
         round_ = reading()
-        answer(round_, "n2", 10, 2, [], [], warming=Uncounted.CURRENT)
+        answer(round_, "n2", 10, 2, [], [], warming=NonVoting.CURRENT)
         assert answer(round_, "n2", 10, 1, [], [])
         assert not round_.complete

@@ -7,13 +7,13 @@ from itertools import combinations, combinations_with_replacement, product
 
 import pytest
 
-from cluster.core.messages.operations import Uncounted
+from cluster.core.messages.operations import NonVoting
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally
 from cluster.core.replicator.replication.verdict import Said, WriteKind, WriteVerdict, verdict
 from cluster.core.values import Level
 
-RECOVERING, NOWHERE = int(Uncounted.CURRENT), int(Uncounted.CURRENT | Uncounted.TARGET)
+RECOVERING, NOWHERE = int(NonVoting.CURRENT), int(NonVoting.CURRENT | NonVoting.TARGET)
 STATES = [None, *product(Said, (0, RECOVERING, NOWHERE))]
 """An owner is silent, or has said something that counts everywhere, in the target, or nowhere."""
 DISTINCT_STATES = [
@@ -68,8 +68,8 @@ def test_every_input(staying, leaving, joining):
         def decide(kind, level=Level.QUORUM, answers=answers):
             return verdict(kind, owners, *quorums[level], answers)
 
-        voters = {node for node, each in answers.items() if not each.uncounted}
-        pulling = {node for node, each in answers.items() if each.uncounted == RECOVERING}
+        voters = {node for node, each in answers.items() if not each.non_voting}
+        pulling = {node for node, each in answers.items() if each.non_voting == RECOVERING}
         counted = voters | pulling.intersection(target if current != target else ())
         said = {word: {n for n in counted if answers[n].content is word} for word in Said}
         if said[Said.REGISTER]:

@@ -219,6 +219,6 @@ def test_a_write_that_may_have_been_taken_does_not_fail_as_if_nothing_was_done()
 
 def test_an_owner_refuses_the_guess_of_a_client_while_another_owner_recovers():
     cluster = Cluster(3)
-    cluster.nodes["n1"].coordinator.set_warming("n3", (1 << 256) - 1)
+    cluster.nodes["n1"].coordinator.set_recovering("n3", (1 << 256) - 1)
     assert write(cluster, rec.make(at(cluster), BODY)).refused == FailureCode.WARMING
     assert set(cluster.held(KEY).values()) == {None}

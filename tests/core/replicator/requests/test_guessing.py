@@ -51,7 +51,7 @@ def test_a_write_asks_first_and_gets_no_values(trouble):
     if trouble == "away":
         n1.coordinator.peer_down("n3")
     else:
-        n1.coordinator.set_warming("n3", (1 << 256) - 1)
+        n1.coordinator.set_recovering("n3", (1 << 256) - 1)
     found = written(cluster).stamp
     assert (found > newer, is_final(found), boot_of(found)) == (True, True, n1.boot)
     assert (n1.coordinator.counters.writes_asked_first, n1.coordinator.counters.restamps) == (1, 0)

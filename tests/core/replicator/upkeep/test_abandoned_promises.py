@@ -128,7 +128,7 @@ def test_a_promise_that_cannot_be_settled_does_not_block_others():
     cluster.desert(keys)
     bits = sum(1 << each for each in {partitions[key] for key in stuck})
     for node in cluster.nodes.values():
-        node.coordinator.set_warming(node.id, bits)
+        node.coordinator.set_recovering(node.id, bits)
     cluster.run(SETTLE_S + 2 * TURN_S + LOOK_S)
     assert free
     for node in cluster.nodes.values():

@@ -112,7 +112,7 @@ async def test_a_node_without_a_copy_that_votes_asks_a_quorum():
         assert [await say(link, f"GET {far}"), await say(link, f"GET {near}")] == ["1", "2"]
         assert (own_reads(cluster, "no_copy"), own_reads(cluster)) == (1, 1)
         routes = cluster["n1"].node._wiring.copy_reader._coordinator.routes
-        routes.set_warming("n1", (1 << len(routes.view.table.rows)) - 1)
+        routes.set_recovering("n1", (1 << len(routes.view.table.rows)) - 1)
         assert await say(link, f"GET {near}") == "2"
         assert own_reads(cluster, "no_copy") == 2
 

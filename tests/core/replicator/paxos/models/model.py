@@ -41,7 +41,7 @@ PROMISES_COME_BACK = "promises are recovered"
 OLD_BOOTS_ARE_VOID = "old boots are void"
 COPIES_ARE_NO_VOTES = "merged copies are no votes"
 RETRIES_LOOK_BACK = "retries ask what became of the first try"
-WARMING_IS_NOBODY = "who is warming does not vote"
+RECOVERING_HAS_NO_VOTE = "who is recovering does not vote"
 WRITES_ASK_PROMISES = "ordinary writes ask promises"
 RULES = frozenset(
     (
@@ -50,7 +50,7 @@ RULES = frozenset(
         OLD_BOOTS_ARE_VOID,
         COPIES_ARE_NO_VOTES,
         RETRIES_LOOK_BACK,
-        WARMING_IS_NOBODY,
+        RECOVERING_HAS_NO_VOTE,
         WRITES_ASK_PROMISES,
     )
 )
@@ -364,7 +364,7 @@ class World:
 
     def _served(self, memory: Memory, at: bytes, record: bytes, ancestry: bytes):
         """Return an owner's memory after a message, and its answer."""
-        if not memory.warm and WARMING_IS_NOBODY in self.rules:
+        if not memory.warm and RECOVERING_HAS_NO_VOTE in self.rules:
             return memory._replace(held=max(memory.held, record)), None
         acceptor, table = self._acceptor(memory)
         if not record:

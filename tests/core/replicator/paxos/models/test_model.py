@@ -250,7 +250,7 @@ def test_a_write_that_was_replaced_stays_so_in_larger_worlds(by, world):
         (model.PROMISES_COUNT, CASES["a new key"]),
         (model.RETRIES_LOOK_BACK, CASES["a retry"]),
         (model.COPIES_ARE_NO_VOTES, CASES["a stray"] | {"attempts": (1, 0)}),
-        (model.WARMING_IS_NOBODY, CASES["a crash"]),
+        (model.RECOVERING_HAS_NO_VOTE, CASES["a crash"]),
         (model.OLD_BOOTS_ARE_VOID, DUEL_AND_CRASH),
         (model.PROMISES_COME_BACK, DUEL_AND_CRASH),
     ],
