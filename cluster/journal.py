@@ -64,11 +64,11 @@ def described(segment: Stored, *, keys: bool) -> Iterator[str]:
         CoreError: it is none, or of a later format.
     """
     frames, states, end = 0, 0, 0
-    turn = list[Portion]()
+    flush = list[Portion]()
     for found in frames_in(segment):
         if isinstance(found, Damage):
-            yield from _listed("not used", turn)
-            turn = []
+            yield from _listed("not used", flush)
+            flush = []
             yield f"damaged from byte {found.at} on"
             continue
         end = found.end
@@ -82,12 +82,12 @@ def described(segment: Stored, *, keys: bool) -> Iterator[str]:
             moment, portion = _states(found.content, found.end)
             states += len(portion.keys)
             if keys:
-                turn.append(portion)
+                flush.append(portion)
             if not moment.goes_on:
-                yield from _listed(str(moment.wall_ms), turn)
-                turn = []
+                yield from _listed(str(moment.wall_ms), flush)
+                flush = []
         frames += 1
-    yield from _listed("not used", turn)
+    yield from _listed("not used", flush)
     rest = len(segment) - end
     yield f"{frames} frames, {states} states of keys, {rest} unreadable bytes at the end"
 
@@ -122,9 +122,9 @@ def _states(content: bytes, end: int) -> tuple[Moment, Portion]:
         raise InvalidEntryError(f"the frame that ends at byte {end}: {error}") from None
 
 
-def _listed(when: str, turn: Iterable[Portion]) -> Iterator[str]:
-    """Yield the states of a turn, with the time at its end; a turn without an end is not used."""
-    for portion in turn:
+def _listed(when: str, flush: Iterable[Portion]) -> Iterator[str]:
+    """Yield the states of a flush, with the time at its end; a flush without an end is not used."""
+    for portion in flush:
         for partition in portion.dropped:
             yield f"{when} partition {partition} begins anew"
         for key, record in zip(portion.keys, portion.records, strict=True):

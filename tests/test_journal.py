@@ -36,7 +36,7 @@ def test_it_lists_keys_without_their_values(capsys):
     ]
 
 
-def test_all_states_of_a_turn_have_the_time_of_its_end(capsys, tmp_path):
+def test_all_states_of_a_flush_have_the_time_of_its_end(capsys, tmp_path):
     head = SegmentHead(number=1, cluster="c", node_id="n", boot=1, partitions=4, before_bytes=0)
     states = [Portion([], [key], [b""]) for key in ("ключ".encode(), b"\xff", b"late")]
     moments = [Moment(goes_on=True), Moment(wall_ms=5), Moment(goes_on=True)]

@@ -40,9 +40,9 @@ def write_ids(records: Iterable[bytes]) -> Iterable[int]:
     return map(xxhash.xxh3_64_intdigest, stamps)
 
 
-def turn_id(trace: TraceLog, turn: int) -> int:
-    """Return the id of a turn of a node's journal."""
-    return xxhash.xxh3_64_intdigest(f"{trace.node} {trace.boot_id} {turn}".encode())
+def flush_id(trace: TraceLog, flush: int) -> int:
+    """Return the id of a flush of a node's journal."""
+    return xxhash.xxh3_64_intdigest(f"{trace.node} {trace.boot_id} {flush}".encode())
 
 
 def _id_between_nodes(message: Any) -> int:

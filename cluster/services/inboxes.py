@@ -10,7 +10,7 @@ from typing import Any, Self, TypeAlias
 import attrs
 
 from actors import Ref
-from cluster.core.journal.turns import ChangesSaved, ChangesToSave, JournalQuestion
+from cluster.core.journal.flushes import ChangesSaved, ChangesToSave, JournalQuestion
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.messages.anti_entropy import Burst, DigestHeard, MarkDirty, SyncNow
 from cluster.services.messages.failure_detector import (

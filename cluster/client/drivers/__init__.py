@@ -4,7 +4,7 @@ A module imports only modules from the lines below its own:
 
     trio_block                                      the `async with` block of a client on trio
     on_trio   on_asyncio   on_threads               the drivers
-    plain_sockets   background   thread_turns       for on_threads: sockets | background threads
+    plain_sockets   background   leader_followers   for on_threads: sockets | background threads
                                                     | which calling thread leads and runs
     client_connections                              the connections of every driver
     framing                                         encoding of frames

@@ -1,7 +1,7 @@
 """The driver for programs without an event loop: the calling threads work on the sockets.
 
 If several threads are calling, one of them, the leader, waits on the sockets for all, and the
-others follow. `thread_turns` decides whose turn it is; this module does the locking and waiting.
+others follow. `leader_followers` decides which one runs; this module does the locking and waiting.
 
 One lock guards all state. A thread that holds it puts each *change* of the state between
 `_begin_change` and `_end_change`. No thread holds it while it waits for an answer.
@@ -27,8 +27,8 @@ from cluster.client.drivers import host
 from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.background import CHECK_EVERY_S, Background, IdleWatch
 from cluster.client.drivers.client_connections import ClientConnections
+from cluster.client.drivers.leader_followers import CallingThread, LeaderFollowers, WakeQueue
 from cluster.client.drivers.plain_sockets import PlainSockets
-from cluster.client.drivers.thread_turns import CallingThread, ThreadTurns, WakeQueue
 from cluster.client.machine.call_log import begin
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
@@ -43,9 +43,9 @@ CHECK_AFTER_S: Final = 0.05
 OTHER_NODES_WAIT_S: Final = 0.25
 """Seconds that a client waits for connections to further nodes after the first has answered."""
 
-TURN_S: Final = 0.0002
+THREAD_RUN_S: Final = 0.0002
 THREAD_SWITCH_S: Final = 0.005
-"""How many seconds a gathering leader waits for the answered threads: `TURN_S` for each, plus
+"""How many seconds a gathering leader waits for the answered threads: `THREAD_RUN_S` for each, plus
 `THREAD_SWITCH_S`, the time for which a Python thread may delay the others.
 """
 
@@ -87,9 +87,9 @@ class _Ending(enum.Enum):
 class _SharedSockets(PlainSockets):
     """The `Sockets` of this driver: plain ones, whose completed operations go to their threads."""
 
-    def __init__(self, access: ClientAccess, turns: ThreadTurns) -> None:
+    def __init__(self, access: ClientAccess, threads: LeaderFollowers) -> None:
         super().__init__(access.tls)
-        self.complete: Final = turns.complete
+        self.complete: Final = threads.complete
 
 
 def _new_lock() -> tuple["threading.RLock", Callable[[], bool]]:
@@ -106,7 +106,7 @@ def _new_session(
     seeds: Sequence[str],
     codec: CodecName,
     access: ClientAccess,
-    turns: ThreadTurns,
+    threads: LeaderFollowers,
     *,
     members: Mapping[str, tuple[str, ...]],
     home: Home | None,
@@ -115,7 +115,7 @@ def _new_session(
 
     They are not dialled yet, since no thread would handle their events before the first call.
     """
-    sockets = _SharedSockets(access, turns)
+    sockets = _SharedSockets(access, threads)
     connections = ClientConnections(
         seeds, codec, host.new_random(), host.now, sockets, access, members=members, home=home
     )
@@ -168,8 +168,8 @@ class ThreadsDriver:
         """None while the driver is open."""
         self._is_abandoned = False
         """Whether the cache was garbage-collected during a change, so that closing has to wait."""
-        self._turns: Final = ThreadTurns(self._runnable)
-        self._new_session: Final = partial(_new_session, seeds, codec, access, self._turns)
+        self._threads: Final = LeaderFollowers(self._runnable)
+        self._new_session: Final = partial(_new_session, seeds, codec, access, self._threads)
         self._sockets, self._connections = self._new_session(members=members, home=home)
         self._checked_at = self.now()
         """When a thread last handled the events of the sockets, or took over to do so."""
@@ -199,18 +199,20 @@ class ThreadsDriver:
         begin(operation, name, self.now())
         caller = CallingThread()
         operation.waiter = caller
-        turns = self._turns
-        is_nested = turns.leader_thread == caller.id  # a signal handler has interrupted the leader
+        threads = self._threads
+        is_nested = (
+            threads.leader_thread == caller.id
+        )  # a signal handler has interrupted the leader
         try:
-            turns.enqueue(operation)  # before the checks, so that a sender or `close` finds it
-            if not turns.has_sender or is_nested or self._ending is not None:
+            threads.enqueue(operation)  # before the checks, so that a sender or `close` finds it
+            if not threads.has_sender or is_nested or self._ending is not None:
                 self._send_or_lead(operation, caller)
             while True:
-                if turns.leader is operation:
+                if threads.leader is operation:
                     self._lead(operation, caller)
                 else:  # even with its outcome, since this thread has to wake the next one
                     self._follow(operation, caller)
-                if operation.done and turns.leader is not operation:
+                if operation.done and threads.leader is not operation:
                     break
             if is_nested:  # the call that was interrupted may have its answer by now
                 self._sockets.wake_waiter()
@@ -293,8 +295,8 @@ class ThreadsDriver:
                 self._end_session()
             elif self._ending is _Ending.HALF_CLOSED:
                 self._ending = _Ending.CLOSED
-                self._turns.submit_all(lambda _: None)  # the machine may be broken
-                self._turns.start_over()  # fails them with those that were in flight
+                self._threads.submit_all(lambda _: None)  # the machine may be broken
+                self._threads.start_over()  # fails them with those that were in flight
             else:
                 return
             self._sockets.wake_waiter()
@@ -307,8 +309,8 @@ class ThreadsDriver:
         """Accept no more operations, fail those in flight, and hang up on the nodes."""
         self._begin_change()
         self._ending = _Ending.CLOSED
-        self._turns.submit_all(self.core.submit)  # so that they fail with the others
-        self._turns.drop_leader()  # so that its thread is woken like the others
+        self._threads.submit_all(self.core.submit)  # so that they fail with the others
+        self._threads.drop_leader()  # so that its thread is woken like the others
         self._connections.close(_CLOSED)
         self._end_change()
 
@@ -348,14 +350,14 @@ class ThreadsDriver:
             wakes_next: whether to wake the next thread that can continue; if not, a running one
                 will.
         """
-        turns = self._turns
-        if resigns or turns.leader is None:
-            is_leader_needed = turns.drop_leader()
+        threads = self._threads
+        if resigns or threads.leader is None:
+            is_leader_needed = threads.drop_leader()
             if is_leader_needed:
-                turns.choose_leader()
-        elif turns.polls_until is not None and (
-            turns.leader.done
-            or self._connections.actions.wake_at < turns.polls_until
+                threads.choose_leader()
+        elif threads.polls_until is not None and (
+            threads.leader.done
+            or self._connections.actions.wake_at < threads.polls_until
             or self._sockets.has_changed
         ):
             self._sockets.wake_waiter()  # the leader would poll for too long, or the wrong sockets
@@ -366,7 +368,7 @@ class ThreadsDriver:
     def _replace_session(self) -> None:
         """Discard the session after an interrupted change, since its state is unknown."""
         assert self._is_changing, "if this is interrupted, too, the next change repeats it"
-        self._turns.start_over()
+        self._threads.start_over()
         self._sockets.wake_waiter()
         self._sockets.close()
         old = self.core
@@ -386,14 +388,14 @@ class ThreadsDriver:
     def _check_sockets(self) -> None:
         """Handle pending events in a change of its own, unless there is a leader to do that."""
         self._begin_change()
-        if self._turns.leader is None:
+        if self._threads.leader is None:
             self._handle_events(self._sockets.wait(0.0))
         self._end_change()
 
     def _check_while_idle(self) -> float:
         """Handle events while there are no calls; returns the seconds until the next check."""
         lock = self._lock  # `forked` may replace the field
-        if self._turns.leader is not None or not lock.acquire(blocking=False):
+        if self._threads.leader is not None or not lock.acquire(blocking=False):
             return CHECK_EVERY_S
         try:
             if self._ending is not None:
@@ -414,7 +416,7 @@ class ThreadsDriver:
         dialled between calls. Without this wait, programs that rarely call would never notice that
         the cluster is back.
         """
-        assert self._turns.leader is None, "a leader would wait on the same sockets"
+        assert self._threads.leader is None, "a leader would wait on the same sockets"
         connections = self._connections
         connections.carry_out()
         until = min(deadline, connections.dialled_at + UNREACHABLE_WAIT_S)
@@ -427,52 +429,52 @@ class ThreadsDriver:
         """Get an enqueued operation sent: as the new leader, or beside a leader that polls."""
         if not self.watch.is_running:
             self.watch.start()
-        turns = self._turns
+        threads = self._threads
         with self._lock:
             self._begin_change()
             is_alone = not self._runnable
-            if turns.leader is None:
+            if threads.leader is None:
                 if self.now() - self._checked_at > CHECK_AFTER_S:
                     self._handle_events(self._sockets.wait(0.0))
                 if self._connections.core.all_away:
                     self._wait_for_nodes(operation.deadline)
             # A signal handler cannot wait for its own thread, so it takes the lead from that.
-            if turns.leader is None or turns.leader_thread == caller.id:
+            if threads.leader is None or threads.leader_thread == caller.id:
                 self._take_lead(operation, answered=len(self._runnable))
-            elif turns.polls_until is not None:
-                turns.send(self._connections)
+            elif threads.polls_until is not None:
+                threads.send(self._connections)
             # Threads that can continue wake each other, and the leader last. If two were awake at a
             # time, the leader would send before the other one has made its next request.
-            self._end_change(wakes_next=is_alone or turns.polls_until is not None)
+            self._end_change(wakes_next=is_alone or threads.polls_until is not None)
 
     def _take_lead(self, operation: BatchOperation, *, answered: int) -> None:
         """Make this thread the leader for the next wait, after so many threads were answered."""
-        self._turns.lead(operation, self._connections, answered)
+        self._threads.lead(operation, self._connections, answered)
         self._sockets.has_changed = False  # its next poll begins with the sockets as they are now
 
     def _lead(self, operation: BatchOperation, caller: CallingThread) -> None:
         """Poll and gather for all threads, until the operation is complete or the lead is lost."""
-        turns = self._turns
-        while turns.leader is operation:
+        threads = self._threads
+        while threads.leader is operation:
             events = None
-            polls_until = turns.polls_until  # read once, since the lock is not held
+            polls_until = threads.polls_until  # read once, since the lock is not held
             if polls_until is None:
                 self._let_answered_run(caller)
             else:
                 events = self._sockets.wait(0.0 if operation.done else polls_until)
             with self._lock:
                 if self._ending is not None and self._ending is not _Ending.FORKED:
-                    turns.start_over()  # fails what an interrupted `close` has left in flight
+                    threads.start_over()  # fails what an interrupted `close` has left in flight
                     return
                 self._begin_change()
                 caller.is_stalled = False
-                if turns.leader is not operation:  # a signal handler ran, or the session is new
+                if threads.leader is not operation:  # a signal handler ran, or the session is new
                     self._runnable.wake_all()
                     self._end_change()
                     continue
                 answered = 0
                 if events is not None:
-                    turns.gather()
+                    threads.gather()
                     self._handle_events(events)
                     answered = len(self._runnable)
                 if operation.done:
@@ -483,20 +485,22 @@ class ThreadsDriver:
 
     def _let_answered_run(self, leader: CallingThread) -> None:
         """Sleep until the answered threads have run; wake all of them if that takes too long."""
-        patience_s = THREAD_SWITCH_S + TURN_S * len(self._runnable)
-        if not leader.turn.acquire(timeout=patience_s):
+        patience_s = THREAD_SWITCH_S + THREAD_RUN_S * len(self._runnable)
+        if not leader.wakeup.acquire(timeout=patience_s):
             self._runnable.wake_all()
 
     def _follow(self, operation: BatchOperation, caller: CallingThread) -> None:
         """Sleep until the operation is complete or this thread has to lead; then wake the next."""
         latest = operation.deadline + WAKE_OVERDUE_S
-        while not caller.turn.acquire(timeout=min(max(0.0, latest - self.now()), STALLED_AFTER_S)):
+        while not caller.wakeup.acquire(
+            timeout=min(max(0.0, latest - self.now()), STALLED_AFTER_S)
+        ):
             with self._lock:
                 if self.now() >= latest or self._is_leader_stalled():
                     self._take_over(operation, caller)
                     return
         caller.is_stalled = False
-        if self._turns.leader is operation:
+        if self._threads.leader is operation:
             self._runnable.append(caller)  # the new leader gathers behind the answered threads
         self._runnable.wake_next()
 
@@ -505,7 +509,7 @@ class ThreadsDriver:
         now = self.now()
         if now < self._checked_at + STALLED_AFTER_S or self._ending is not None:
             return False
-        if self._runnable or self._turns.polls_until is None:
+        if self._runnable or self._threads.polls_until is None:
             return True  # waking and gathering take only moments
         # A leader may poll for long, but only while there is nothing to do.
         is_tick_overdue = self._connections.actions.wake_at + STALLED_AFTER_S < now
@@ -516,7 +520,7 @@ class ThreadsDriver:
         self._begin_change()
         caller.is_stalled = False
         if not operation.done:
-            self._turns.mark_leader_stalled()
+            self._threads.mark_leader_stalled()
             self._checked_at = self.now()  # so that other followers do not take over, too
             self._take_lead(operation, answered=0)
         self._runnable.wake_all()
@@ -527,10 +531,10 @@ class ThreadsDriver:
         with self._lock:
             if self._ending is None:
                 self._begin_change()
-                if self._turns.withdraw(operation):
+                if self._threads.withdraw(operation):
                     self.core.forget(operation)
                     self.core.calls.completed((operation,), self.now())
-                self._end_change(resigns=self._turns.leader is operation)
+                self._end_change(resigns=self._threads.leader is operation)
             self._runnable.wake_all()  # this thread may have had to wake the next one
 
 

@@ -202,7 +202,7 @@ class NearCache:
         """Run an operation, and update the entries of its keys; see `Driver.run`."""
         self.join()
         kind, session = type(operation), self._driver.core.session
-        asked = Asked(self._now(), self._store.turn, session.ages)
+        asked = Asked(self._now(), self._store.sequence, session.ages)
         if kind not in _HARMLESS:
             self._change(NearStore.end, operation.keys)
         try:

@@ -53,8 +53,8 @@ class Asked:
     """The time at which a request was sent."""
 
     at: float
-    turn: int = 0
-    """The `turn` of the store at that time; later events in the store have higher ones."""
+    sequence: int = 0
+    """The `sequence` of the store at that time; later events in the store have higher ones."""
     ages: int = 0
     """The `ages` of the session at that time: how often it has forgotten old stamps."""
 
@@ -118,7 +118,7 @@ class NearStore:
     Attributes:
         entries: by key, the most recently used last. Other modules must not add or remove entries.
         bytes: size of all entries.
-        turn: number of events in the store.
+        sequence: number of events in the store.
     """
 
     def __init__(
@@ -133,7 +133,7 @@ class NearStore:
     ) -> None:
         self.entries: Final[OrderedDict[bytes, NearEntry]] = OrderedDict()
         self.bytes = 0
-        self.turn = 0
+        self.sequence = 0
         self.ended: Final = ended
         self._lease_s = lease_s
         self._absent_s = absent_s
@@ -144,12 +144,12 @@ class NearStore:
         """For each part of the hash space the time of the last invalidation, and the highest stamp
         in one.
         """
-        self._absent_turn = [0] * SLOTS
-        """For each part of the hash space the `turn` of the last answer "absent"."""
+        self._absent_sequence = [0] * SLOTS
+        """For each part of the hash space the `sequence` of the last answer "absent"."""
         self._keys: dict[int, bytes] = {}
         """The cached keys by hash."""
-        self._left_turn = 0
-        """The `turn` at which a record was last seen or cached that is not cached any more."""
+        self._left_sequence = 0
+        """The `sequence` at which a record was last seen or cached that is not cached any more."""
 
     def keep(
         self,
@@ -174,13 +174,13 @@ class NearStore:
                 it.
             chance: a random number from 0 to 1, which decides when the entry is refreshed.
         """
-        self.turn += 1
+        self.sequence += 1
         asked_at = asked.at
         stamp = b"" if record is None else record[:STAMP_BYTES]
         hashed = hash_of(key)
         slot = hashed >> _SLOT_SHIFT
         if not stamp:
-            self._absent_turn[slot] = self.turn
+            self._absent_sequence[slot] = self.sequence
         known = self.entries.get(key)
         if known is not None:
             if stamp and stamp < known.stamp and not is_newest:
@@ -197,13 +197,13 @@ class NearStore:
         if (
             not is_newest
             or asked_at <= self._since[slot]
-            or (stamp and asked.turn < self._absent_turn[slot])
+            or (stamp and asked.sequence < self._absent_sequence[slot])
             or (asked_at <= told_at and stamp < told)
-            or (has_forgotten and asked.turn < self._left_turn)
+            or (has_forgotten and asked.sequence < self._left_sequence)
             or not self._put(key, record, stamp, asked_at, life_s, chance)
         ):
             if stamp or known is not None:
-                self._left_turn = self.turn
+                self._left_sequence = self.sequence
             return
         self._keys[hashed] = key
         self._make_room()
@@ -214,10 +214,10 @@ class NearStore:
         A majority may have a newer record, so this one is not cached. An entry that it may have
         replaced is removed.
         """
-        self.turn += 1
-        self._left_turn = self.turn
+        self.sequence += 1
+        self._left_sequence = self.sequence
         if not stamp:
-            self._absent_turn[hash_of(key) >> _SLOT_SHIFT] = self.turn
+            self._absent_sequence[hash_of(key) >> _SLOT_SHIFT] = self.sequence
         known = self.entries.get(key)
         if known is not None and known.stamp != stamp and (known.stamp < stamp or not stamp):
             self._end(key, known)
@@ -317,12 +317,12 @@ class NearStore:
             self._keys.pop(hash_of(key), None)  # two keys may have the same hash
             self.bytes -= oldest.size
             self.ended.for_room += 1
-            self._left_turn = self.turn
+            self._left_sequence = self.sequence
 
     def _end(self, key: bytes, known: NearEntry) -> None:
         self._drop(key, known)
-        self.turn += 1
-        self._left_turn = self.turn
+        self.sequence += 1
+        self._left_sequence = self.sequence
 
     def _drop(self, key: bytes, known: NearEntry) -> None:
         del self.entries[key]

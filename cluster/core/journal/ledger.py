@@ -1,7 +1,7 @@
 """The replicator's account of its disk: what has to be saved, and what is reported as saved.
 
 It notes here which keys have changed, which costs a dict entry for each key and nothing at all
-without a journal. From here it answers the questions of the journal (`turns`).
+without a journal. From here it answers the questions of the journal (`flushes`).
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -9,17 +9,17 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.core.journal.loaded_limit import LoadedLimit
-from cluster.core.journal.replay import Replay
-from cluster.core.journal.saved_state import SavedCopies, SavedState
-from cluster.core.journal.turns import (
+from cluster.core.journal.flushes import (
     BeginTurn,
     ChangesSaved,
     ChangesToSave,
+    FlushStart,
     JournalQuestion,
-    TurnStart,
     VoidJournal,
 )
+from cluster.core.journal.loaded_limit import LoadedLimit
+from cluster.core.journal.replay import Replay
+from cluster.core.journal.saved_state import SavedCopies, SavedState
 from cluster.core.journal.upkeep import is_due, next_partitions, saved_at_once
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring.ring_spec import RingSpec
@@ -38,8 +38,8 @@ at the first one is on its disk at the second one, and a purged delete cannot be
 If the owner has restarted in between, it has pulled the delete again (`complete_at`).
 """
 
-BUSY_TURNS: Final = 120
-"""Ordered databases count as written for so many turns after a reply has waited for one."""
+BUSY_FLUSHES: Final = 120
+"""Ordered databases count as written for so many flushes after a reply has waited for one."""
 
 CEILING_MS: Final = 5_000
 """How far the ceiling is saved ahead of the clock. Copies that may have lost writes get their votes
@@ -57,7 +57,8 @@ class JournalLedger:
         known_boots: the boots of other nodes.
         table: the replicator's table, once there is one.
         clock: the replicator's clock.
-        is_open: whether the replicator has taken over all that was found, so that turns may begin.
+        is_open: whether the replicator has taken over all that was found, so that flushes may
+            begin.
         ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it.
         copies: returns the states of the replicator's copies.
         vote: the ring keeper's last `VoteCast`; see `SavedState`.
@@ -65,14 +66,14 @@ class JournalLedger:
         founding: the boots of the founders of `ring`; see `SavedState`.
         next_ceiling: returns the ceiling to save now; 0 while the clock cannot be trusted.
         saved: the journal's last report.
-        has_dropped: whether copies were dropped since the last turn began.
+        has_dropped: whether copies were dropped since the last flush began.
         sets_aside: whether the present segments are to be kept, since they have records that the
             node has discarded.
-        void_turn: the first turn since the node last dropped its copies as void; 0: it has not.
-        void_journal: returns what becomes of the journal from before that turn.
-        turn: number of the last turn in which the journal began to save what has changed.
-        awaited_turn: the last one that replies wait for.
-        has_urgent_state: whether a vote or a report waits for the state that the next turn takes.
+        void_flush: the first flush since the node last dropped its copies as void; 0: it has not.
+        void_journal: returns what becomes of the journal from before that flush.
+        flush: number of the last flush in which the journal began to save what has changed.
+        awaited_flush: the last one that replies wait for.
+        has_urgent_state: whether a vote or a report waits for the state that the next flush takes.
         is_strict: whether nothing is acknowledged before it is on the disk.
         complete_at: time at which a copy was last completed with records of other owners.
         trimmed: the partitions that did not fit into the memory when they were loaded. Their
@@ -97,11 +98,11 @@ class JournalLedger:
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
     has_dropped: bool = False
     sets_aside: bool = False
-    void_turn: int = 0
+    void_flush: int = 0
     void_journal: Callable[[], VoidJournal] = lambda: VoidJournal.KEEP
     complete_at: float = 0.0
-    turn: int = 0
-    awaited_turn: int = 0
+    flush: int = 0
+    awaited_flush: int = 0
     has_urgent_state: bool = False
     is_strict: bool = False
     trimmed: set[int] = attrs.field(factory=set)
@@ -116,18 +117,18 @@ class JournalLedger:
 
     def answer_at(self, question: JournalQuestion) -> float:
         """Return the time until which a question of the journal is kept; 0: it is answered now."""
-        if isinstance(question, BeginTurn) and not self._is_turn_wanted:
+        if isinstance(question, BeginTurn) and not self._is_flush_wanted:
             return question.answer_by
         return 0.0
 
     @property
-    def _is_turn_wanted(self) -> bool:
-        """Whether a reply, a vote or a report waits for a turn that has not begun."""
-        return self.awaited_turn > self.turn or self.has_urgent_state
+    def _is_flush_wanted(self) -> bool:
+        """Whether a reply, a vote or a report waits for a flush that has not begun."""
+        return self.awaited_flush > self.flush or self.has_urgent_state
 
     def answer(self, question: JournalQuestion, now: float, wall_ms: int) -> ChangesToSave:
-        """Answer a question of the journal. A turn begins only if it is wanted or due."""
-        if isinstance(question, BeginTurn) and now < question.due_at and not self._is_turn_wanted:
+        """Answer a question of the journal. A flush begins only if it is wanted or due."""
+        if isinstance(question, BeginTurn) and now < question.due_at and not self._is_flush_wanted:
             return ChangesToSave(question, self.next_ceiling())
         assert self.clock is not None, "the ledger is attached"
         self._asked, self._answer = question, None
@@ -145,22 +146,22 @@ class JournalLedger:
         """Answer a question that was open when the replicator ended; None if it crashed on it."""
         return self._answer if question is self._asked else self.answer(question, now, wall_ms)
 
-    def _begin(self, asked: BeginTurn, now: float, wall_ms: int) -> TurnStart:
+    def _begin(self, asked: BeginTurn, now: float, wall_ms: int) -> FlushStart:
         """Take the unsaved keys, the partitions that are saved again, and the state, in one step.
 
         If all partitions are saved anyway, the earlier segments are not needed any more.
         """
         table, unsaved, boots = self.table, self.unsaved, self.known_boots
         assert table is not None, "the ledger is attached"
-        unsaved.failed()  # a turn that was saved has been reported before this question
+        unsaved.failed()  # a flush that was saved has been reported before this question
         held, retired = table.statistics(), table.retired_registers
         sizes = held.records + retired.count, held.bytes + retired.saved_bytes, len(unsaved)
         sets_aside = self.sets_aside and not asked.has_set_aside
-        void = VoidJournal.SET_ASIDE if self.saved.turn < self.void_turn else self.void_journal()
+        void = VoidJournal.SET_ASIDE if self.saved.flush < self.void_flush else self.void_journal()
         if sets_aside or void is VoidJournal.SET_ASIDE or asked.is_incomplete:
             unsaved.note_partitions(range(table.partitions))
         again_from, begins_again = asked.again_from, False
-        is_busy = bool(held.reserved) and self.turn < self.awaited_turn + BUSY_TURNS
+        is_busy = bool(held.reserved) and self.flush < self.awaited_flush + BUSY_FLUSHES
         journal_bytes = asked.journal_bytes - (self.found_bytes if self.trimmed else 0)
         if unsaved.partitions == table.partitions:
             again_from, begins_again = table.partitions, True
@@ -173,31 +174,37 @@ class JournalLedger:
             unsaved.note_partitions(again)
             again_from = again.stop
         unsaved.begin()
-        self.turn, self.has_dropped, self._portions = self.turn + 1, False, unsaved.portions(table)
+        self.flush, self.has_dropped, self._portions = (
+            self.flush + 1,
+            False,
+            unsaved.portions(table),
+        )
         self.has_urgent_state = False
         fences = tuple(boots.fences.items())
         state = SavedState(
             self.ring, self.copies(), self.vote, boots.changes, fences, self.roots, self.founding
         )
-        return TurnStart(self.turn, now, wall_ms, state, begins_again, again_from, sets_aside, void)
+        return FlushStart(
+            self.flush, now, wall_ms, state, begins_again, again_from, sets_aside, void
+        )
 
     def note_saved(self, report: ChangesSaved) -> None:
         """Take a report of the journal."""
-        assert self.saved.turn <= report.turn <= self.turn, "reports come in order"
+        assert self.saved.flush <= report.flush <= self.flush, "reports come in order"
         self.saved = report
-        if report.turn == self.turn:
+        if report.flush == self.flush:
             self.unsaved.saved()
 
     @property
     def next_saved(self) -> int:
-        """The turn after which everything that the node holds now is on the disk."""
-        return self.turn + 1 if len(self.unsaved) else self.turn
+        """The flush after which everything that the node holds now is on the disk."""
+        return self.flush + 1 if len(self.unsaved) else self.flush
 
-    def turn_of(self, keys: Sequence[bytes]) -> int:
-        """The turn after which what the node holds now of these keys is on the disk."""
+    def flush_of(self, keys: Sequence[bytes]) -> int:
+        """The flush after which what the node holds now of these keys is on the disk."""
         if self.unsaved.is_noted(keys):
-            return self.turn + 1
-        return self.turn if self.unsaved.is_taken(keys) else self.saved.turn
+            return self.flush + 1
+        return self.flush if self.unsaved.is_taken(keys) else self.saved.flush
 
     @property
     def ring_found(self) -> RingSpec | None:

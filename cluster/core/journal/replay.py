@@ -32,8 +32,8 @@ RESTORED_AT_ONCE: Final = 1_000
 """Records that are handed over before other tasks run, if no partition has more: about 1 ms of
 work."""
 
-TURN_FRAMES_MAX: Final = 32
-"""Most frames that wait in memory for the end of their turn. A turn may hold the whole table."""
+FLUSH_FRAMES_MAX: Final = 32
+"""Most frames that wait in memory for the end of their flush. A flush may hold the whole table."""
 
 
 class InvalidEntryError(CoreError):
@@ -78,12 +78,12 @@ class Moment:
             before the next frame. Mostly this is the last frame of a boot.
         known_boots: boots of other nodes, as `KnownBoots.as_rows` gives them; empty: none, or those
             of the frame before.
-        goes_on: whether the next frame belongs to the same turn. A turn counts as a whole: a part
+        goes_on: whether the next frame belongs to the same flush. A flush counts as a whole: a part
             of it could void a partition, and lack what the partition holds since.
-        began_ms: wall clock when the turn began: it has all earlier changes.
+        began_ms: wall clock when the flush began: it has all earlier changes.
         state: `SavedState.as_rows`; empty: those of the frame before.
         ceiling: a clock reading that the tokens of locks stay below, until the next one is on the
-            disk; 0: that of the frame before. It counts even if its turn does not.
+            disk; 0: that of the frame before. It counts even if its flush does not.
         aside: the numbers and endings of earlier segments that are still to be set aside.
     """
 
@@ -138,8 +138,8 @@ class Replay:
         self.ceiling = 0
         self.aside: Sequence[tuple[int, str]] = ()
         self.is_whole = True
-        self._turn: list[Portion] = []
-        """States of a turn that is not complete yet."""
+        self._flush: list[Portion] = []
+        """States of a flush that is not complete yet."""
         self._complete: set[int] = set()
         """Partitions that began empty in segments read so far: they need no earlier segment."""
 
@@ -154,8 +154,8 @@ class Replay:
         return max(self.wall_ms, self.clock >> COUNTER_BITS)
 
     def begin(self, head: SegmentHead) -> None:
-        """Begin a segment; the node has run since it was closed. An incomplete turn is void."""
-        self._turn = []
+        """Begin a segment; the node has run since it was closed. An incomplete flush is void."""
+        self._flush = []
         first, *others = sorted({*self.boots, *head.boots, head.boot})
         self.boots = [first, *others[1 - JOURNAL_BOOTS_MAX :]]
         self.is_strict = head.is_strict
@@ -164,7 +164,7 @@ class Replay:
     def damaged(self) -> None:
         """Drop all states so far: later ones of the same keys may be unreadable."""
         self._records = [{} for _ in self._records]
-        self.retired, self.watermarks, self._turn = {}, {}, []
+        self.retired, self.watermarks, self._flush = {}, {}, []
         if self.limit is not None:
             for partition in range(len(self._records)):
                 self.limit.forget(partition)
@@ -186,8 +186,8 @@ class Replay:
         return self.limit is not None and bool(self.limit.loading)
 
     def apply(self, moment: Moment, portion: Portion) -> None:
-        """Take over the states of the next frame, once its turn is complete."""
-        self._turn.append(portion)
+        """Take over the states of the next frame, once its flush is complete."""
+        self._flush.append(portion)
         self.ceiling = max(self.ceiling, moment.ceiling)
         if moment.goes_on:
             return
@@ -198,18 +198,18 @@ class Replay:
         self.state = moment.state or (self.state if moment.began_ms else ())
         self.ring = moment.ring or self.ring
         self.known_boots = moment.known_boots or self.known_boots
-        self.settle_turn(is_complete=True)
+        self.settle_flush(is_complete=True)
 
     @property
-    def is_turn_long(self) -> bool:
-        """Whether too many frames wait for the end of their turn; see `settle_turn`."""
-        return len(self._turn) >= TURN_FRAMES_MAX
+    def is_flush_long(self) -> bool:
+        """Whether too many frames wait for the end of their flush; see `settle_flush`."""
+        return len(self._flush) >= FLUSH_FRAMES_MAX
 
-    def settle_turn(self, *, is_complete: bool) -> None:
-        """Apply or discard these frames, once it is known whether their turn has an end."""
-        turn, self._turn = self._turn, []
+    def settle_flush(self, *, is_complete: bool) -> None:
+        """Apply or discard these frames, once it is known whether their flush has an end."""
+        flush, self._flush = self._flush, []
         if is_complete:
-            for each in turn:
+            for each in flush:
                 self._take(each)
 
     def _take(self, portion: Portion) -> None:

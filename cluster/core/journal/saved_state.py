@@ -1,6 +1,6 @@
 """What a journal keeps beside records: the states of the copies, and the vote on the next ring.
 
-Both are saved in the same turn as the records, so they describe exactly the records on the disk.
+Both are saved in the same flush as the records, so they describe exactly the records on the disk.
 The roots of the node and the boots of the founders are saved with them.
 docs/protocol/full-stop.md says what they are for.
 """
@@ -59,7 +59,7 @@ class SavedCopies:
 
 @attrs.frozen
 class SavedState:
-    """The state of a node, apart from its records, as of the beginning of one turn.
+    """The state of a node, apart from its records, as of the beginning of one flush.
 
     Attributes:
         ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it; empty: none.

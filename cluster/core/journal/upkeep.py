@@ -2,7 +2,7 @@
 
 A segment ends at `SEGMENT_BYTES`. The states in it are replaced by later ones, so the journal grows
 while the table does not. Before it could outgrow `LIMIT`, all partitions are saved again, some in
-each turn. After that, every state that counts is in the segments since then.
+each flush. After that, every state that counts is in the segments since then.
 
 **The oldest segment is deleted first**, and none before the new states are on the disk. If a crash
 interrupts that, the states in the remaining old segments are void, since newer segments mark each
@@ -14,13 +14,13 @@ from typing import Final, Protocol
 
 import attrs
 
-from cluster.core.journal.turns import ChangesSaved
+from cluster.core.journal.flushes import ChangesSaved
 
 SEGMENT_BYTES: Final = 64 << 20
 
 LIMIT: Final = 2.35
 """The journal may be this many times as large as the table, while both the old and the new segments
-are there. Headers of frames and records, and the changes of a turn, come on top of that."""
+are there. Headers of frames and records, and the changes of a flush, come on top of that."""
 
 SMALL_BYTES: Final = 4 << 20
 """A journal that is no larger than this is left alone."""
@@ -32,24 +32,24 @@ They replace pages all the time, and within `LIMIT` each byte of that makes it s
 
 AGAIN_RECORDS: Final = 20_000
 AGAIN_BYTES: Final = 8 << 20
-"""How much is saved again in each turn, at least: so many records, or fewer if they are larger than
-these bytes."""
+"""How much is saved again in each flush, at least: so many records, or fewer if they are larger
+than these bytes."""
 
 AGAIN_PARTITIONS: Final = 20_000
-"""Most partitions that are saved again in a turn, since empty ones take time, too."""
+"""Most partitions that are saved again in a flush, since empty ones take time, too."""
 
 AGAIN_BY_CHANGED: Final = 5
-"""At least this many times as many records are saved again in each turn as have changed. So changes
-meanwhile add no more than a fifth of the table to the journal."""
+"""At least this many times as many records are saved again in each flush as have changed. So
+changes meanwhile add no more than a fifth of the table to the journal."""
 
 
 def saved_at_once(records: int, table_bytes: int, changed: int) -> int:
-    """Return how many records to save again in a turn.
+    """Return how many records to save again in a flush.
 
     Args:
         records: number of records in the table.
         table_bytes: size of their keys and records.
-        changed: number of keys that the turn saves anyway.
+        changed: number of keys that the flush saves anyway.
     """
     few = min(AGAIN_RECORDS, AGAIN_BYTES * records // max(1, table_bytes))
     return max(1, few, AGAIN_BY_CHANGED * changed)
@@ -141,7 +141,7 @@ class Upkeep:
     def obsolete(self, partitions: int) -> list[int]:
         """Return the segments to delete, in this order, if everything has been saved again.
 
-        Call it once the states of the turn are on the disk.
+        Call it once the states of the flush are on the disk.
         """
         if self.again_from is None or self.again_from < partitions:
             return []

@@ -74,7 +74,7 @@ class DiskNews:
         lost: partitions that got their votes with a possible loss, in the current ring.
         lost_before: a clock reading that the writes stay below which may be lost in them.
         is_saving: whether it supersedes more than that, which is not on its disk yet.
-        has_saved: whether its journal has a complete turn of this boot.
+        has_saved: whether its journal has a complete flush of this boot.
         holds_up_change: whether it has all copies for the target, but not on its disk yet.
     """
 

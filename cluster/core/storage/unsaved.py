@@ -9,7 +9,7 @@ saved states are read in order, and the last one of each key wins, the result is
 was. This is more than merging the records could give: a register that was purged outranks all later
 records of its key (`retired_registers`), so it must not come back.
 
-The keys of a turn (`begin`) are kept until they are known to be on the disk (`saved`). If that
+The keys of a flush (`begin`) are kept until they are known to be on the disk (`saved`). If that
 fails, they are unsaved again (`failed`).
 """
 
@@ -84,7 +84,7 @@ class Unsaved:
         self._taken_partitions: dict[int, None] = {}
 
     def __len__(self) -> int:
-        """Number of unsaved keys and partitions, without those of the turn under way."""
+        """Number of unsaved keys and partitions, without those of the flush under way."""
         return len(self._keys) + len(self._partitions)
 
     @property
@@ -94,15 +94,15 @@ class Unsaved:
 
     @property
     def partitions(self) -> int:
-        """Number of partitions that the next turn saves as a whole."""
+        """Number of partitions that the next flush saves as a whole."""
         return len(self._partitions)
 
     def is_noted(self, keys: Sequence[bytes]) -> bool:
-        """Whether the next turn saves any of these keys."""
+        """Whether the next flush saves any of these keys."""
         return self._has_any(self._keys, self._partitions, keys)
 
     def is_taken(self, keys: Sequence[bytes]) -> bool:
-        """Whether the turn under way saves any of these keys."""
+        """Whether the flush under way saves any of these keys."""
         return self._has_any(self._taken_keys, self._taken_partitions, keys)
 
     def _has_any(
@@ -127,15 +127,15 @@ class Unsaved:
         self._partitions.update(dict.fromkeys(partitions))
 
     def begin(self) -> int:
-        """Begin a turn that saves all that is unsaved now. Returns how many keys were noted."""
-        assert not self._taken_keys, "one turn at a time"
-        assert not self._taken_partitions, "one turn at a time"
+        """Begin a flush that saves all that is unsaved now. Returns how many keys were noted."""
+        assert not self._taken_keys, "one flush at a time"
+        assert not self._taken_partitions, "one flush at a time"
         self._taken_keys, self._keys = self._keys, {}
         self._taken_partitions, self._partitions = self._partitions, {}
         return len(self._taken_keys)
 
     def portions(self, table: Saved) -> Iterator[Portion]:
-        """Yield the states to save in this turn. The table may change between two portions."""
+        """Yield the states to save in this flush. The table may change between two portions."""
         for partition in self._taken_partitions:
             marks = table.watermarks_of(partition)
             first = Portion([partition], watermarks=[(partition, marks)] if marks else [])
@@ -146,16 +146,16 @@ class Unsaved:
         yield from _filled(others, table, Portion())
 
     def _not_in_partitions(self, keys: Sequence[bytes]) -> Sequence[bytes]:
-        """Leave out the keys that this turn has saved along with their whole partition."""
+        """Leave out the keys that this flush has saved along with their whole partition."""
         taken, shift = self._taken_partitions, self._shift
         return [key for key in keys if partition_of(key, shift) not in taken]
 
     def saved(self) -> None:
-        """Note that the states of this turn are on the disk."""
+        """Note that the states of this flush are on the disk."""
         self._taken_keys, self._taken_partitions = {}, {}
 
     def failed(self) -> None:
-        """Note that they may not be, so that the next turn saves these keys, too."""
+        """Note that they may not be, so that the next flush saves these keys, too."""
         keys, partitions = self._taken_keys, self._taken_partitions
         self.saved()
         self.note_partitions(partitions)

@@ -130,7 +130,7 @@ class RecordTopics:
         # An identity that may see only some keys gets the keys of one permitted prefix after the
         # other. So not even a cursor reveals another key.
         prefixes = given.asker.within(prefix)
-        turn, cursor = turn_of(given, len(prefixes))
+        turn, cursor = flush_of(given, len(prefixes))
         keys, pages = list[bytes](), list[RecordPage]()
         until = trio.current_time() + SEARCH_SHARE * timeout_s
         for _ in range(KEYS_ASKS_MAX if prefixes else 0):
@@ -196,7 +196,7 @@ class RecordTopics:
         return await ask(self._node.refs.replicator, request, timeout_s)
 
 
-def turn_of(given: Arguments, prefixes: int) -> tuple[int, str]:
+def flush_of(given: Arguments, prefixes: int) -> tuple[int, str]:
     """Parse the cursor of a page: the number of the permitted prefix, and the position there."""
     turn, between, cursor = given.text("cursor").rpartition(TURN)
     if not between:

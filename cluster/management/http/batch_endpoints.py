@@ -39,7 +39,7 @@ from cluster.management.control.api import ControlAccess
 from cluster.management.control.record_topics import (
     KEYS_LIMIT_DEFAULT,
     TURN,
-    turn_of,
+    flush_of,
 )
 from cluster.management.http.data_endpoints import DataEndpoints, level_of, ttl_of
 from cluster.management.http.request import arguments_of, query_of
@@ -116,7 +116,7 @@ class BatchEndpoints:
         """
         # As in the topic `keys`: one permitted prefix after the other.
         prefixes = given.asker.within(prefix)
-        turn, cursor = turn_of(given, len(prefixes))
+        turn, cursor = flush_of(given, len(prefixes))
         if not prefixes:
             return ClusterKeys([], None, {}, 1.0)
         page = await KeyListing(self._ask, self._poll, prefixes[turn], match).page(cursor, limit)

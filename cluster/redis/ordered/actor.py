@@ -72,7 +72,7 @@ from cluster.redis.messages import (
     redis_port_ref,
 )
 from cluster.redis.ordered import metrics
-from cluster.redis.ordered.turns import in_turns
+from cluster.redis.ordered.coroutine import as_coroutine
 from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
@@ -214,7 +214,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             is_port_stopped=lambda: self._is_port_stopped,
             run_script=self._run_script,
             has_lua=self._has_lua,
-            in_turns=in_turns,
+            as_coroutine=as_coroutine,
             budget=self._budget,
             session=self._session_id,
             record=self._record,

@@ -4,15 +4,15 @@ Twice in each `--fsync-interval` it saves the keys that have changed since the l
 waits for that: the disk is only touched in a thread, and the replicator is asked for the changes in
 portions. Of a key that has changed often, only the last state is saved. So a slow disk delays the
 journal, and never the node. If the disk fails, the same keys are saved again later, in a new
-segment, and the room that the failed turn took is given back. The replicator begins a turn at
+segment, and the room that the failed flush took is given back. The replicator begins a flush at
 once when a vote, a report or a reply about a reserved key waits for the disk.
 
 With an interval of 0, the replicator holds its replies until everything that they reveal is on the
-disk. Then the journal saves whenever a reply waits, and one turn serves all waiting replies. If
+disk. Then the journal saves whenever a reply waits, and one flush serves all waiting replies. If
 the disk fails, the node stops, since it could acknowledge nothing.
 
 The rules are in `core.journal`: the files in `frames`, their meaning in `replay`, their deletion in
-`upkeep`, the messages in `turns`.
+`upkeep`, the messages in `flushes`.
 """
 
 import errno
@@ -25,18 +25,18 @@ import trio
 
 from actors import Behaviour, Context
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.journal.flushes import (
+    BeginTurn,
+    ChangesToSave,
+    ContinueTurn,
+    FlushStart,
+    JournalQuestion,
+    VoidJournal,
+)
 from cluster.core.journal.frames import START, framed
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
 from cluster.core.journal.replay import Moment, SegmentHead
 from cluster.core.journal.saved_state import SavedState
-from cluster.core.journal.turns import (
-    BeginTurn,
-    ChangesToSave,
-    ContinueTurn,
-    JournalQuestion,
-    TurnStart,
-    VoidJournal,
-)
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import COUNTER_BITS
@@ -118,17 +118,17 @@ class Journal(Behaviour[ToJournal]):
         self._options: Final = options
         self._files: Final = options.files
         self._stop_began: Final = trio.Event()
-        self._turns_ended: Final = trio.Event()
+        self._flushes_ended: Final = trio.Event()
         self._is_strict: Final = not options.interval_s
         self._due_at = 0.0
-        """When the next turn is due, on the node's clock; 0: at once."""
+        """When the next flush is due, on the node's clock; 0: at once."""
         self._written_at = self._boots_saved_at = self._listed_at = -math.inf
         self._end_ms = options.end_ms
         """The wall clock of the last frame. It never goes back, see `known_boots`."""
         self._was_last = False
         """`Moment.is_last` as it was saved last."""
         self._number = 0
-        """The segment that is written; 0: the next turn begins one."""
+        """The segment that is written; 0: the next flush begins one."""
         self._is_sealed = False
         """Whether a synced frame records that everything before it had been synced."""
         self._in_segment = SavedState()
@@ -138,7 +138,7 @@ class Journal(Behaviour[ToJournal]):
         it counts yet; else None."""
         self._head_bytes = 0
         self._is_full = False
-        """Whether the last turn failed for lack of room."""
+        """Whether the last flush failed for lack of room."""
         self._failures = 0
         registry = node.registry
         registry.gauge(
@@ -172,7 +172,7 @@ class Journal(Behaviour[ToJournal]):
         return max(0.0, self._node.environment.now() - self._upkeep.saved.at)
 
     async def started(self, ctx: _Context) -> None:
-        """Begin a segment, which records that this boot has begun, and begin to take turns."""
+        """Begin a segment, which records that this boot has begun, and begin to flush."""
         self._report(at=self._upkeep.saved.at or ctx.now())
         self._node.refs.ring_keeper.tell_control(self._upkeep.saved)
         try:
@@ -180,17 +180,17 @@ class Journal(Behaviour[ToJournal]):
             await self._files.sync(self._number)
         except OSError as error:
             self._on_failure(ctx, error)
-        if ctx.incarnation == 1:  # after a crash, replies may wait for a turn that was lost
-            self._plan_turn(ctx)
-        ctx.start_task(self._take_turns, ctx)
+        if ctx.incarnation == 1:  # after a crash, replies may wait for a flush that was lost
+            self._plan_flush(ctx)
+        ctx.start_task(self._run_flushes, ctx)
 
-    def _plan_turn(self, ctx: _Context) -> None:
+    def _plan_flush(self, ctx: _Context) -> None:
         """Pause for half an interval, unless the disk would then be a whole one behind."""
         pause_s = self._options.interval_s / 2 or STRICT_PAUSE_S
         self._due_at = min(ctx.now(), self._upkeep.saved.at + pause_s) + pause_s
 
     def receive(self, ctx: _Context, message: ToJournal) -> None:
-        """Pass an answer on to the turns, which run beside the mailbox, or tell their state."""
+        """Pass an answer on to the flushes, which run beside the mailbox, or tell their state."""
         upkeep = self._upkeep
         match message:
             case ChangesToSave():
@@ -210,13 +210,13 @@ class Journal(Behaviour[ToJournal]):
             case _:
                 assert_never(message)
 
-    async def _take_turns(self, ctx: _Context) -> None:
-        """Save one turn after the other, until the actor stops."""
+    async def _run_flushes(self, ctx: _Context) -> None:
+        """Save one flush after the other, until the actor stops."""
         await self._pause_if_failing()
         while self._inherited is None:
             await self._save(ctx, is_last=False)
             await self._pause_if_failing()
-        self._turns_ended.set()
+        self._flushes_ended.set()
 
     async def _pause_if_failing(self) -> None:
         if self._failures:
@@ -231,7 +231,7 @@ class Journal(Behaviour[ToJournal]):
             ledger.note_saved(self._upkeep.saved)
             self._answered.set()
             self._stop_began.set()
-            await self._turns_ended.wait()
+            await self._flushes_ended.wait()
             self._due_at = 0.0
             await self._save(ctx, is_last=True)
 
@@ -258,15 +258,15 @@ class Journal(Behaviour[ToJournal]):
             self._node.refs.ring_keeper.tell_control(saved)
 
     async def _raise_ceiling(self, ceiling: int) -> None:
-        """Save a higher ceiling between two turns that are far apart, if it is time."""
+        """Save a higher ceiling between two flushes that are far apart, if it is time."""
         if ceiling >= self._upkeep.saved.ceiling + RAISED_BY:
             await self._commit([packed(Moment(goes_on=True, ceiling=ceiling), Portion())])
             self._report(ceiling=ceiling)
 
-    # ------------------------------------------------------------------ one turn
+    # ------------------------------------------------------------------ one flush
 
     async def _save(self, ctx: _Context, *, is_last: bool) -> None:
-        """Wait for a turn and save it. If it fails or does not count, the next one has its keys."""
+        """Wait for a flush and save it. If it fails or does not count, the next has its keys."""
         try:
             is_saved = await self._write(ctx, is_last=is_last)
         except OSError as error:
@@ -275,10 +275,10 @@ class Journal(Behaviour[ToJournal]):
         if is_saved:
             self._on_success(ctx)
             await self._delete(ctx)
-            self._plan_turn(ctx)
+            self._plan_flush(ctx)
 
     async def _first_question(self, ctx: _Context) -> BeginTurn:
-        """Replace a full segment. Without a segment, as after a failure, ask for a turn at once."""
+        """Replace a full segment. Without a segment, as after a failure, flush at once."""
         upkeep = self._upkeep
         if self._number and upkeep.is_full(self._number):
             self._number = 0
@@ -304,7 +304,7 @@ class Journal(Behaviour[ToJournal]):
         there = {number for number, _ in await self._files.sizes()}
         upkeep.is_incomplete = upkeep.is_incomplete or not there.issuperset(upkeep.sizes)
 
-    def _note_start(self, start: TurnStart) -> None:
+    def _note_start(self, start: FlushStart) -> None:
         upkeep = self._upkeep
         upkeep.again_from, upkeep.is_incomplete = start.again_from, False
         if start.begins_again:
@@ -318,7 +318,7 @@ class Journal(Behaviour[ToJournal]):
             upkeep.aside = dict.fromkeys(old, old_ending(self._node.boot, VOID)) | upkeep.aside
 
     async def _end_void_journal(self, fate: VoidJournal) -> None:
-        """Do so before the turn is written, which may need the room."""
+        """Do so before the flush is written, which may need the room."""
         upkeep = self._upkeep
         if upkeep.has_void_journal and fate in (VoidJournal.DELETE, VoidJournal.HAND_OVER):
             await self._files.end_void(keeps=fate is VoidJournal.HAND_OVER)
@@ -326,14 +326,14 @@ class Journal(Behaviour[ToJournal]):
             upkeep.set_aside_bytes = await self._files.set_aside_bytes()
 
     async def _write(self, ctx: _Context, *, is_last: bool) -> bool:
-        """Write a turn and report it. Returns False if none has begun, or it does not count."""
+        """Write a flush and report it. Returns False if none has begun, or it does not count."""
         told = await self._ask(ctx, await self._first_question(ctx))
         if told is None:
             return False
         if told.start is None:
             await self._raise_ceiling(told.ceiling)
             return False
-        self._due_at = 0.0  # if this turn does not count, the next one follows at once
+        self._due_at = 0.0  # if this flush does not count, the next one follows at once
         start, state, is_empty = told.start, told.start.state, not told.portions
         self._note_start(start)
         await self._end_void_journal(start.void_journal)
@@ -358,13 +358,13 @@ class Journal(Behaviour[ToJournal]):
             self._written_at, ceiling = now, moment.ceiling
             await self._commit([*waiting, packed(moment, Portion())])
             self._is_sealed, self._in_segment, self._was_last = is_empty, state, is_last
-        self._report(turn=start.turn, at=start.at, state=state, ceiling=ceiling, failure="")
+        self._report(flush=start.flush, at=start.at, state=state, ceiling=ceiling, failure="")
         return True
 
     def _moment(
         self, state: SavedState, began_ms: int, told: ChangesToSave, *, is_last: bool
     ) -> Moment:
-        """Return the contents of the last frame of a turn; parts that are saved are left out."""
+        """Return the contents of the last frame of a flush; parts that are saved are left out."""
         upkeep, before = self._upkeep, self._in_segment if self._number else SavedState()
         now = self._node.environment.now()
         self._end_ms = max(self._end_ms, self._node.environment.wall_ms())
@@ -392,7 +392,7 @@ class Journal(Behaviour[ToJournal]):
         self._upkeep.last_bytes, self._before_bytes = self._upkeep.sizes[self._number], None
 
     async def _append(self, contents: list[bytes]) -> None:
-        """Write frames, and leave the sync to the end of the turn."""
+        """Write frames, and leave the sync to the end of the flush."""
         data = await self._frames(contents)
         await self._files.append(self._number, data)
         self._note_written(data)

@@ -8,6 +8,7 @@ from typing import Final
 import attrs
 import trio
 
+from cluster.core.journal.flushes import ChangesSaved
 from cluster.core.journal.frames import (
     JournalFrame,
     NewerFormatError,
@@ -19,7 +20,6 @@ from cluster.core.journal.frames import (
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.loaded_limit import LoadedLimit
 from cluster.core.journal.replay import InvalidEntryError, Replay, SegmentHead
-from cluster.core.journal.turns import ChangesSaved
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.table import RecordTable
@@ -245,9 +245,9 @@ async def replay_segment(
             else:
                 is_damaged = True
                 replay.damaged()
-            if replay.is_turn_long:
+            if replay.is_flush_long:
                 if complete_until is None:
-                    complete_until = await _end_of_last_turn(segment, known)
+                    complete_until = await _end_of_last_flush(segment, known)
                 if not _is_settled(replay, is_complete=end < complete_until):
                     is_damaged = True
                     replay.damaged()
@@ -262,8 +262,8 @@ async def replay_segment(
     return is_damaged, end
 
 
-async def _end_of_last_turn(segment: Segment, known: int | None) -> int:
-    """Read a segment once more; returns where its last complete turn ends."""
+async def _end_of_last_flush(segment: Segment, known: int | None) -> int:
+    """Read a segment once more; returns where its last complete flush ends."""
     end = 0
     for count, found in enumerate(frames_in(segment.data, known)):
         if count % FRAMES_AT_ONCE == 0:
@@ -276,9 +276,9 @@ async def _end_of_last_turn(segment: Segment, known: int | None) -> int:
 
 
 def _is_settled(replay: Replay, *, is_complete: bool) -> bool:
-    """Apply or discard the frames of a long turn; False if their content makes no sense."""
+    """Apply or discard the frames of a long flush; False if their content makes no sense."""
     try:
-        replay.settle_turn(is_complete=is_complete)
+        replay.settle_flush(is_complete=is_complete)
     except InvalidEntryError:
         return False
     return True

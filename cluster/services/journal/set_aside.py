@@ -91,11 +91,11 @@ class _MergingReplay(Replay):
         self._newest: Final = newest
         self.until_ms = 0
         self._dropped: Final[set[int]] = set()
-        """The partitions that the current turn begins anew."""
+        """The partitions that the current flush begins anew."""
 
     @property
-    def is_turn_long(self) -> bool:
-        return False  # only the end of a turn shows whether it drops all partitions
+    def is_flush_long(self) -> bool:
+        return False  # only the end of a flush shows whether it drops all partitions
 
     def apply(self, moment: Moment, portion: Portion) -> None:
         # A delete that was purged later still outranks the values in other journals.

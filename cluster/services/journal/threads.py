@@ -1,6 +1,6 @@
 """Runs a blocking call in one of trio's worker threads, in few steps.
 
-Replies wait for the journal's thread in each turn. `trio.to_thread.run_sync` would also rename the
+Replies wait for the journal's thread in each flush. `trio.to_thread.run_sync` would also rename the
 thread twice, and take a pass of the event loop for its limit on threads. The journal needs no such
 limit, since it makes one call at a time.
 """

@@ -1,4 +1,4 @@
-"""Messages to the journal. Those that it sends are in `core.journal.turns`."""
+"""Messages to the journal. Those that it sends are in `core.journal.flushes`."""
 
 import attrs
 

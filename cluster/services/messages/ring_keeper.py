@@ -89,7 +89,7 @@ class RingChanged:
 class VoteCast:
     """Gives the replicator a `RingConsensus.vote_row`, to be saved with its ring and records.
 
-    It precedes the `RingChanged` of its ring, so no turn has a ring with the vote of an older one.
+    It precedes the `RingChanged` of its ring, so no flush has a ring with the vote of an older one.
     """
 
     row: Sequence[Any]

@@ -48,7 +48,7 @@ class CopyReader:
         if not self._coordinator.is_clock_sure:
             return None
         strict = self._strict
-        if strict and strict.next_saved > strict.saved.turn:
+        if strict and strict.next_saved > strict.saved.flush:
             return None  # some changes are not on the disk yet
         if any_reserved(keys):
             return None

@@ -239,7 +239,7 @@ class CopyRecovery:
             self._on_change()
 
     def _save_soon(self) -> None:
-        """Have the next turn begin at once if a state that peers wait for has changed."""
+        """Have the next flush begin at once if a state that peers wait for has changed."""
         journal = self._journal
         disk = self.recovery.disk
         if journal is None or disk is None:

@@ -8,10 +8,10 @@ records before they acknowledge them.
 With any other interval the same holds for replies about reserved keys (`core.reserved_keys`), which
 wait only for the keys that they are about.
 
-While the disk is busy, the replies of many batches wait together for the journal's next turn. If
+While the disk is busy, the replies of many batches wait together for the journal's next flush. If
 the disk hangs, replies are dropped after `HELD_MAX_S`: their requests have timed out by then.
 
-The journal saves changes in numbered *turns*. *Answers* go to peers, and *replies* to clients.
+The journal saves changes in numbered *flushes*. *Answers* go to peers, and *replies* to clients.
 """
 
 from collections import deque
@@ -28,7 +28,7 @@ from cluster.core.replicator.common.output import Effects, NodeReply, NodeReques
 from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
-from cluster.services.hops import turn_id
+from cluster.services.hops import flush_id
 
 HELD_MAX_S: Final = 60.0
 """How long replies are held: as long as a request may take."""
@@ -43,21 +43,21 @@ class ReplyBatch:
     """The replies of one batch of mail.
 
     Attributes:
-        turn: the turn of the journal after which they may leave.
+        flush: the flush of the journal after which they may leave.
         at: when they were made, in seconds on the node's clock.
         answers: for peers, by node.
         replies: for clients, by session.
         disk_s: `ChangesSaved.disk_s` when they were made.
     """
 
-    turn: int
+    flush: int
     at: float
     answers: dict[str, list[Any]]
     replies: dict[int, list[Any]]
     disk_s: float
 
     def trace_wait(self, trace: TraceLog, actor: str, took_s: float, disk_s: float) -> None:
-        """Trace the wait of each request in two parts: for the disk, and for the journal's turn.
+        """Trace the wait of each request in two parts: for the disk, and for the journal's flush.
 
         Args:
             trace: the node's trace.
@@ -69,7 +69,7 @@ class ReplyBatch:
         rest_s = took_s - on_disk_s
         for chain, cause in self.requests():
             if trace.hops:
-                trace.hops.lead(cause, turn_id(trace, self.turn))
+                trace.hops.lead(cause, flush_id(trace, self.flush))
             if rest_s >= TRACED_S:
                 trace.add(
                     "wait", actor, "journal", chain=chain, cause=cause, took=rest_s, ago=on_disk_s
@@ -95,7 +95,7 @@ class HeldReplies:
     """The replies of one node that wait for its disk."""
 
     def __init__(self, ledger: JournalLedger) -> None:
-        """Start without replies. The ledger has the number of the last turn that is on the disk."""
+        """Start without replies. The ledger has the number of the last flush on the disk."""
         self._ledger: Final = ledger
         self._held = deque[ReplyBatch]()
 
@@ -113,36 +113,36 @@ class HeldReplies:
         self, answers: dict[str, list[Any]], replies: dict[int, list[Any]], now: float
     ) -> bool:
         """Have all changes saved, and hold these replies until then. Returns whether any wait."""
-        turn = self._ledger.next_saved
-        self.save(turn)
-        return bool(answers or replies) and self.hold(turn, answers, replies, now)
+        flush = self._ledger.next_saved
+        self.save(flush)
+        return bool(answers or replies) and self.hold(flush, answers, replies, now)
 
     def hold(
-        self, turn: int, answers: dict[str, list[Any]], replies: dict[int, list[Any]], now: float
+        self, flush: int, answers: dict[str, list[Any]], replies: dict[int, list[Any]], now: float
     ) -> bool:
-        """Hold replies if a turn is not on the disk yet. Returns whether they are held."""
-        if turn <= self._ledger.saved.turn:
+        """Hold replies if a flush is not on the disk yet. Returns whether they are held."""
+        if flush <= self._ledger.saved.flush:
             return False
-        self.save(turn)
+        self.save(flush)
         while self._held and now - self._held[0].at > HELD_MAX_S:
             self._held.popleft()  # its requests have timed out
-        self._held.append(ReplyBatch(turn, now, answers, replies, self._ledger.saved.disk_s))
+        self._held.append(ReplyBatch(flush, now, answers, replies, self._ledger.saved.disk_s))
         return True
 
-    def save(self, turn: int) -> None:
-        """Have a turn begin after this batch of mail, or as soon as the journal is ready.
+    def save(self, flush: int) -> None:
+        """Have a flush begin after this batch of mail, or as soon as the journal is ready.
 
         This is done when requests leave, too, so that all owners of a key save at the same time.
         """
         ledger = self._ledger
-        if turn > max(ledger.awaited_turn, ledger.saved.turn):
-            ledger.awaited_turn = turn
+        if flush > max(ledger.awaited_flush, ledger.saved.flush):
+            ledger.awaited_flush = flush
 
-    def release(self, turn: int) -> list[ReplyBatch]:
-        """Take the replies that waited for this turn or an earlier one."""
-        due = [batch for batch in self._held if batch.turn <= turn]
+    def release(self, flush: int) -> list[ReplyBatch]:
+        """Take the replies that waited for this flush or an earlier one."""
+        due = [batch for batch in self._held if batch.flush <= flush]
         if due:
-            self._held = deque(batch for batch in self._held if batch.turn > turn)
+            self._held = deque(batch for batch in self._held if batch.flush > flush)
         return due
 
 
@@ -166,8 +166,8 @@ class ReservedReplies:
         self._abstained: Final[set[tuple[int, int]]] = set()
         """Session and id of the open requests during all of which the disk has been stuck."""
         self.sessions: Final[set[int]] = set()
-        self._turn = 0
-        """The turn that the replies to these sessions wait for."""
+        self._flush = 0
+        """The flush that the replies to these sessions wait for."""
 
     def asked(self, session_id: int, requests: Iterable[ClientRequest | AboutRequests]) -> None:
         """Note the requests of a session for ordered databases, before they begin.
@@ -187,8 +187,8 @@ class ReservedReplies:
         """Hold the answer to a peer if it has to wait. Returns whether it is held."""
         if not _needs_disk(message) or answer.refused:
             return False
-        turn = self._ledger.turn_of(message.keys)
-        return self._held.hold(turn, answers={node: [answer]}, replies={}, now=now)
+        flush = self._ledger.flush_of(message.keys)
+        return self._held.hold(flush, answers={node: [answer]}, replies={}, now=now)
 
     def hold_own(self, output: Effects | None, replies: dict[int, list[Any]], now: float) -> None:
         """Take out of `replies` those that have to wait, since the own copy may count in them."""
@@ -200,17 +200,17 @@ class ReservedReplies:
                 replies[session_id] = free
 
     def _note_output(self, output: Effects) -> None:
-        """Note the turn that saves the reserved keys of finished requests.
+        """Note the flush that saves the reserved keys of finished requests.
 
         What is sent to other owners now is saved here at the same time.
         """
         ledger = self._ledger
         for messages in output.sends.values():
             for message in filter(_needs_disk, messages):
-                self._held.save(ledger.turn_of(message.keys))
+                self._held.save(ledger.flush_of(message.keys))
         for done in output.finished:
             if reserved_prefix(done.keys[0]) == PREFIX:
-                self._turn = max(self._turn, ledger.turn_of(done.keys))
+                self._flush = max(self._flush, ledger.flush_of(done.keys))
 
     def _hold_of_session(self, session_id: int, replies: list[Any], now: float) -> list[Any]:
         """Hold the replies to one session that have to wait. Returns those that may leave now."""
@@ -225,8 +225,8 @@ class ReservedReplies:
                 need_disk.append(reply)
         if need_disk:
             to_hold = {session_id: need_disk}
-            is_held = self._held.hold(self._turn, answers={}, replies=to_hold, now=now)
-            if not is_held:  # the disk has that turn already
+            is_held = self._held.hold(self._flush, answers={}, replies=to_hold, now=now)
+            if not is_held:  # the disk has that flush already
                 free += need_disk
         return free
 

@@ -15,7 +15,7 @@ import attrs
 
 from actors import Behaviour, Context, Reply
 from cluster.core.identity.fair_line import FINISHING_S
-from cluster.core.journal.turns import BeginTurn, ChangesSaved, ContinueTurn
+from cluster.core.journal.flushes import BeginTurn, ChangesSaved, ContinueTurn
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.decisions import SumsDue
@@ -344,7 +344,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             self.receive(ctx, last_ring)
             self._parts.recovering.recovery.restored(is_whole=journal.was_found_whole)
             self.settled(ctx)
-        journal.allow_turns()
+        journal.allow_flushes()
 
     def _before_change(self) -> None:
         """Enter the phase CHANGING, with a memory limit that is up to date."""

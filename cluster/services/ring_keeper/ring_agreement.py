@@ -19,7 +19,7 @@ import attrs
 
 from actors import Context, Reply
 from cluster.core.backoff import RetryDelays
-from cluster.core.journal.turns import ChangesSaved
+from cluster.core.journal.flushes import ChangesSaved
 from cluster.core.ring.decisions import begin, cancel, reinstate
 from cluster.core.ring.messages import RingAccept, RingPrepare
 from cluster.core.ring.ring_spec import RingSpec

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeAlias, assert_never
 import attrs
 
 from actors import Behaviour, Context, Ref
-from cluster.core.journal.turns import ChangesSaved
+from cluster.core.journal.flushes import ChangesSaved
 from cluster.core.ring.messages import RingAccept
 from cluster.core.ring.plan import change_text
 from cluster.core.ring.ring import RingView

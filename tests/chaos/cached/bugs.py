@@ -6,7 +6,7 @@ from unittest.mock import patch
 from cluster.client import caching
 from cluster.client.methods.loading.caller_context import CallerContext
 from cluster.client.methods.loading.misses import Miss
-from cluster.client.methods.loading.turns import LoadTurns
+from cluster.client.methods.loading.single_flight import SingleFlight
 from cluster.client.results import annotations, forms, shapes
 from cluster.client.values import Packed
 from cluster.core.storage import scanning
@@ -22,13 +22,13 @@ def results_stored_by_a_plain_set():
 
 
 def late_callers_that_share_a_result():
-    begin_loader = LoadTurns.begin_loader
+    begin_loader = SingleFlight.begin_loader
 
-    def begin(turns, turn):
-        begin_loader(turns, turn)
-        turn.ticket = float("inf")
+    def begin(flights, flight):
+        begin_loader(flights, flight)
+        flight.ticket = float("inf")
 
-    return patch.object(LoadTurns, "begin_loader", begin)
+    return patch.object(SingleFlight, "begin_loader", begin)
 
 
 @contextmanager

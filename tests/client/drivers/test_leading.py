@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster.client.blocking import connect
+from cluster.client.drivers.leader_followers import CallingThread
 from cluster.client.drivers.plain_sockets import PlainSockets
-from cluster.client.drivers.thread_turns import CallingThread
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.messages.operations import Read
 from cluster.errors import Timeout, WrongContext
@@ -69,7 +69,7 @@ def test_a_leader_returns_after_an_interrupted_close(monkeypatch, cache):
         raise KeyboardInterrupt
 
     def close_halfway(*_):
-        before_once(monkeypatch, driver._turns, "submit_all", interrupt)
+        before_once(monkeypatch, driver._threads, "submit_all", interrupt)
         with pytest.raises(KeyboardInterrupt):
             driver.close()
         monkeypatch.setattr(driver, "_lead", None)  # a second call would be one of endlessly many
@@ -119,13 +119,13 @@ def test_a_thread_answered_before_it_leads_leaves_the_lead_to_others(monkeypatch
             driver.core.forget(operation)
             operation.set_same_outcome(range(1), Timeout("another thread says so"))
             operation.done = True
-            driver._turns.complete(operation)
+            driver._threads.complete(operation)
         lead(operation, caller)
 
     monkeypatch.setattr(driver, "_lead", answered)
     with pytest.raises(Timeout, match="another thread says so"):
         cache.get("k")
-    assert driver._turns.leader is None
+    assert driver._threads.leader is None
     with ThreadPoolExecutor(1) as pool:
         assert pool.submit(cache.get, "k").result() == 1
 
@@ -152,9 +152,9 @@ def test_a_signal_handler_does_not_wait_for_the_lead_of_its_own_thread(monkeypat
 
     def handler(operation, _):
         with driver._lock:
-            driver._turns.drop_leader()
-            driver._turns.choose_leader()
-        assert driver._turns.leader is operation
+            driver._threads.drop_leader()
+            driver._threads.choose_leader()
+        assert driver._threads.leader is operation
         with monkeypatch.context() as patched:
             patched.setattr(driver, "_follow", None)
             found.append(cache.get("k"))
@@ -214,7 +214,7 @@ def test_a_thread_that_is_sending_also_sends_the_request_of_a_newcomer(monkeypat
 
         def comes(*_):
             others.append(pool.submit(cache.set, "other", 2))
-            wait_for(lambda: driver._turns._unsent)
+            wait_for(lambda: driver._threads._unsent)
 
         before_once(monkeypatch, driver._sockets, "send", comes)
         cache.set("one", 1)
@@ -236,7 +236,7 @@ def test_an_answered_thread_is_woken_even_if_its_predecessor_does_not_wake_it(to
         absent = [CallingThread() for _ in range(2)]
         driver._runnable.extend(absent)
         assert pool.submit(cache.get, "k").result(timeout=PATIENCE_S / 2) == 1
-        assert not any(each.turn.locked() for each in absent)
+        assert not any(each.wakeup.locked() for each in absent)
         cache.close()
         assert isinstance(leading.exception(), Timeout)
 
@@ -252,8 +252,8 @@ def test_a_new_leader_does_not_wake_threads_that_are_waking_each_other(monkeypat
         monkeypatch,
         driver,
         "_lead",
-        lambda *_: awake.extend(not each.turn.locked() for each in in_line),
+        lambda *_: awake.extend(not each.wakeup.locked() for each in in_line),
     )
     assert cache.get("k") == 1
     assert awake == [False] * 3
-    assert not any(each.turn.locked() for each in in_line), "nobody else has come to wake them"
+    assert not any(each.wakeup.locked() for each in in_line), "nobody else has come to wake them"

@@ -369,7 +369,7 @@ def set_until_interrupted(cache):
     """
     driver = cache._driver
     while True:
-        wait_for(lambda: driver._turns.polls_until is not None and not driver._turns.has_sender)
+        wait_for(lambda: driver._threads.polls_until is not None and not driver._threads.has_sender)
         with suppress(Timeout):
             with pytest.raises(KeyboardInterrupt):
                 cache.set("k", 2, timeout=0.5)

@@ -12,7 +12,7 @@ import trio
 from cluster.client import blocking
 from cluster.client.methods.loading.load_request import Loading
 from cluster.client.methods.loading.refreshes import AT_ONCE, PAUSE_S, WAITING_MAX, Refreshes
-from cluster.client.methods.loading.turns import Turn
+from cluster.client.methods.loading.single_flight import Flight
 from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_time, run_in
 from tests.client.kit.fakes import WALL_MS
 
@@ -55,8 +55,8 @@ async def test_many_values_near_their_end_are_renewed_a_few_at_a_time(town):
         assert await cache.get_many(["k1", "k299"]) == {"k1": -1, "k299": -299}
 
 
-def turn_of(number):
-    return Turn(Loading(f"k{number}", int, 10, 10), None)
+def flight_of(number):
+    return Flight(Loading(f"k{number}", int, 10, 10), None)
 
 
 async def nothing(*_):
@@ -65,11 +65,11 @@ async def nothing(*_):
 
 def test_a_duplicate_refresh_or_one_over_the_limit_is_skipped():
     refreshes = Refreshes(lambda *_: None, lambda: 0.0, nothing)
-    assert all(refreshes.ask(turn_of(-number)) for number in range(1, AT_ONCE + 1))
-    assert refreshes.ask(turn_of(0))
-    assert not refreshes.ask(turn_of(0))
-    assert all(refreshes.ask(turn_of(number)) for number in range(1, WAITING_MAX))
-    assert not refreshes.ask(turn_of(WAITING_MAX))
+    assert all(refreshes.ask(flight_of(-number)) for number in range(1, AT_ONCE + 1))
+    assert refreshes.ask(flight_of(0))
+    assert not refreshes.ask(flight_of(0))
+    assert all(refreshes.ask(flight_of(number)) for number in range(1, WAITING_MAX))
+    assert not refreshes.ask(flight_of(WAITING_MAX))
 
 
 @in_time
@@ -149,7 +149,7 @@ def test_a_refresh_that_cannot_be_started_keeps_no_place():
     refreshes = Refreshes(start, lambda: 0.0, nothing)
     for _ in range(AT_ONCE + 1):
         with pytest.raises(RuntimeError):
-            refreshes.ask(turn_of(1))
+            refreshes.ask(flight_of(1))
 
 
 def test_a_value_is_served_and_one_that_is_missing_loaded_where_no_thread_is_to_be_had(monkeypatch):

@@ -182,7 +182,7 @@ class Telling:
         elif kind == "read":
             for follow in self.feed.asks(self.link, [Read(1, Level.QUORUM, 1.0, [key])], RING):
                 self.changes.follow("client", follow.partitions)
-            self.asked.append((key, self.newest.get(key), Asked(self.now, self.store.turn)))
+            self.asked.append((key, self.newest.get(key), Asked(self.now, self.store.sequence)))
         elif kind == "answer" and self.asked:
             self.store.keep(*self.asked.pop(self.rng.randrange(len(self.asked))))
         elif kind == "tell":

@@ -145,8 +145,8 @@ async def test_a_journal_stays_small_and_its_oldest_segments_go_first():
         with patch.multiple(upkeep, **small):
             await start(cluster)
             async with cluster.client() as cache:
-                for turn in range(60):
-                    await cache.set_many(dict.fromkeys(KEYS, f"{turn:0100}"), consistency=ALL)
+                for lap in range(60):
+                    await cache.set_many(dict.fromkeys(KEYS, f"{lap:0100}"), consistency=ALL)
                     await trio.sleep(0.5)
                 disk = cluster.disks["n1"]
                 live = cluster["n1"].node.journal.ledger.table.statistics().bytes
@@ -202,10 +202,10 @@ async def test_a_journal_without_its_first_files_does_not_claim_to_be_whole():
     async with running() as cluster:
         async with cluster.client() as cache:
             await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
-        for turn in range(2):
+        for lap in range(2):
             for name in NAMES:
                 await cluster.stop(name)
-            if not turn:
+            if not lap:
                 await start(cluster)
         for disk in cluster.disks.values():
             (first, _), *_ = await disk.sizes()
@@ -223,10 +223,10 @@ async def test_with_an_interval_of_0_nothing_is_acknowledged_before_it_is_saved(
     acknowledged = {}
 
     async def write(cache, level):
-        for turn in range(10_000):
-            key = f"{level}-{turn % 20}"
-            await cache.set(key, turn, consistency=level)
-            acknowledged[key] = turn
+        for lap in range(10_000):
+            key = f"{level}-{lap % 20}"
+            await cache.set(key, lap, consistency=level)
+            acknowledged[key] = lap
             counted.append(await cache.incr(f"count-{level}"))
 
     counted = []
@@ -243,7 +243,7 @@ async def test_with_an_interval_of_0_nothing_is_acknowledged_before_it_is_saved(
         await start(cluster, fsync_interval_s=0.0)
         async with cluster.client() as cache:
             there = await cache.get_many(list(acknowledged), consistency=QUORUM)
-            assert {key for key, turn in acknowledged.items() if there.get(key, -1) < turn} == set()
+            assert {key for key, lap in acknowledged.items() if there.get(key, -1) < lap} == set()
             counts = [await cache.get(f"count-{level}") for level in (QUORUM, ALL, LINEARIZABLE)]
             assert len(counted) <= sum(counts) <= len(counted) + 3
         assert [cluster[name].counter(LOSSES) for name in NAMES] == [0, 0, 0]

@@ -311,7 +311,7 @@ async def test_no_lock_is_granted_above_the_ceiling_and_tokens_rise_after_a_cut(
 
 @pytest.mark.slow
 @virtual(horizon_s=200)
-async def test_failed_turns_give_their_room_back():
+async def test_failed_flushes_give_their_room_back():
     async with with_disks() as cluster:
         await write(cluster, OLD)
         disk = cluster.disks["n1"]

@@ -10,8 +10,8 @@ import trio
 from actors.testing import virtual
 from actors.tracing import TraceRecord
 from cluster.core.journal import upkeep
+from cluster.core.journal.flushes import ChangesSaved, ChangesToSave
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.journal.turns import ChangesSaved, ChangesToSave
 from cluster.core.storage import unsaved
 from cluster.services.journal.journal import STRICT_PAUSE_S, Journal
 from cluster.services.journal.loading import load_journal
@@ -81,7 +81,7 @@ async def test_a_write_is_acknowledged_once_a_crashed_journal_has_saved_it(lost)
 
 
 @virtual()
-async def test_a_direct_read_begins_the_turn_that_it_waits_for():
+async def test_a_direct_read_begins_the_flush_that_it_waits_for():
     async with (
         memory_cluster(3, data_dir="disk", fsync_interval_s=0) as cluster,
         cluster.client(direct=True) as cache,
@@ -110,7 +110,7 @@ async def test_a_disk_that_is_replaced_after_a_full_segment_gets_everything(monk
             if not node.unsaved:
                 break
         assert node.journal.upkeep.is_full(1)
-        await trio.sleep(0.1)  # well before the next turn is due
+        await trio.sleep(0.1)  # well before the next flush is due
         cluster.disks["n1"].lose()
         await trio.sleep(10)
         assert len((await on_disk(cluster, node.config)).loaded) == 1
@@ -118,7 +118,7 @@ async def test_a_disk_that_is_replaced_after_a_full_segment_gets_everything(monk
 
 @pytest.mark.parametrize("actor", ["journal", "replicator"])
 @virtual()
-async def test_a_full_mailbox_holds_up_no_turn(actor):
+async def test_a_full_mailbox_holds_up_no_flush(actor):
     async with memory_cluster(1, data_dir="disk") as cluster, cluster.client() as cache:
         node = cluster["n1"].node
         await cache.set_many(VALUES)
@@ -150,7 +150,7 @@ async def test_the_rest_is_saved_though_the_replicator_answers_no_more(frozen, c
 
 
 @virtual()
-async def test_no_turn_has_a_ring_with_the_vote_of_an_older_one():
+async def test_no_flush_has_a_ring_with_the_vote_of_an_older_one():
     states, note_saved = [], JournalLedger.note_saved
 
     def noted(ledger, report):
@@ -186,7 +186,7 @@ async def test_a_ring_keeper_gets_the_report_that_it_has_lost_in_a_crash():
 
 
 @virtual()
-async def test_a_shutdown_continues_the_turn_under_way(monkeypatch):
+async def test_a_shutdown_continues_the_flush_under_way(monkeypatch):
     """Written twice, it might not fit on the disk."""
     async with memory_cluster(1, data_dir="disk", fsync_interval_s=20) as cluster:
         config, disk = cluster["n1"].node.config, cluster.disks["n1"]

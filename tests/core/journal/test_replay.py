@@ -36,7 +36,7 @@ def replayed(segments):
 
 
 class Journalled(RuleBasedStateMachine):
-    """A table that changes while it is saved, compared with the table at the last saved turn."""
+    """A table that changes while it is saved, compared with the table at the last saved flush."""
 
     def __init__(self):
         super().__init__()
@@ -115,7 +115,7 @@ class Journalled(RuleBasedStateMachine):
         del self.upkeep.sizes[number]
 
     @invariant()
-    def a_crash_now_gives_the_table_of_the_last_turn(self):
+    def a_crash_now_gives_the_table_of_the_last_flush(self):
         assert replayed(self.segments) == self.expected
 
 

@@ -26,7 +26,7 @@ def states(table, unsaved):
     return found, dropped
 
 
-def test_a_turn_saves_the_last_state_of_what_has_changed_since_the_one_before():
+def test_a_flush_saves_the_last_state_of_what_has_changed_since_the_one_before():
     table, unsaved = watched()
     table.apply_many([b"a", b"b"], [record(1), record(1)])
     table.apply(b"a", record(2))
@@ -63,7 +63,7 @@ def test_a_dropped_partition_is_saved_as_such_with_what_it_holds_now():
     assert (portion.dropped, portion.keys, portion.records) == ([0], [b"b"], [record(2)])
 
 
-def test_a_turn_that_has_failed_is_saved_by_the_next_one():
+def test_a_flush_that_has_failed_is_saved_by_the_next_one():
     table, unsaved = watched()
     table.apply(b"a", record(1))
     unsaved.note_partitions([3])

@@ -17,7 +17,7 @@ async def test_a_journal_that_was_frozen_saves_overdue_changes_at_once():
     ):
         node = cluster["n1"].node
         await trio.sleep(INTERVAL_S / 4)
-        await wait_until_turn_is_near(node)
+        await wait_until_flush_is_near(node)
         node.system.suspend("journal")
         await trio.sleep(1)
         await cache.set("key", "value")
@@ -27,6 +27,6 @@ async def test_a_journal_that_was_frozen_saves_overdue_changes_at_once():
         assert len((await on_disk(cluster, node.config)).loaded) == 1
 
 
-async def wait_until_turn_is_near(node):
-    """Wait until 0.1 s before the next turn is due."""
+async def wait_until_flush_is_near(node):
+    """Wait until 0.1 s before the next flush is due."""
     await trio.sleep_until(node.journal.upkeep.saved.at + INTERVAL_S / 2 - 0.1)

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.core.journal import loaded_limit
 from cluster.core.journal.frames import START, framed
-from cluster.core.journal.replay import TURN_FRAMES_MAX, Moment, Replay, SegmentHead
+from cluster.core.journal.replay import FLUSH_FRAMES_MAX, Moment, Replay, SegmentHead
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import HybridClock, ballot, stamp
@@ -382,13 +382,13 @@ async def test_markers_of_earlier_evictions_push_out_no_value():
 
 
 @pytest.mark.parametrize("has_end", [True, False])
-async def test_a_long_turn_does_not_wait_in_memory_and_counts_as_a_whole(has_end):
+async def test_a_long_flush_does_not_wait_in_memory_and_counts_as_a_whole(has_end):
     class Watched(Replay):
         def apply(self, moment, portion):
-            assert len(self._turn) < TURN_FRAMES_MAX
+            assert len(self._flush) < FLUSH_FRAMES_MAX
             super().apply(moment, portion)
 
-    data, count = segment(head(1), Portion([], [b"early"], [VALUE])), 3 * TURN_FRAMES_MAX + 5
+    data, count = segment(head(1), Portion([], [b"early"], [VALUE])), 3 * FLUSH_FRAMES_MAX + 5
     for at in range(1, count + 1):
         moment = Moment(goes_on=at < count or not has_end)
         data += framed(packed(moment, Portion([], [b"%d" % at], [VALUE])), len(data))

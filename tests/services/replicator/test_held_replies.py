@@ -1,6 +1,6 @@
 from actors import TraceLog
+from cluster.core.journal.flushes import BeginTurn, ChangesSaved
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.journal.turns import BeginTurn, ChangesSaved
 from cluster.core.messages.operations import ReplicaWriteReply
 from cluster.core.storage.unsaved import Unsaved
 from cluster.services.replicator.held_replies import HELD_MAX_S, HeldReplies
@@ -18,18 +18,18 @@ class Journal:
 
     def begin(self):
         self.ledger.unsaved.begin()
-        self.ledger.turn += 1
+        self.ledger.flush += 1
 
     def end(self):
-        self.ledger.note_saved(ChangesSaved(turn=self.ledger.turn))
-        return self.ledger.turn
+        self.ledger.note_saved(ChangesSaved(flush=self.ledger.flush))
+        return self.ledger.flush
 
 
-def released(held, turn):
-    return [batch.replies for batch in held.release(turn)]
+def released(held, flush):
+    return [batch.replies for batch in held.release(flush)]
 
 
-def test_replies_wait_for_the_turn_that_saves_what_they_tell():
+def test_replies_wait_for_the_flush_that_saves_what_they_tell():
     journal = Journal()
     held, unsaved = HeldReplies(journal.ledger), journal.ledger.unsaved
     assert not held.hold_all({}, {1: ["read"]}, 0.0), "everything is saved"
@@ -45,7 +45,7 @@ def test_replies_wait_for_the_turn_that_saves_what_they_tell():
     assert not held
 
 
-def test_a_turn_is_wanted_until_it_has_begun():
+def test_a_flush_is_wanted_until_it_has_begun():
     journal = Journal()
     held, unsaved = HeldReplies(journal.ledger), journal.ledger.unsaved
     held.hold_all({}, {}, 0.0)

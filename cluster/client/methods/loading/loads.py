@@ -8,10 +8,10 @@ Three rules decide what a caller gets:
    An earlier one may have read data that was changed and invalidated since.
 
 All else only saves work, so that the callers of a popular value do not load it all at once (a
-"cache stampede"). One caller of each process has the turn (`turns`), and one of these holds a lease
-under a key next to the value. The others wait:
+"cache stampede"). One caller of each process makes the attempt, or *flight* (`single_flight`), and
+one of these holds a lease under a key next to the value. The others wait:
 
-* Turn and lease end after `Loading.renewed_s`, even if the loader hangs. Then one more caller
+* Flight and lease end after `Loading.renewed_s`, even if the loader hangs. Then one more caller
   loads, and the first loader that is done stores its value.
 * A caller that has waited for two loaders that stored no value loads without the lease. So callers
   do not queue for a source that fails, or for a key that is invalidated all the time.
@@ -35,8 +35,8 @@ from cluster.client.methods.lease import Lease
 from cluster.client.methods.loading.load_request import LEASE_TTL_S, Loading
 from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.loading.refreshes import Refreshes
+from cluster.client.methods.loading.single_flight import Failed, Flight, Loaded, SingleFlight
 from cluster.client.methods.loading.stored_values import StoredValue, StoredValues
-from cluster.client.methods.loading.turns import Failed, Loaded, LoadTurns, Turn
 from cluster.client.methods.loading.unkept_notes import Unkept, leave_note, read_note
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.near.outcomes import MISSED
@@ -63,7 +63,7 @@ class Loads:
         self._driver: Final = calls._driver
         self._statistics: Final = statistics
         self._stored: Final = StoredValues(calls, statistics)
-        self._turns: Final = LoadTurns(self._driver)
+        self._flights: Final = SingleFlight(self._driver)
         self._refreshes: Final = Refreshes(self._driver.start_soon, self._driver.now, self._reload)
 
     async def get(self, wanted: Loading) -> Any:
@@ -71,7 +71,7 @@ class Loads:
         held = await self._stored.read_nearby(wanted)
         if held is not MISSED:
             return held
-        ticket = self._turns.draw_ticket()
+        ticket = self._flights.draw_ticket()
         waiting = Waiting(self._driver, wanted.wait_s)
         with one_call(self._driver, "get_or_load"):
             found = await self._stored.read(wanted)
@@ -87,14 +87,14 @@ class Loads:
         self, wanted: Loading, ticket: int, fault: ClusterError | None, waiting: Waiting
     ) -> Any:
         """Wait for another caller of this process that is getting the value, or get it."""
-        mine = Turn(wanted, self._driver.new_event())
-        try:  # Ctrl-C in a thread may come as soon as the turn is ours
-            while (turn := self._turns.take(mine)) is not mine:
-                if hit := await self._wait_for_turn(wanted, turn, waiting):
+        mine = Flight(wanted, self._driver.new_event())
+        try:  # Ctrl-C in a thread may come as soon as the flight is ours
+            while (flight := self._flights.take(mine)) is not mine:
+                if hit := await self._wait_for_flight(wanted, flight, waiting):
                     return hit.value
-                outcome = turn.outcome
-                if turn.ticket > ticket:
-                    if isinstance(outcome, Failed) and turn.vain_loads:
+                outcome = flight.outcome
+                if flight.ticket > ticket:
+                    if isinstance(outcome, Failed) and flight.vain_loads:
                         raise outcome.error.with_traceback(outcome.trace)
                     if isinstance(outcome, Loaded) and (copy := self._copy_of(wanted, outcome)):
                         return copy.value
@@ -103,13 +103,13 @@ class Loads:
                     return found.value
                 fault = found
                 mine.vain_loads += outcome is not None
-                if self._must_load_alone(mine, turn, waiting):
+                if self._must_load_alone(mine, flight, waiting):
                     return (await self._call(mine)).value
             if fault is not None:
                 return await self._load_without_cluster(mine, fault)
             return await self._load_with_lease(mine, waiting)
         finally:
-            self._turns.end(mine)
+            self._flights.end(mine)
 
     def _copy_of(self, wanted: Loading, loaded: Loaded) -> StoredValue | None:
         """Decode the value of another caller's loader, so that no two callers share an object."""
@@ -117,18 +117,18 @@ class Loads:
             return None
         return self._stored.hit_in(wanted, record_of(loaded.body))
 
-    async def _wait_for_turn(
-        self, wanted: Loading, turn: Turn, waiting: Waiting
+    async def _wait_for_flight(
+        self, wanted: Loading, flight: Flight, waiting: Waiting
     ) -> StoredValue | None:
-        """Wait for another caller's turn; returns the value if a third one stores it meanwhile."""
-        while not await self._turns.wait_for(turn, waiting.left_s) and waiting.left_s:
+        """Wait for another caller's flight; returns the value if a third stores it meanwhile."""
+        while not await self._flights.wait_for(flight, waiting.left_s) and waiting.left_s:
             found = await self._stored.read(wanted)
             if isinstance(found, StoredValue):
                 return found
         return None
 
-    def _must_load_alone(self, mine: Turn, awaited: Turn, waiting: Waiting) -> bool:
-        """Whether a caller that has waited for a turn gains nothing by waiting for the next one.
+    def _must_load_alone(self, mine: Flight, awaited: Flight, waiting: Waiting) -> bool:
+        """Whether a caller that has waited for a flight gains nothing by waiting for the next one.
 
         Raises:
             Contended: the caller's time is up, and no loader has ended meanwhile.
@@ -139,27 +139,27 @@ class Loads:
             return True
         raise _others_load()
 
-    async def _load_with_lease(self, turn: Turn, waiting: Waiting) -> Any:
+    async def _load_with_lease(self, flight: Flight, waiting: Waiting) -> Any:
         """Wait for another process that is loading the value, or load it."""
-        lease = self._lease_of(turn.wanted)
+        lease = self._lease_of(flight.wanted)
         try:
             try:
-                hit = await self._wait_for_lease(turn, lease, waiting)
+                hit = await self._wait_for_lease(flight, lease, waiting)
                 if hit is not None:
                     return hit.value
-                miss = await begin_miss(self._calls, turn.wanted.encoded)
+                miss = await begin_miss(self._calls, flight.wanted.encoded)
             except _BEARABLE as error:
                 fault = error
             else:
-                if turn.has_no_copy:  # the callers that wait here have waited for one loader
-                    self._turns.end(turn)
-                return await self._load(turn, lease, miss)
+                if flight.has_no_copy:  # the callers that wait here have waited for one loader
+                    self._flights.end(flight)
+                return await self._load(flight, lease, miss)
         finally:
             await lease.leave()
-        return await self._load_without_cluster(turn, fault)
+        return await self._load_without_cluster(flight, fault)
 
     async def _wait_for_lease(
-        self, turn: Turn, lease: Lease, waiting: Waiting
+        self, flight: Flight, lease: Lease, waiting: Waiting
     ) -> StoredValue | None:
         """Wait until this caller is to load, or return the value that another one has loaded.
 
@@ -174,34 +174,34 @@ class Loads:
                 is_taken = await lease.try_take()
             except PASSING as error:
                 is_late = self._driver.now() >= patient_until or self._driver.core.all_away
-                if is_late and not turn.wanted.strict:
+                if is_late and not flight.wanted.strict:
                     raise
                 await waiting.pause(error)
                 continue
             if awaited is not None and await self._was_released(awaited, lease.other):
-                turn.vain_loads += 1
-                if await self._is_waiting_useless(turn, body_of(awaited)):
+                flight.vain_loads += 1
+                if await self._is_waiting_useless(flight, body_of(awaited)):
                     return None
-            has_waited_enough = turn.vain_loads >= (VAIN_LOADS_MAX if waiting.left_s else 1)
-            if is_taken or has_waited_enough or self._stored.was_refused(turn.wanted):
+            has_waited_enough = flight.vain_loads >= (VAIN_LOADS_MAX if waiting.left_s else 1)
+            if is_taken or has_waited_enough or self._stored.was_refused(flight.wanted):
                 return None
             patient_until = self._driver.now() + self._calls._timeout_s
             await waiting.pause(_others_load())
-            found = await self._stored.read(turn.wanted)
+            found = await self._stored.read(flight.wanted)
             if isinstance(found, ClusterError):
                 raise found
             if found is not None:
                 return found
 
-    async def _is_waiting_useless(self, turn: Turn, holder: bytes) -> bool:
+    async def _is_waiting_useless(self, flight: Flight, holder: bytes) -> bool:
         """Whether the next loader would bring this caller no value, like the one that has ended.
 
         Raises:
             ClusterError: the cluster does not answer.
         """
-        why = await read_note(self._calls, turn.wanted, holder)
-        turn.has_no_copy = why is Unkept.NO_COPY
-        return why is not None or await self._stored.is_unreadable(turn.wanted)
+        why = await read_note(self._calls, flight.wanted, holder)
+        flight.has_no_copy = why is Unkept.NO_COPY
+        return why is not None or await self._stored.is_unreadable(flight.wanted)
 
     async def _was_released(self, awaited: bytes, present: bytes | None) -> bool:
         """Whether a lease has lost its holder before its expiry, given two records of it."""
@@ -221,44 +221,44 @@ class Loads:
 
     async def _refresh(self, wanted: Loading, old: Any) -> Any:
         """Reload a stale value unless that is under way; returns the old one if it takes long."""
-        if wanted.encoded in self._turns:
+        if wanted.encoded in self._flights:
             return old
-        turn = Turn(wanted.in_background(), self._driver.new_event())
+        flight = Flight(wanted.in_background(), self._driver.new_event())
         try:
-            is_asked = self._refreshes.ask(turn)
+            is_asked = self._refreshes.ask(flight)
         except RuntimeError as error:  # no more threads can be started, or the client is closing
             self._not_refreshed(error)
             return old
         if not is_asked or not wanted.refresh_wait_s:
             return old
-        await turn.over.wait(wanted.refresh_wait_s)
-        outcome = turn.outcome
+        await flight.over.wait(wanted.refresh_wait_s)
+        outcome = flight.outcome
         if isinstance(outcome, Failed) and wanted.strict:
             raise outcome.error.with_traceback(outcome.trace)
         return outcome.value if isinstance(outcome, Loaded) else old
 
-    async def _reload(self, turn: Turn) -> None:
+    async def _reload(self, flight: Flight) -> None:
         """Reload a value in a task of the client, unless another caller does."""
         try:
-            if self._turns.take(turn) is turn:
-                await self._reload_with_lease(turn)
+            if self._flights.take(flight) is flight:
+                await self._reload_with_lease(flight)
         except Exception as error:  # noqa: BLE001 - the loader's own, nearly always
-            turn.outcome = Failed(error, error.__traceback__)
+            flight.outcome = Failed(error, error.__traceback__)
             self._statistics.failed_refreshes += 1
             warn("a value could not be loaded anew, and the old one is served", error)
         finally:
-            self._turns.end(turn)
+            self._flights.end(flight)
 
-    async def _reload_with_lease(self, turn: Turn) -> None:
-        lease = self._lease_of(turn.wanted)
+    async def _reload_with_lease(self, flight: Flight) -> None:
+        lease = self._lease_of(flight.wanted)
         try:
             if not await lease.try_take():
                 return
-            miss = await begin_miss(self._calls, turn.wanted.encoded)
+            miss = await begin_miss(self._calls, flight.wanted.encoded)
         except _BEARABLE as error:
             self._not_refreshed(error)
         else:
-            await self._load(turn, lease, miss)
+            await self._load(flight, lease, miss)
         finally:
             await lease.leave()
 
@@ -268,51 +268,51 @@ class Loads:
 
     # ---------------------------------------------------------------- the loader
 
-    async def _load(self, turn: Turn, lease: Lease, miss: Miss) -> Any:
+    async def _load(self, flight: Flight, lease: Lease, miss: Miss) -> Any:
         """Call the loader, and store its value."""
-        wanted = turn.wanted
+        wanted = flight.wanted
         if has_value(miss.record):
             await check_time(self._driver)
         hit = self._stored.hit_in(wanted, miss.record)
         if hit is not None and hit.is_fresh:  # another caller has just loaded it
-            turn.is_stored = True
+            flight.is_stored = True
             return hit.value
         with lease.renewed_for(wanted.renewed_s):
             try:
-                loaded = await self._call(turn)
+                loaded = await self._call(flight)
             except Exception as error:
-                has_successor = self._driver.now() >= turn.overdue_at  # which shares the claim
+                has_successor = self._driver.now() >= flight.overdue_at  # which shares the claim
                 if not has_successor and not is_of_signal_handler(error):
                     await miss.abandon()
                 raise
             if loaded.body is None:
                 await miss.abandon()
             else:
-                turn.is_stored = await self._stored.store(wanted, miss, loaded.body)
+                flight.is_stored = await self._stored.store(wanted, miss, loaded.body)
             if lease.is_held and self._stored.was_refused(wanted):
-                why = Unkept.NO_COPY if turn.has_no_copy else Unkept.REFUSED
+                why = Unkept.NO_COPY if flight.has_no_copy else Unkept.REFUSED
                 await leave_note(self._calls, wanted, lease.body, why)
         return loaded.value
 
-    async def _load_without_cluster(self, turn: Turn, fault: ClusterError) -> Any:
-        self._stored.bear(turn.wanted, fault)
-        loaded = await self._call(turn)
+    async def _load_without_cluster(self, flight: Flight, fault: ClusterError) -> Any:
+        self._stored.bear(flight.wanted, fault)
+        loaded = await self._call(flight)
         self._statistics.without_cluster += 1
         return loaded.value
 
-    async def _call(self, turn: Turn) -> Loaded:
-        """Call the loader, and leave its outcome in the turn."""
-        self._turns.begin_loader(turn)
+    async def _call(self, flight: Flight) -> Loaded:
+        """Call the loader, and leave its outcome in the flight."""
+        self._flights.begin_loader(flight)
         try:
             with waiting_for("loader"):
-                value = await turn.wanted.load()
+                value = await flight.wanted.load()
         except Exception as error:
             if not is_of_signal_handler(error):
-                turn.outcome = Failed(error, error.__traceback__)
+                flight.outcome = Failed(error, error.__traceback__)
             raise
-        loaded = Loaded(value, self._stored.body_of(turn.wanted, value))
-        turn.outcome = loaded
-        turn.has_no_copy = loaded.body is None
+        loaded = Loaded(value, self._stored.body_of(flight.wanted, value))
+        flight.outcome = loaded
+        flight.has_no_copy = loaded.body is None
         return loaded
 
 

@@ -16,7 +16,7 @@ from typing import Final
 import attrs
 
 from cluster.client.methods.loading.caller_context import CallerContext
-from cluster.client.methods.loading.turns import Turn
+from cluster.client.methods.loading.single_flight import Flight
 
 AT_ONCE: Final = 8
 """Stale values that one client reloads at the same time."""
@@ -34,7 +34,7 @@ PAUSE_S: Final = 1.0
 class _Wanted:
     """A stale value that waits for its reload."""
 
-    turn: Turn
+    flight: Flight
     context: CallerContext = attrs.Factory(CallerContext)
 
 
@@ -44,14 +44,14 @@ class Refreshes:
     Args:
         start_soon: starts a task, or a thread, of the client.
         now: returns the seconds on the client's clock.
-        load: loads the value of a turn; raises no `Exception`.
+        load: loads the value of a flight; raises no `Exception`.
     """
 
     def __init__(
         self,
         start_soon: Callable[..., None],
         now: Callable[[], float],
-        load: Callable[[Turn], Awaitable[None]],
+        load: Callable[[Flight], Awaitable[None]],
     ) -> None:
         self._start_soon = start_soon
         self._now = now
@@ -65,7 +65,7 @@ class Refreshes:
         atomically.
         """
 
-    def ask(self, turn: Turn) -> bool:
+    def ask(self, flight: Flight) -> bool:
         """Request a reload of a value; returns whether it was accepted.
 
         It is not if the value is under way, if its last reload failed less than `PAUSE_S` ago, or
@@ -78,11 +78,11 @@ class Refreshes:
             RuntimeError: no task or thread can be started for the reload, for instance because the
                 process has reached its limit of threads.
         """
-        loading = turn.wanted
+        loading = flight.wanted
         rests = self._now() < self._rest_until.get(loading.encoded, 0.0) and not loading.strict
         if rests or loading.encoded in self._running or len(self._waiting) >= WAITING_MAX:
             return False
-        wanted = _Wanted(turn)
+        wanted = _Wanted(flight)
         if self._waiting.setdefault(loading.encoded, wanted) is not wanted:
             return False
         self._start_next()
@@ -100,7 +100,7 @@ class Refreshes:
                 self._places.append(None)
                 continue
             try:
-                wanted.context.start(self._start_soon, partial(self._reload, wanted.turn))
+                wanted.context.start(self._start_soon, partial(self._reload, wanted.flight))
             except BaseException:
                 self._places.append(None)
                 raise
@@ -128,14 +128,14 @@ class Refreshes:
         else:
             self._rest_until.pop(key, None)
 
-    async def _reload(self, turn: Turn) -> None:
+    async def _reload(self, flight: Flight) -> None:
         """Reload one value, and pass the place on."""
-        self._running.add(turn.wanted.encoded)
+        self._running.add(flight.wanted.encoded)
         try:
-            await self._load(turn)
-            self._let_rest(turn.wanted.encoded, 0.0 if turn.is_stored else PAUSE_S)
+            await self._load(flight)
+            self._let_rest(flight.wanted.encoded, 0.0 if flight.is_stored else PAUSE_S)
         finally:
-            self._running.discard(turn.wanted.encoded)
+            self._running.discard(flight.wanted.encoded)
             self._places.append(None)
         with suppress(RuntimeError):  # the next reader of that value asks again, and counts this
             self._start_next()

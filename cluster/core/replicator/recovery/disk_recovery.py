@@ -9,9 +9,9 @@ the rules.
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from cluster.core.journal.flushes import VoidJournal
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
 from cluster.core.journal.saved_state import SavedCopies
-from cluster.core.journal.turns import VoidJournal
 from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, DiskReport
 from cluster.core.messages.transfer import bitmap_of
 from cluster.core.owners.local_copies import bitmap
@@ -119,7 +119,7 @@ class DiskRecovery:
             is_void = self._own in view.void
             self.note_dropped(dropped, sets_aside=not is_known and not is_void)
             if is_void and dropped:
-                self._ledger.void_turn = self._ledger.turn + 1
+                self._ledger.void_flush = self._ledger.flush + 1
                 self._may_have_lost = any(self._reports_loss.values())
         self.copies.enter_ring(view)
         self.copies.note_returning(self._voting.returning)

@@ -165,7 +165,7 @@ class Recovery:
         """
         self.judge.note_restored()
         for partition in range(self._table.partitions):
-            # A turn of the journal may be later than its ring, and have parts of other copies.
+            # A flush of the journal may be later than its ring, and have parts of other copies.
             if self._table.size_of(partition) and not self._voting.is_own(partition):
                 self._table.drop(partition)
         if self.disk is not None:

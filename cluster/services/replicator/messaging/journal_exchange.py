@@ -1,7 +1,7 @@
 """The replicator's side of its exchange with the journal; a node without a disk has none.
 
-The journal asks for changes, and reports when they are saved (`core.journal.turns`). Ring, vote and
-roots belong to other actors, and pass through here to be saved together with the records.
+The journal asks for changes, and reports when they are saved (`core.journal.flushes`). Ring, vote
+and roots belong to other actors, and pass through here to be saved together with the records.
 """
 
 from collections.abc import Callable
@@ -10,14 +10,14 @@ from typing import Final, Never
 import attrs
 
 from actors import Context, Ref, TraceLog
-from cluster.core.journal.ledger import JournalLedger
-from cluster.core.journal.turns import (
+from cluster.core.journal.flushes import (
     ChangesSaved,
     JournalQuestion,
 )
+from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.ring.ring import RingView
-from cluster.services.hops import turn_id
+from cluster.services.hops import flush_id
 from cluster.services.inboxes import ToJournal
 from cluster.services.messages.front_door import RootsChanged
 from cluster.services.messages.ring_keeper import RingChanged, VoteCast
@@ -68,8 +68,8 @@ class JournalExchange:
         self._held: Final = held
         self._time: Final = time
         self._trace: Final = trace
-        self._turn = 0
-        """The turn that has begun last."""
+        self._flush = 0
+        """The flush that has begun last."""
         self._timer: Final = Timer(_AnswerDue())
         self._on_saved: Final = on_saved
         self._send_released: Final = send_released
@@ -90,11 +90,11 @@ class JournalExchange:
         found = self._ledger.found
         return found is not None and found.is_whole
 
-    def allow_turns(self) -> None:
+    def allow_flushes(self) -> None:
         """Note that the replicator has taken over all that was found, so that it may be saved."""
         self._ledger.is_open = True
 
-    # ------------------------------------------------------------------ turns
+    # ------------------------------------------------------------------ flushes
 
     def keep_question(self, ctx: Context[Never], question: JournalQuestion) -> None:
         """Keep a question until the batch of mail ends, so the journal never sees half of one."""
@@ -112,9 +112,9 @@ class JournalExchange:
         self._open_question = None
         answer = self._ledger.answer(asked.question, self._time.now, self._time.wall_ms)
         if answer.start is not None:
-            self._turn = answer.start.turn
+            self._flush = answer.start.flush
         if self._trace.hops and answer.portions:
-            self._trace.hops.carry(turn_id(self._trace, self._turn), "records to save")
+            self._trace.hops.carry(flush_id(self._trace, self._flush), "records to save")
         self._journal.tell_control(answer, cause=asked.message_id)
 
     def on_timer(self) -> None:
@@ -128,18 +128,18 @@ class JournalExchange:
         if self._ledger.is_strict:
             # The disk can work on the next changes while these replies leave.
             self._held.save(self._ledger.next_saved)
-        for batch in self._held.release(report.turn):
+        for batch in self._held.release(report.flush):
             self._send_released(ctx, batch, report.disk_s)
 
     # ------------------------------------------------------------------ the state of other actors
 
     def note_ring(self, message: RingChanged) -> None:
-        """Have a ring and its founding saved with the next turn."""
+        """Have a ring and its founding saved with the next flush."""
         self._ledger.ring = message.view.as_wire()
         self._ledger.founding = message.founding
 
     def note_roots(self, message: RootsChanged) -> None:
-        """Have the roots of this node saved with the next turn."""
+        """Have the roots of this node saved with the next flush."""
         self._ledger.note_roots(message.address, message.roots)
 
     def save_vote(self, vote: VoteCast) -> None:

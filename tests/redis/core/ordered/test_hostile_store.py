@@ -29,7 +29,7 @@ from cluster.redis.core.ordered.storing import DatabaseStore
 from cluster.redis.core.ordered.transactions import Ending, Transaction
 from cluster.redis.core.ordered.tree import MissingPagesError, PageCache
 from cluster.redis.core.register_steps import KEY_COMMANDS
-from cluster.redis.ordered.turns import in_turns
+from cluster.redis.ordered.coroutine import as_coroutine
 from tests.redis.core.ordered.wake_ups import run_and_check
 
 NODES = ("n1", "n2", "n3")
@@ -64,7 +64,7 @@ class World:
             members=lambda: NODES,
             owners_of=self.owners_of,
             run_script=None,
-            in_turns=in_turns,
+            as_coroutine=as_coroutine,
             **self.host_options,
         )
         self.nodes[name] = OrderedDatabases(host)

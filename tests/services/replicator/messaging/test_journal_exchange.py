@@ -1,8 +1,8 @@
 from types import SimpleNamespace
 
 from actors import TraceLog
+from cluster.core.journal.flushes import BeginTurn, ChangesSaved
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.journal.turns import BeginTurn, ChangesSaved
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
@@ -60,27 +60,27 @@ def test_a_question_is_answered_once_with_all_of_its_batch():
     assert answer.start.state.vote == (7,)
 
 
-def test_a_question_is_kept_until_its_turn_is_due():
+def test_a_question_is_kept_until_its_flush_is_due():
     journal = Journal()
     journal.exchange.keep_question(context(), BeginTurn(due_at=2.0, answer_by=2.0))
     assert journal.end_batch(1.0) == 2.0
     assert journal.mail == []
     journal.end_batch(2.5)
     ((answer, _),) = journal.mail
-    assert (answer.start.turn, answer.start.at, answer.start.wall_ms) == (1, 2.5, 2500)
+    assert (answer.start.flush, answer.start.at, answer.start.wall_ms) == (1, 2.5, 2500)
 
 
-def test_between_two_turns_that_are_far_apart_the_answer_has_only_the_ceiling():
+def test_between_two_flushes_that_are_far_apart_the_answer_has_only_the_ceiling():
     journal = Journal()
     journal.ledger.next_ceiling = lambda: 77
     journal.exchange.keep_question(context(), BeginTurn(due_at=9.0, answer_by=2.0))
     assert journal.end_batch(1.0) == 2.0
     journal.end_batch(2.0)
     ((answer, _),) = journal.mail
-    assert (answer.start, answer.ceiling, journal.ledger.turn) == (None, 77, 0)
+    assert (answer.start, answer.ceiling, journal.ledger.flush) == (None, 77, 0)
 
 
-def test_a_vote_that_is_cast_during_a_turn_begins_one_more_at_once():
+def test_a_vote_that_is_cast_during_a_flush_begins_one_more_at_once():
     journal = Journal()
     journal.exchange.save_vote(VoteCast((7,)))
     for _ in range(2):
@@ -89,11 +89,11 @@ def test_a_vote_that_is_cast_during_a_turn_begins_one_more_at_once():
     assert [answer.start.state.vote for answer, _ in journal.mail] == [(7,)]
 
 
-def test_a_report_releases_only_the_replies_of_its_turn():
+def test_a_report_releases_only_the_replies_of_its_flush():
     journal = Journal()
     journal.held.hold(1, {}, {1: ["first"]}, 0.0)
     journal.held.hold(2, {}, {1: ["second"]}, 0.0)
     journal.exchange.keep_question(context(), BeginTurn())
     journal.end_batch(0.0)
-    journal.exchange.on_saved(context(), ChangesSaved(turn=1))
+    journal.exchange.on_saved(context(), ChangesSaved(flush=1))
     assert journal.events == ["saved", {1: ["first"]}]

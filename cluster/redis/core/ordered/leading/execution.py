@@ -131,7 +131,7 @@ class Executor:
         else:
             run = partial(self._all, node)
         steps_max = limits.steps_max
-        if self._host.in_turns and not rows.is_held:
+        if self._host.as_coroutine and not rows.is_held:
             steps_max = min(steps_max, SLICES_AT_ONCE * limits.slice_steps)
         rows.allow(steps_max, limits.bytes_max)
         try:

@@ -42,9 +42,9 @@ def _sliced(
 ) -> Flow[TransactionOutcome]:
     outcomes, failures = list[TransactionOutcome](), list[StoreFailedError]()
 
-    def run_held(give_turn: Pause) -> None:
+    def run_held(suspend: Pause) -> None:
         def pause(missing: MissingPagesError | None) -> None:
-            give_turn(missing)
+            suspend(missing)
             if missing and failures:
                 raise failures[0]
 
@@ -53,14 +53,14 @@ def _sliced(
             outcomes.append(run())
 
     def run_slice() -> None:
-        if missing := next(turns, None):
+        if missing := next(coroutine, None):
             try:
                 raise missing
             finally:
                 del missing  # as in `Rows`
 
-    assert host.in_turns is not None, "else no transaction needs slices"
-    with closing(host.in_turns(run_held)) as turns:
+    assert host.as_coroutine is not None, "else no transaction needs slices"
+    with closing(host.as_coroutine(run_held)) as coroutine:
         while tree.rows.is_held or not (outcomes or failures):
             if tree.rows.is_held:
                 yield from scheduler.pause()

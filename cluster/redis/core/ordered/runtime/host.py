@@ -78,7 +78,7 @@ class OrderedHost:
         is_port_stopped: returns whether it stops, and no longer reads what clients of Redis send.
         run_script: runs a Lua script.
         has_lua: whether `run_script` works.
-        in_turns: runs a function as a generator; None: long transactions run at once.
+        as_coroutine: runs a function as a generator; None: long transactions run at once.
         budget: its memory for pages and large work.
         session: the id under which it passes requests to the store.
         record: adds kind, type, chain, linked chain, node and duration to its trace.
@@ -102,7 +102,7 @@ class OrderedHost:
     is_port_stopped: Callable[[], bool] = lambda: False
     run_script: ScriptRunner
     has_lua: bool = True
-    in_turns: Callable[[Callable[..., None]], Generator[Any, None, None]] | None = None
+    as_coroutine: Callable[[Callable[..., None]], Generator[Any, None, None]] | None = None
     budget: BudgetAccess = attrs.field(factory=BudgetAccess)
     session: int = 0
     record: Callable[[str, str, int, int, NodeId, float], None] = lambda *_: None

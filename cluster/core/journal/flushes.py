@@ -1,9 +1,9 @@
-"""The messages of a turn: the journal asks the replicator what to save, and reports what is saved.
+"""The messages of a flush: the journal asks the replicator what to save, and reports what is saved.
 
 They take the control lane, which refuses nothing and keeps their order. The replicator keeps the
-keys of a turn until it is reported as saved, so a question or an answer may be lost in a crash.
+keys of a flush until it is reported as saved, so a question or an answer may be lost in a crash.
 
-The journal asks as soon as it is ready, and the replicator keeps that question until a turn is
+The journal asks as soon as it is ready, and the replicator keeps that question until a flush is
 wanted or due. So changes for which a reply waits reach an idle journal in one message.
 """
 
@@ -19,16 +19,16 @@ from cluster.core.storage.unsaved import Portion
 
 @attrs.frozen(kw_only=True)
 class BeginTurn:
-    """Asks for the state of the node and the first changes; gives up a turn that is not saved.
+    """Asks for the state of the node and the first changes; gives up a flush that is not saved.
 
     Attributes:
-        due_at: when the turn begins unless it is wanted earlier, on the node's clock; 0: at once.
-        answer_by: when to answer at the latest; with the ceiling alone, if no turn is due by then.
+        due_at: when the flush begins unless it is wanted earlier, on the node's clock; 0: at once.
+        answer_by: when to answer at the latest; with the ceiling alone, if no flush is due by then.
         journal_bytes: size of all segments.
         again_from: the next partition to save again; None if that is not under way.
-        is_full: whether the last turn failed for lack of room.
+        is_full: whether the last flush failed for lack of room.
         is_incomplete: whether segments are missing, so that everything has to be saved again.
-        has_set_aside: whether the journal has obeyed `TurnStart.sets_aside` in this boot.
+        has_set_aside: whether the journal has obeyed `FlushStart.sets_aside` in this boot.
     """
 
     due_at: float = 0.0
@@ -42,7 +42,7 @@ class BeginTurn:
 
 @attrs.frozen
 class ContinueTurn:
-    """Asks for the next changes of the turn under way."""
+    """Asks for the next changes of the flush under way."""
 
 
 JournalQuestion: TypeAlias = BeginTurn | ContinueTurn
@@ -62,21 +62,21 @@ class VoidJournal(enum.Enum):
 
 
 @attrs.frozen
-class TurnStart:
-    """The beginning of a turn.
+class FlushStart:
+    """The beginning of a flush.
 
     Attributes:
-        turn: its number.
+        flush: its number.
         at: when its keys were taken, on the node's clock.
         wall_ms: the wall clock at that time, or shortly before.
         state: ring, vote and copies at the moment at which its keys were taken.
         begins_again: whether it begins to save all partitions again, in a new segment.
-        again_from: `BeginTurn.again_from` of the next turn.
+        again_from: `BeginTurn.again_from` of the next flush.
         sets_aside: whether the earlier segments are to be kept.
         void_journal: what to do with the journal of void copies, if there is one.
     """
 
-    turn: int
+    flush: int
     at: float
     wall_ms: int
     state: SavedState
@@ -93,14 +93,14 @@ class ChangesToSave:
     Attributes:
         start: given in the answer to `BeginTurn`, unless that has only the ceiling.
         has_more: whether further portions may follow.
-        is_void: whether copies were dropped since the turn began: its state would call them whole.
+        is_void: whether copies were dropped since the flush began: its state would call them whole.
     """
 
     question: JournalQuestion
     ceiling: int
     clock: int = 0
     known_boots: Sequence[Any] = ()
-    start: TurnStart | None = None
+    start: FlushStart | None = None
     portions: tuple[Portion, ...] = ()
     has_more: bool = False
     is_void: bool = False
@@ -111,15 +111,15 @@ class ChangesSaved:
     """Tells replicator and ring keeper what is on the disk; it replaces all earlier reports.
 
     Attributes:
-        turn: the last turn of this boot that is saved.
+        flush: the last flush of this boot that is saved.
         at: all changes before this time are saved; on the node's clock.
-        state: the state in that turn.
+        state: the state in that flush.
         ceiling: the highest ceiling; see `Moment`.
         failure: why the disk fails; empty while it works.
         disk_s: how long the disk has taken for all accesses so far.
     """
 
-    turn: int = 0
+    flush: int = 0
     at: float = 0.0
     state: SavedState = attrs.field(factory=SavedState)
     ceiling: int = 0

@@ -1,4 +1,4 @@
-"""The turns of threads alone. One thread plays all callers, so each order of steps is certain."""
+"""The threads of threads alone. One thread plays all callers, so each order of steps is certain."""
 
 import sys
 from contextlib import suppress
@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.client.drivers.thread_turns import CallingThread, ThreadTurns, WakeQueue
+from cluster.client.drivers.leader_followers import CallingThread, LeaderFollowers, WakeQueue
 from cluster.client.machine.operation import ReadOperation
 from cluster.core.values import Level
 from cluster.errors import Timeout
@@ -15,11 +15,11 @@ WAKE_AT = 5.0
 
 
 class Callers:
-    """Turns, with connections that only note the operations that they get."""
+    """Threads, with connections that only note the operations that they get."""
 
     def __init__(self):
         self.runnable = WakeQueue()
-        self.turns = ThreadTurns(self.runnable)
+        self.threads = LeaderFollowers(self.runnable)
         self.sent = []
         self.connections = SimpleNamespace(
             core=SimpleNamespace(submit=self.sent.append),
@@ -30,11 +30,11 @@ class Callers:
     def call(self):
         operation = ReadOperation(Level.ONE, 10.0, [b"k"])
         operation.waiter = CallingThread()
-        self.turns.enqueue(operation)
+        self.threads.enqueue(operation)
         return operation
 
     def lead(self, operation):
-        self.turns.lead(operation, self.connections, len(self.runnable))
+        self.threads.lead(operation, self.connections, len(self.runnable))
 
 
 @pytest.fixture
@@ -43,7 +43,7 @@ def callers():
 
 
 def is_awake(operation):
-    return not operation.waiter.turn.locked()
+    return not operation.waiter.wakeup.locked()
 
 
 def run_with_step(function, at, step):
@@ -52,7 +52,7 @@ def run_with_step(function, at, step):
 
     def trace(frame, event, _argument):
         nonlocal lines
-        if event == "line" and frame.f_globals["__name__"] == ThreadTurns.__module__:
+        if event == "line" and frame.f_globals["__name__"] == LeaderFollowers.__module__:
             lines += 1
             if lines == at:
                 step()
@@ -73,25 +73,25 @@ def interrupt():
 
 
 def test_a_leader_sends_and_polls_unless_it_can_gather_behind_answered_threads(callers):
-    turns = callers.turns
+    threads = callers.threads
     leader, *others = (callers.call() for _ in range(3))
     callers.lead(leader)
     assert callers.sent == [leader, *others]
-    assert (turns.polls_until, turns.has_sender) == (WAKE_AT, False)
+    assert (threads.polls_until, threads.has_sender) == (WAKE_AT, False)
     for operation in others:
-        turns.complete(operation)
+        threads.complete(operation)
     callers.lead(leader)
-    assert (turns.polls_until, turns.has_sender) == (None, True)
+    assert (threads.polls_until, threads.has_sender) == (None, True)
     assert list(callers.runnable) == [each.waiter for each in (*others, leader)]
 
 
 def test_the_lead_goes_to_the_last_caller_that_is_not_stalled(callers):
     _, second, third = (callers.call() for _ in range(3))
     callers.lead(third)
-    callers.turns.mark_leader_stalled()
-    assert callers.turns.drop_leader()
-    callers.turns.choose_leader()
-    assert callers.turns.leader is second
+    callers.threads.mark_leader_stalled()
+    assert callers.threads.drop_leader()
+    callers.threads.choose_leader()
+    assert callers.threads.leader is second
     assert list(callers.runnable) == [second.waiter]
 
 
@@ -107,9 +107,9 @@ def test_a_thread_that_is_queued_twice_does_not_use_up_the_turn_of_the_next(call
 def test_only_a_submitted_operation_has_to_be_withdrawn_from_the_machine(callers):
     submitted = callers.call()
     callers.lead(submitted)
-    assert not callers.turns.withdraw(callers.call())
-    assert callers.turns.withdraw(submitted)
-    assert not callers.turns.drop_leader()
+    assert not callers.threads.withdraw(callers.call())
+    assert callers.threads.withdraw(submitted)
+    assert not callers.threads.drop_leader()
 
 
 def test_a_caller_that_relies_on_a_sender_at_any_line_is_served():
@@ -120,7 +120,7 @@ def test_a_caller_that_relies_on_a_sender_at_any_line_is_served():
 
         def arrive():
             operation = callers.call()
-            if callers.turns.has_sender:
+            if callers.threads.has_sender:
                 relying.append(operation)
 
         run_with_step(lambda: callers.lead(leader), at, arrive)
@@ -135,10 +135,10 @@ def test_after_two_interruptions_each_operation_fails_or_is_sent_for_the_first_t
         callers = Callers()
         operations = [callers.call() for _ in range(2)]
         was_hit = run_with_step(lambda: callers.lead(operations[0]), first_at, interrupt)
-        run_with_step(callers.turns.start_over, second_at, interrupt)
-        callers.turns.start_over()
+        run_with_step(callers.threads.start_over, second_at, interrupt)
+        callers.threads.start_over()
         sent_later = []
-        callers.turns.submit_all(sent_later.append)
+        callers.threads.submit_all(sent_later.append)
         for operation in operations:
             if operation in sent_later:
                 assert operation not in callers.sent
@@ -158,5 +158,5 @@ def test_a_caller_may_arrive_at_any_line_while_a_leader_is_chosen():
         callers = Callers()
         callers.call()
         callers.call().waiter.is_stalled = True
-        run_with_step(callers.turns.choose_leader, at, callers.call)
-        assert callers.turns.leader is not None
+        run_with_step(callers.threads.choose_leader, at, callers.call)
+        assert callers.threads.leader is not None

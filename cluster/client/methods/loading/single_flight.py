@@ -1,4 +1,4 @@
-"""Of the callers in one process that miss the same key, one at a time has the turn to get it.
+"""Single flight: of the callers in one process that miss the same key, one at a time gets it.
 
 Any thread may call this module. A race can only cost a further call of a loader.
 """
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver, OneShotEvent
 
 LOOK_EVERY_S: Final = 1.0
-"""Seconds after which a caller that waits for a turn looks whether the value has come anyway."""
+"""Seconds after which a caller that waits for a flight looks whether the value has come anyway."""
 
 
 @attrs.define(eq=False)
@@ -37,12 +37,12 @@ class Failed:
 
 
 @attrs.define(eq=False)
-class Turn:
+class Flight:
     """One caller's attempt to get a value.
 
     Attributes:
         wanted: the request of that caller.
-        over: set when the turn ends.
+        over: set when the flight ends.
         vain_loads: loaders that the caller has waited for, and that have stored no value.
         ticket: drawn when the loader was called; 0 before that.
         overdue_at: when other callers stop waiting for the loader, on the client's clock.
@@ -61,44 +61,44 @@ class Turn:
     has_no_copy: bool = False
 
 
-class LoadTurns:
-    """The turns under way in one client."""
+class SingleFlight:
+    """The flights under way in one client."""
 
     def __init__(self, driver: "Driver") -> None:
         self._driver: Final = driver
-        self._by_key: Final[dict[bytes, Turn]] = {}
+        self._by_key: Final[dict[bytes, Flight]] = {}
         self._tickets: Final = count(1)
 
     def __contains__(self, key: bytes) -> bool:
-        turn = self._by_key.get(key)
-        return turn is not None and self._driver.now() < turn.overdue_at
+        flight = self._by_key.get(key)
+        return flight is not None and self._driver.now() < flight.overdue_at
 
     def draw_ticket(self) -> int:
         """Return a number above all earlier ones. It shows which of two things came first."""
         return next(self._tickets)
 
-    def take(self, turn: Turn) -> Turn:
-        """Begin a turn, unless its key has one that is not overdue; returns the one under way."""
-        key = turn.wanted.encoded
+    def take(self, flight: Flight) -> Flight:
+        """Begin a flight, unless its key has one that is not overdue; returns the one under way."""
+        key = flight.wanted.encoded
         other = self._by_key.get(key)
         if other is not None and self._driver.now() >= other.overdue_at:
             self.end(other)
-        return self._by_key.setdefault(key, turn)
+        return self._by_key.setdefault(key, flight)
 
-    def begin_loader(self, turn: Turn) -> None:
-        """Note that the loader of a turn is called now."""
-        turn.ticket = self.draw_ticket()
-        turn.overdue_at = self._driver.now() + turn.wanted.renewed_s
+    def begin_loader(self, flight: Flight) -> None:
+        """Note that the loader of a flight is called now."""
+        flight.ticket = self.draw_ticket()
+        flight.overdue_at = self._driver.now() + flight.wanted.renewed_s
 
-    async def wait_for(self, turn: Turn, timeout_s: float) -> bool:
-        """Wait for a turn for a moment; returns whether it has ended or is overdue."""
+    async def wait_for(self, flight: Flight, timeout_s: float) -> bool:
+        """Wait for a flight for a moment; returns whether it has ended or is overdue."""
         with waiting_for("loader"):
-            is_over = await turn.over.wait(min(LOOK_EVERY_S, timeout_s))
-        return is_over or self._driver.now() >= turn.overdue_at
+            is_over = await flight.over.wait(min(LOOK_EVERY_S, timeout_s))
+        return is_over or self._driver.now() >= flight.overdue_at
 
-    def end(self, turn: Turn) -> None:
-        """End a turn, and wake the callers that wait for it."""
-        key = turn.wanted.encoded
-        if self._by_key.get(key) is turn:
+    def end(self, flight: Flight) -> None:
+        """End a flight, and wake the callers that wait for it."""
+        key = flight.wanted.encoded
+        if self._by_key.get(key) is flight:
             self._by_key.pop(key, None)
-        turn.over.set()
+        flight.over.set()

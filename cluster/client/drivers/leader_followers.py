@@ -1,4 +1,4 @@
-"""The turns of threads that share a client: which one sends, which one leads, which one runs next.
+"""The pattern Leader/Followers for threads that share a client: which one sends, leads, runs next.
 
 One calling thread, the *leader*, waits on the sockets for all. The others sleep on a lock each.
 
@@ -39,15 +39,15 @@ _INTERRUPTED: Final = (
 class CallingThread:
     """The thread that waits for an operation, as the `waiter` of that operation."""
 
-    __slots__ = ("id", "is_stalled", "turn")
+    __slots__ = ("id", "is_stalled", "wakeup")
 
     def __init__(self) -> None:
         self.id = threading.get_ident()
         self.is_stalled = False
         """Whether another thread had to take the lead from it, and it has not run since."""
-        self.turn = threading.Lock()
+        self.wakeup = threading.Lock()
         """The thread sleeps on this lock until its operation is complete, or it has to lead."""
-        self.turn.acquire()
+        self.wakeup.acquire()
 
 
 class WakeQueue(deque[CallingThread]):
@@ -59,7 +59,7 @@ class WakeQueue(deque[CallingThread]):
         """Wake the first thread that is still asleep; that thread will wake the next one."""
         while self:
             try:
-                self.popleft().turn.release()
+                self.popleft().wakeup.release()
             except IndexError:  # another thread has just emptied the queue
                 continue
             except RuntimeError:  # the thread was queued twice, and is awake already
@@ -72,7 +72,7 @@ class WakeQueue(deque[CallingThread]):
             self.wake_next()
 
 
-class ThreadTurns:
+class LeaderFollowers:
     """The operations whose threads wait, and the leader among them.
 
     Any thread may call `enqueue` and read the attributes at any time. The other methods need the

@@ -14,7 +14,7 @@ import outcome
 T = TypeVar("T")
 
 
-def in_turns(function: Callable[[Callable[[Any], None]], T]) -> Generator[Any, None, T]:
+def as_coroutine(function: Callable[[Callable[[Any], None]], T]) -> Generator[Any, None, T]:
     """Run a function as a generator. Its argument pauses it, and takes the value to yield."""
     yielded, may_go_on = SimpleQueue[Any](), SimpleQueue[bool]()
 
