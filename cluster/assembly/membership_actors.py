@@ -10,8 +10,8 @@ from cluster.config import Config
 from cluster.core.failure_detector.members import SwimSettings
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.membership.peer_directory import MemberEntry
+from cluster.core.ring.cluster_ids import ClusterIds, NodePlace
 from cluster.core.ring.ring_spec import RingMember
-from cluster.core.ring.roots import NodePlace, Roots
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_tracker import RingTracker
 from cluster.core.values import BootId
@@ -52,7 +52,7 @@ def members_spec(
         source: names further seeds; None: the node has no seed source.
         own_address: waits until the node listens, and returns the address that others dial.
     """
-    roots = () if journal is None else _saved_roots(wiring, journal)
+    cluster_ids = () if journal is None else _saved_cluster_ids(wiring, journal)
     register = RingConsensus(
         wiring.config.node_id, wiring.boot, None if journal is None else journal.vote_found
     )
@@ -71,7 +71,7 @@ def members_spec(
         "",
         (
             ChildSpec("ring_keeper", lambda: _ring_keeper(wiring, register, journal)),
-            ChildSpec("peers", lambda: _peers(wiring, on_outdated, roots)),
+            ChildSpec("peers", lambda: _peers(wiring, on_outdated, cluster_ids)),
             *finders,
         ),
     )
@@ -105,8 +105,8 @@ def _place(config: Config) -> NodePlace:
     return NodePlace(address, tuple(sorted(config.seeds)))
 
 
-def _saved_roots(wiring: Wiring, journal: JournalLedger) -> Roots:
-    """Return the roots from the disk; a node that has moved forgets them, and logs that."""
+def _saved_cluster_ids(wiring: Wiring, journal: JournalLedger) -> ClusterIds:
+    """Return the cluster ids from the disk; a node that has moved forgets them, and logs that."""
     config = wiring.config
     has_moved = journal.start_at(config.node_id, _place(config))
     ring = journal.ring_found
@@ -116,7 +116,7 @@ def _saved_roots(wiring: Wiring, journal: JournalLedger) -> Roots:
             "--data-dir: it was written at another address, and may be a copy. So this node finds "
             "the other members only by --seed: its own, or theirs",
         )
-    return journal.roots.roots
+    return journal.cluster_ids.cluster_ids
 
 
 def _ring_keeper(
@@ -168,7 +168,9 @@ def _command_access(config: Config) -> CommandAccess:
     )
 
 
-def _peers(wiring: Wiring, on_outdated: Callable[[BootId, str], None], roots: Roots) -> Peers:
+def _peers(
+    wiring: Wiring, on_outdated: Callable[[BootId, str], None], cluster_ids: ClusterIds
+) -> Peers:
     config, node, local, limits = wiring.config, wiring.node, wiring.local, wiring.limits
     credential = wiring.access_control.node_credential
 
@@ -192,7 +194,7 @@ def _peers(wiring: Wiring, on_outdated: Callable[[BootId, str], None], roots: Ro
         options,
         clock_offset_max_ms=config.clock_offset_max_ms,
         log_held=wiring.say_held,
-        roots=roots,
+        cluster_ids=cluster_ids,
     )
 
 

@@ -7,7 +7,7 @@ node. Handshake messages themselves always travel in frames of version 1.
 
 A peer must agree on everything that decides where data is placed: cluster name, number of
 partitions, replication factor. A client learns these from the `Welcome`. Clusters that agree on all
-of that are told apart by their roots, see `core.ring.roots`.
+of that are told apart by their cluster ids, see `core.ring.cluster_ids`.
 
 A node that wants to authenticate the dialler sends a `Challenge` in between, and gets a `Proof`;
 see `credentials`. Only diallers that have sent a nonce know these two messages.
@@ -18,8 +18,8 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.core.ring.cluster_ids import Introduction, are_strangers
 from cluster.core.ring.ring_spec import check_address
-from cluster.core.ring.roots import Introduction, are_strangers
 from cluster.core.values import CoreError, check_node_id
 
 PROTOCOL_VERSION_MIN: Final = 1
@@ -66,8 +66,8 @@ class Hello:
         has_ordered: whether a node knows ordered databases. Nodes that do not must not be sent
             `OrderedPart`.
         tag_max: the highest tag of messages that a node knows; 0 up to release 0.2.0.
-        roots: the roots of a node, and the boot in which it knows the member that it dials; empty
-            up to release 0.3.0.
+        roots: the cluster ids of a node, and the boot in which it knows the member that it dials;
+            empty up to release 0.3.0.
         sought: id of that member; empty if the node knows of none at this address.
         is_to_seed: whether a node dials one of its seeds.
         knows_void: whether a node purges and recovers without the copies of void members; false up
@@ -98,7 +98,9 @@ class Hello:
 
     def introduced(self, by: Introduction) -> "Hello":
         """Return the `Hello` of a node for one address."""
-        return attrs.evolve(self, roots=list(by.roots), sought=by.sought, is_to_seed=by.is_to_seed)
+        return attrs.evolve(
+            self, roots=list(by.cluster_ids), sought=by.sought, is_to_seed=by.is_to_seed
+        )
 
 
 @attrs.frozen
@@ -176,7 +178,7 @@ class Welcome:
         takes_any_keys: whether a client may send it a whole batch, whichever nodes own the keys.
             False from releases that need a round for each set of owners, and from nodes that refuse
             writes when they are full: only an owner can do that before anything is written.
-        roots: its roots and its boot; empty up to release 0.3.0.
+        roots: its cluster ids and its boot; empty up to release 0.3.0.
         ticket_before: that of the last frame of a client's session; 0: none is known.
         strain: as in the trailer of its frames to clients; 0 up to release 0.5.0.
     """
@@ -296,7 +298,7 @@ def judge(
     without_journal: int = 0,
     *,
     stops: bool = False,
-    roots: Sequence[int] = (),
+    cluster_ids: Sequence[int] = (),
     is_new: bool = False,
 ) -> Welcome | Reject:
     """Decide whether to accept a `Hello`.
@@ -308,10 +310,10 @@ def judge(
         known_boot: the highest boot in which the dialling node was ever connected; 0 for never.
         without_journal: a boot in which it ran without the journal that it has loaded; 0 for none.
         stops: whether this node is about to stop, so that another node may take its id.
-        roots: the roots of this node and its boot.
+        cluster_ids: the cluster ids of this node and its boot.
         is_new: whether it has started empty, and shares no ring with other nodes yet.
     """
-    if _is_stranger(hello, mine, roots, is_new=is_new):
+    if _is_stranger(hello, mine, cluster_ids, is_new=is_new):
         return Reject(
             f"node {mine.node_id} at {mine.address} is of another cluster with the same name; "
             "if the two nodes belong together, give one of them the other as --seed"
@@ -334,7 +336,7 @@ def judge(
         request_tag_max=REQUEST_TAG_MAX,
         compression=mine.compression if hello.compression == mine.compression else "",
         takes_any_keys=mine.takes_any_keys,
-        roots=list(roots),
+        roots=list(cluster_ids),
     )
 
 
@@ -355,14 +357,16 @@ def objection(welcome: Welcome, hello: Hello) -> str | None:
     return None
 
 
-def _is_stranger(hello: Hello, mine: LocalNode, roots: Sequence[int], *, is_new: bool) -> bool:
+def _is_stranger(
+    hello: Hello, mine: LocalNode, cluster_ids: Sequence[int], *, is_new: bool
+) -> bool:
     """Whether a node has come by an address that its cluster no longer has.
 
-    A member that has restarted empty has lost its roots, so its id has to be enough.
+    A member that has restarted empty has lost its cluster ids, so its id has to be enough.
     """
     if hello.is_to_seed or (is_new and hello.sought == mine.node_id):
         return False
-    return hello.cluster == mine.cluster and are_strangers(hello.roots, roots)
+    return hello.cluster == mine.cluster and are_strangers(hello.roots, cluster_ids)
 
 
 def _refusal(

@@ -13,8 +13,8 @@ import trio
 
 from cluster.client.drivers.access import ClientAccess
 from cluster.core.messages.operations import Refused
+from cluster.core.ring.cluster_ids import are_strangers
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
-from cluster.core.ring.roots import are_strangers
 from cluster.environment import Environment, RealEnvironment
 from cluster.errors import (
     ClusterError,
@@ -115,12 +115,12 @@ async def ask_node(
         raise Timeout(f"{address}{way} did not answer within {timeout_s:g} s{why}") from None
 
 
-def is_stranger(found: Welcome, roots: Sequence[int]) -> bool:
-    """Whether a node serves another cluster than the one with these roots.
+def is_stranger(found: Welcome, cluster_ids: Sequence[int]) -> bool:
+    """Whether a node serves another cluster than the one with these cluster ids.
 
     A node without a ring serves none. It may be a member that can say why it waits.
     """
-    return found.ring is not None and are_strangers(found.roots, roots)
+    return found.ring is not None and are_strangers(found.roots, cluster_ids)
 
 
 class TargetsAsker:

@@ -175,7 +175,7 @@ class Connector:
             return False
         return ring.epoch >= known.epoch
 
-    def _objection(self, name: str, roots: Sequence[int], ring: RingSpec | None) -> str:
+    def _objection(self, name: str, cluster_ids: Sequence[int], ring: RingSpec | None) -> str:
         """Return why a node is not of this client's cluster; empty if it may be."""
         home = self._links.home
-        return "" if home is None else home.objection(name, roots, ring)
+        return "" if home is None else home.objection(name, cluster_ids, ring)

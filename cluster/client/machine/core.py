@@ -612,12 +612,14 @@ class ClientCore:
 
     # ---------------------------------------------------------------- routes
 
-    def _adopt_ring(self, cluster: str, roots: Sequence[int], ring: RingSpec, now: float) -> None:
+    def _adopt_ring(
+        self, cluster: str, cluster_ids: Sequence[int], ring: RingSpec, now: float
+    ) -> None:
         """Take a ring as the current one. Even the known ring may bring new addresses."""
         known = self._router.ring
         if known is None or ring.digest != known.digest:
             self._change_owners(ring, now)
-        self._links.note_home(cluster, roots, ring)
+        self._links.note_home(cluster, cluster_ids, ring)
         self._links.adopt(ring.everyone())
 
     def _change_owners(self, ring: RingSpec, now: float) -> None:

@@ -319,12 +319,12 @@ class Links:
         """Whether every ring member is connected."""
         return self.members.keys() <= self.up.keys()
 
-    def note_home(self, name: str, roots: Sequence[int], ring: RingSpec) -> None:
+    def note_home(self, name: str, cluster_ids: Sequence[int], ring: RingSpec) -> None:
         """Take the latest description of this client's cluster."""
         seeds = frozenset(each.address for each in ring.everyone()).intersection(self._seeds)
         if self.home is not None:
             seeds |= self.home.known_seeds
-        self.home = Home(name, tuple(roots), ring, seeds)
+        self.home = Home(name, tuple(cluster_ids), ring, seeds)
 
     def may_lead_to_new_home(self, address: str, name: str) -> bool:
         """Whether another cluster, which has answered at this address, may replace the client's."""

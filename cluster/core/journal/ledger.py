@@ -22,8 +22,8 @@ from cluster.core.journal.replay import Replay
 from cluster.core.journal.saved_state import SavedCopies, SavedState
 from cluster.core.journal.upkeep import is_due, next_partitions, saved_at_once
 from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.ring.cluster_ids import ClusterIds, NodePlace, SavedClusterIds, merged
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.ring.roots import NodePlace, Roots, SavedRoots, merged
 from cluster.core.storage.clock import READING_BYTES, HybridClock
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.table import RecordTable
@@ -62,7 +62,7 @@ class JournalLedger:
         ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it.
         copies: returns the states of the replicator's copies.
         vote: the ring keeper's last `VoteCast`; see `SavedState`.
-        roots: the roots of this node, and its place.
+        cluster_ids: the cluster ids of this node, and its place.
         founding: the boots of the founders of `ring`; see `SavedState`.
         next_ceiling: returns the ceiling to save now; 0 while the clock cannot be trusted.
         saved: the journal's last report.
@@ -92,7 +92,7 @@ class JournalLedger:
     ring: Sequence[Any] = ()
     copies: Callable[[], SavedCopies] = SavedCopies
     vote: Sequence[Any] = ()
-    roots: SavedRoots = attrs.field(factory=SavedRoots)
+    cluster_ids: SavedClusterIds = attrs.field(factory=SavedClusterIds)
     founding: tuple[tuple[NodeId, BootId], ...] = ()
     next_ceiling: Callable[[], int] = int
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
@@ -182,7 +182,13 @@ class JournalLedger:
         self.has_urgent_state = False
         fences = tuple(boots.fences.items())
         state = SavedState(
-            self.ring, self.copies(), self.vote, boots.changes, fences, self.roots, self.founding
+            self.ring,
+            self.copies(),
+            self.vote,
+            boots.changes,
+            fences,
+            self.cluster_ids,
+            self.founding,
         )
         return FlushStart(
             self.flush, now, wall_ms, state, begins_again, again_from, sets_aside, void
@@ -225,22 +231,22 @@ class JournalLedger:
         return rows[0] if rows else ()
 
     def start_at(self, node: NodeId, place: NodePlace) -> bool:
-        """Take over the saved roots and the founding, before any actor runs.
+        """Take over the saved cluster ids and the founding, before any actor runs.
 
         Returns:
-            Whether the node has moved. Then it forgets its roots, and all addresses in its rings:
-            see `roots`.
+            Whether the node has moved. Then it forgets its cluster ids, and all addresses in its
+            rings: see `cluster_ids`.
         """
         found = self.found
         ring = self.ring_found
-        self.roots = SavedRoots(place)
+        self.cluster_ids = SavedClusterIds(place)
         if found is None:
             return False
         if rows := found.state[3:]:  # journals up to 0.4.0 lack this row
             self.founding = _frozen(rows[0])
-        saved = self._roots_found(found, ring, node)
+        saved = self._cluster_ids_found(found, ring, node)
         if place.continues(saved.place):
-            self.roots = SavedRoots(place, saved.roots)
+            self.cluster_ids = SavedClusterIds(place, saved.cluster_ids)
             return False
         found.ring = _without_addresses(found.ring)
         if self.vote_found:
@@ -249,19 +255,21 @@ class JournalLedger:
             found.state = [found.state[0], vote]
         return True
 
-    def _roots_found(self, found: Replay, ring: RingSpec | None, node: NodeId) -> SavedRoots:
-        """Read the saved roots. In journals up to 0.3.0, the members' last boots stand for them."""
+    def _cluster_ids_found(
+        self, found: Replay, ring: RingSpec | None, node: NodeId
+    ) -> SavedClusterIds:
+        """Read the saved cluster ids. Up to 0.3.0, the members' last boots stand for them."""
         if rows := found.state[2:]:
-            return SavedRoots.from_row(rows[0])
+            return SavedClusterIds.from_row(rows[0])
         if ring is None or (own := ring.member(node)) is None:
-            return SavedRoots()
+            return SavedClusterIds()
         boots = (self.known_boots.latest(member.id) for member in ring.everyone())
-        return SavedRoots(NodePlace(own.address), merged((found.boot,), filter(None, boots)))
+        return SavedClusterIds(NodePlace(own.address), merged((found.boot,), filter(None, boots)))
 
-    def note_roots(self, address: str, roots: Roots) -> None:
-        """Save these roots from now on, with the address that the node has bound."""
-        place = attrs.evolve(self.roots.place, address=address)
-        self.roots = SavedRoots(place, merged(self.roots.roots, roots))
+    def note_cluster_ids(self, address: str, cluster_ids: ClusterIds) -> None:
+        """Save these cluster ids from now on, with the address that the node has bound."""
+        place = attrs.evolve(self.cluster_ids.place, address=address)
+        self.cluster_ids = SavedClusterIds(place, merged(self.cluster_ids.cluster_ids, cluster_ids))
 
     @property
     def watermark_slots(self) -> int:

@@ -1,7 +1,7 @@
 """What a journal keeps beside records: the states of the copies, and the vote on the next ring.
 
 Both are saved in the same flush as the records, so they describe exactly the records on the disk.
-The roots of the node and the boots of the founders are saved with them.
+The cluster ids of the node and the boots of the founders are saved with them.
 docs/protocol/full-stop.md says what they are for.
 """
 
@@ -11,7 +11,7 @@ from typing import Any
 import attrs
 
 from cluster.core.messages.copies import CopyState
-from cluster.core.ring.roots import SavedRoots
+from cluster.core.ring.cluster_ids import SavedClusterIds
 from cluster.core.values import BootId, NodeId
 
 
@@ -68,7 +68,7 @@ class SavedState:
             know its vote.
         boots: how often the known boots of other nodes had changed, see `KnownBoots.changes`.
         fences: the fences among these boots, with their nodes.
-        roots: by which it recognises its cluster.
+        cluster_ids: by which it recognises its cluster.
         founding: the boots of the founders at the bootstrap of its ring; empty: unknown.
     """
 
@@ -77,12 +77,12 @@ class SavedState:
     vote: Sequence[Any] = ()
     boots: int = -1
     fences: tuple[tuple[NodeId, BootId], ...] = ()
-    roots: SavedRoots = attrs.field(factory=SavedRoots)
+    cluster_ids: SavedClusterIds = attrs.field(factory=SavedClusterIds)
     founding: tuple[tuple[NodeId, BootId], ...] = ()
 
     def as_rows(self) -> tuple[Sequence[Any], ...]:
-        """Return the rows of the copies, the vote, the roots and the founding."""
-        return self.copies.as_row(), self.vote, self.roots.as_row(), self.founding
+        """Return the rows of the copies, the vote, the cluster ids and the founding."""
+        return self.copies.as_row(), self.vote, self.cluster_ids.as_row(), self.founding
 
 
 def _packed(bits: int) -> bytes:

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 import attrs
 
+from cluster.core.ring.cluster_ids import ClusterIds, are_strangers
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.ring.roots import Roots, are_strangers
 from cluster.core.values import BootId
 
 
@@ -15,23 +15,27 @@ class Home:
 
     Attributes:
         name: its `--cluster-name`.
-        roots: the roots of that node.
+        cluster_ids: the cluster ids of that node.
         ring: its ring.
         known_seeds: the client's seeds that a ring of this cluster has named as addresses.
     """
 
     name: str
-    roots: Roots
+    cluster_ids: ClusterIds
     ring: RingSpec
     known_seeds: frozenset[str]
 
-    def objection(self, name: str, roots: Sequence[BootId], ring: RingSpec | None) -> str:
+    def objection(self, name: str, cluster_ids: Sequence[BootId], ring: RingSpec | None) -> str:
         """Why a node that describes itself so is a stranger; empty if it is of this cluster."""
         if name != self.name:
             return f"is of another cluster: {name!r:.80}, not {self.name!r:.80}"
         if ring is None:
-            return "has not found this cluster yet" if are_strangers(self.roots, roots) else ""
-        if ring.lineage != self.ring.lineage or are_strangers(self.roots, roots):
+            return (
+                "has not found this cluster yet"
+                if are_strangers(self.cluster_ids, cluster_ids)
+                else ""
+            )
+        if ring.lineage != self.ring.lineage or are_strangers(self.cluster_ids, cluster_ids):
             return "is of another cluster with the same name"
         return ""
 

@@ -25,8 +25,8 @@ from typing import Final
 
 import attrs
 
+from cluster.core.ring.cluster_ids import ClusterIds, Introduction
 from cluster.core.ring.ring_spec import MEMBERS_MAX, UNKNOWN_ADDRESS, RingMember
-from cluster.core.ring.roots import Introduction, Roots
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT
 from cluster.core.values import COUNTER_BITS, BootId, CoreError, NodeId
 
@@ -364,14 +364,16 @@ class PeerDirectory:
             seed for seed, behind in self._behind.items() if self._own_addresses.issuperset(behind)
         ]
 
-    def introduction(self, address: str, roots: Roots) -> Introduction:
-        """Return how this node, which has these roots, introduces itself at an address."""
+    def introduction(self, address: str, cluster_ids: ClusterIds) -> Introduction:
+        """Return how this node, which has these cluster ids, introduces itself at an address."""
         is_to_seed = address in self.seeds and address not in self._left_seeds
         entries = (self._peers[node].entry for node in self.members_at(address))
         sought = max(entries, key=lambda entry: entry.boot, default=None)
         if sought is None:
-            return Introduction(roots, "", is_to_seed)
-        return Introduction((*roots, sought.boot) if sought.boot else roots, sought.id, is_to_seed)
+            return Introduction(cluster_ids, "", is_to_seed)
+        return Introduction(
+            (*cluster_ids, sought.boot) if sought.boot else cluster_ids, sought.id, is_to_seed
+        )
 
     def members_at(self, address: str) -> list[NodeId]:
         """List the members whose entry has this address."""

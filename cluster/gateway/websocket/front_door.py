@@ -35,8 +35,8 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.core.identity.usage import InFlight
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.ring.cluster_ids import merged
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.ring.roots import merged
 from cluster.core.telemetry.metrics import Counter
 from cluster.environment import Environment
 from cluster.errors import ClusterError, ConnectionLost
@@ -273,7 +273,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             case PeersReset():
                 reader_context.links.clear()
             case RootsChanged():
-                reader_context.roots = merged(reader_context.roots, message.roots)
+                reader_context.cluster_ids = merged(reader_context.cluster_ids, message.cluster_ids)
             case ShakinessChanged():
                 self._options.access_control.turns.set_shaky(is_shaky=message.is_shaky)
             case BootsKnown():
@@ -329,19 +329,19 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._options.on_bound(address)
 
     def _tell_again(self, ctx: _Context, to: Ref[Bound]) -> None:
-        """Tell an actor the address again; `peers` also gets the roots and the connections."""
+        """Tell an actor the address again; `peers` also gets cluster ids and connections."""
         if self._local is None:
             return
         to.tell_control(Bound(self._local.address), cause=ctx.message_id)
         peers = self._node.refs.peers
         if to is peers:
-            self._tell_roots()
+            self._tell_cluster_ids()
             for session in self._peer_sessions.values():
                 peers.tell_control(session, cause=ctx.message_id)
 
-    def _tell_roots(self) -> None:
+    def _tell_cluster_ids(self) -> None:
         assert self._local is not None, "the node listens"
-        changed = RootsChanged(self._local.address, self._reader_context.roots)
+        changed = RootsChanged(self._local.address, self._reader_context.cluster_ids)
         self._node.refs.peers.tell_control(changed)
 
     # ------------------------------------------------------------------ connections
@@ -425,7 +425,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 hello.id, hello.boot, hello.journal_boots, hello.journal_end_ms
             ),
             stops=reader_context.draining,
-            roots=reader_context.roots_told,
+            cluster_ids=reader_context.cluster_ids_told,
             is_new=is_alone and not self._options.has_saved_ring,
         )
         if isinstance(answer, Reject):
@@ -574,10 +574,10 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         """Provide the reader of a peer while its connection is served."""
         reader_context = self._reader_context
         self._note_boot(hello.id, hello.boot)
-        roots = merged(reader_context.roots, (*hello.roots, hello.boot))
-        if roots != reader_context.roots:
-            reader_context.roots = roots
-            self._tell_roots()
+        cluster_ids = merged(reader_context.cluster_ids, (*hello.roots, hello.boot))
+        if cluster_ids != reader_context.cluster_ids:
+            reader_context.cluster_ids = cluster_ids
+            self._tell_cluster_ids()
         # Without a journal, the node shows that no earlier journal of it is current any more.
         proven = max(hello.journal_boots, default=hello.boot)
         self._options.known_boots.note_proven(hello.id, proven)

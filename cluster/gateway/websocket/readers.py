@@ -66,9 +66,9 @@ from cluster.core.messages.swim import (
 )
 from cluster.core.messages.transfer import TransferReply
 from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
+from cluster.core.ring.cluster_ids import ClusterIds
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring import RingView
-from cluster.core.ring.roots import Roots
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost, Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
@@ -148,13 +148,13 @@ class ReaderContext:
     links: dict[str, Ref[Outgoing]] = attrs.field(factory=dict)
     """By node id: the links for answers that readers give themselves."""
     draining: bool = False
-    roots: Roots = ()
+    cluster_ids: ClusterIds = ()
     tickets: LastTickets = attrs.field(factory=LastTickets)
 
     @property
-    def roots_told(self) -> list[int]:
-        """The boots by which others recognise this node: its roots, and its own."""
-        return [*self.roots, self.node.boot]
+    def cluster_ids_told(self) -> list[int]:
+        """The boots by which others recognise this node: its cluster ids, and its own."""
+        return [*self.cluster_ids, self.node.boot]
 
 
 def _has_tiny_turns(context: ReaderContext) -> bool:
@@ -424,7 +424,7 @@ class ClientReader:
         if view is not None and view.digest not in (digest, self._ring_told):
             # The client has another ring or none: send it each ring of this node once.
             self._ring_told = view.digest
-            state = RingState(list(view.as_wire()), roots=self._context.roots_told)
+            state = RingState(list(view.as_wire()), roots=self._context.cluster_ids_told)
             self._tell_session(SendRing(self._context.header, state))
         return requests if self._principal.identity.is_free else self._permitted(requests)
 

@@ -43,7 +43,7 @@ async def ask_member(
     timeout_s: float,
 ) -> Any:
     """The answer of another member, which this node asks with its own credentials."""
-    roots = (await ask(node.refs.peers, GetIntroduction(address), timeout_s)).roots
+    cluster_ids = (await ask(node.refs.peers, GetIntroduction(address), timeout_s)).cluster_ids
     return await ask_node(
         address,
         topic,
@@ -52,7 +52,7 @@ async def ask_member(
         node.environment,
         token=node.token(),
         node_id=wanted,
-        accepts=lambda found: not is_stranger(found, roots),
+        accepts=lambda found: not is_stranger(found, cluster_ids),
     )
 
 

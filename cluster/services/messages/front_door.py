@@ -6,7 +6,7 @@ import attrs
 
 from actors import Request
 from cluster.core.messages.operations import ClientReply, ReplicaReply
-from cluster.core.ring.roots import Roots
+from cluster.core.ring.cluster_ids import ClusterIds
 from cluster.core.telemetry.hot_keys import HotKey
 from cluster.wire.client_messages import FrameHeader
 
@@ -40,10 +40,10 @@ class PeerConnection:
 
 @attrs.frozen
 class RootsChanged:
-    """Tells an actor roots of the node at this address, which it merges with those that it has."""
+    """Tells an actor cluster ids of the node at this address, which it merges with its own."""
 
     address: str
-    roots: Roots
+    cluster_ids: ClusterIds
 
 
 @attrs.frozen

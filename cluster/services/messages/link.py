@@ -5,7 +5,7 @@ from typing import Any, TypeAlias
 import attrs
 
 from actors import Ref, Request
-from cluster.core.ring.roots import Introduction, Roots
+from cluster.core.ring.cluster_ids import ClusterIds, Introduction
 from cluster.net.dial_causes import DialCause
 from cluster.wire.client_messages import FrameHeader
 
@@ -33,7 +33,7 @@ class LinkUp:
     link: Ref[Outgoing]
     node_id: str
     boot: int
-    roots: Roots = ()
+    cluster_ids: ClusterIds = ()
 
 
 @attrs.frozen

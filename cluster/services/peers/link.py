@@ -35,7 +35,7 @@ from cluster.core.messages.paxos import (
     RegisterPrepare,
     RegisterPromise,
 )
-from cluster.core.ring.roots import Introduction
+from cluster.core.ring.cluster_ids import Introduction
 from cluster.core.storage.promises import AWAITED
 from cluster.errors import ClusterError, HandshakeRefused, Unauthorized
 from cluster.net.compressed_connection import compressed

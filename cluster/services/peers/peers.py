@@ -13,8 +13,8 @@ import attrs
 from actors import Behaviour, ChildSpec, Context, MailboxSpec, Overflow, Ref
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.membership.peer_directory import MemberEntry, MembershipOutput, PeerDirectory
+from cluster.core.ring.cluster_ids import ClusterIds, Introduction, merged
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
-from cluster.core.ring.roots import Introduction, Roots, merged
 from cluster.services.decisions import record_decision
 from cluster.services.following import FollowedRing
 from cluster.services.inboxes import ToFailureDetector, ToPeers
@@ -103,7 +103,7 @@ class Peers(Behaviour[PeersMessage]):
         *,
         clock_offset_max_ms: int,
         log_held: Callable[[], None] = lambda: None,
-        roots: Roots = (),
+        cluster_ids: ClusterIds = (),
     ) -> None:
         """Start without peers.
 
@@ -114,7 +114,7 @@ class Peers(Behaviour[PeersMessage]):
             link_options: makes the options of all links from that address.
             clock_offset_max_ms: how far clocks of other nodes may be ahead.
             log_held: called every minute, to log lines that were held back.
-            roots: those from the node's disk.
+            cluster_ids: those from the node's disk.
         """
         self._node: Final = node
         self._make_own: Final = own
@@ -122,7 +122,7 @@ class Peers(Behaviour[PeersMessage]):
         self._make_options: Final = link_options
         self._clock_offset_max_ms: Final = clock_offset_max_ms
         self._log_held: Final = log_held
-        self._roots = merged(roots, (node.boot,))
+        self._cluster_ids = merged(cluster_ids, (node.boot,))
         registry = node.registry
         self._transitions: Final = registry.counter(
             "hypercache_dist_member_transitions_total",
@@ -192,7 +192,7 @@ class Peers(Behaviour[PeersMessage]):
                 verdict = message.node_id, message.boot, message.state, message.counter
                 await self._do(ctx, members.set_verdict(*verdict))
             case RootsChanged():
-                self._merge_roots(ctx, message.roots)
+                self._merge_cluster_ids(ctx, message.cluster_ids)
             case NodeIdTaken():
                 self._on_name_taken(message)
             case _SeekAgain():
@@ -209,23 +209,23 @@ class Peers(Behaviour[PeersMessage]):
             to.tell_control(up, cause=ctx.message_id)
         self._tell_members(ctx)
         if to == self._node.refs.front_door:
-            self._tell_roots(ctx)
+            self._tell_cluster_ids(ctx)
 
     def _introduction(self, address: str) -> Introduction:
         if self._members is None:
-            return Introduction(self._roots)
-        return self._members.introduction(address, self._roots)
+            return Introduction(self._cluster_ids)
+        return self._members.introduction(address, self._cluster_ids)
 
-    def _merge_roots(self, ctx: _Context, others: Roots) -> None:
-        roots = merged(self._roots, others)
-        if roots != self._roots:
-            self._roots = roots
-            self._tell_roots(ctx)
+    def _merge_cluster_ids(self, ctx: _Context, others: ClusterIds) -> None:
+        cluster_ids = merged(self._cluster_ids, others)
+        if cluster_ids != self._cluster_ids:
+            self._cluster_ids = cluster_ids
+            self._tell_cluster_ids(ctx)
 
-    def _tell_roots(self, ctx: _Context) -> None:
-        """Send the roots to the front door for handshakes, and to the replicator for its disk."""
+    def _tell_cluster_ids(self, ctx: _Context) -> None:
+        """Send the ids to the front door for handshakes, and to the replicator for its disk."""
         if self._members is not None:
-            changed = RootsChanged(self._members.address, self._roots)
+            changed = RootsChanged(self._members.address, self._cluster_ids)
             self._node.refs.front_door.tell_control(changed, cause=ctx.message_id)
             self._node.refs.replicator.tell_control(changed, cause=ctx.message_id)
 
@@ -243,7 +243,7 @@ class Peers(Behaviour[PeersMessage]):
         self._options = self._make_options(address)
         own = self._make_own(address)
         self._members = PeerDirectory(own, self._seeds, self._clock_offset_max_ms)
-        self._tell_roots(ctx)
+        self._tell_cluster_ids(ctx)
         for seed, addresses in self._behind.items():
             await self._do(ctx, self._members.resolve_seed(seed, addresses))
         await self._do(ctx, self._members.start())
@@ -291,7 +291,7 @@ class Peers(Behaviour[PeersMessage]):
         if self._links.get(message.address) != message.link:
             return
         self._connected[message.address] = None
-        self._merge_roots(ctx, (*message.roots, message.boot))
+        self._merge_cluster_ids(ctx, (*message.cluster_ids, message.boot))
         self._dial_failures.succeeded(message.address)
         self._node.log(
             "info", f"link to {message.node_id} at {message.address} is up", peer=message.node_id

@@ -211,8 +211,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case VoteCast():
                 self._journal.save_vote(message)
             case RootsChanged():
-                if parts.journal is not None:  # roots come here only to be saved
-                    parts.journal.note_roots(message)
+                if parts.journal is not None:  # cluster ids come here only to be saved
+                    parts.journal.note_cluster_ids(message)
 
             # Peers and ring.
             case PeerUp():

@@ -7,7 +7,7 @@ from unittest.mock import PropertyMock, patch
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.core.replicator.recovery.loaded_copies import LoadedCopies
-from cluster.core.ring.roots import NodePlace
+from cluster.core.ring.cluster_ids import NodePlace
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.values import COUNTER_BITS
 from cluster.services.journal.journal import Journal
@@ -138,6 +138,6 @@ def own_copies_count_unsaved() -> Iterator[None]:
 
 @contextmanager
 def copies_trust_their_disks() -> Iterator[None]:
-    """A node uses the roots and addresses on its disk, wherever that was written."""
+    """A node uses the cluster ids and addresses on its disk, wherever that was written."""
     with patch.object(NodePlace, "continues", return_value=True):
         yield

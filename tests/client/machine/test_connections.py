@@ -162,7 +162,7 @@ def test_a_forked_client_finds_a_new_cluster_at_its_seeds_without_a_pause(seeds)
         node.roots = (2,)
     child = World(nodes, addresses, members=parent.members, home=parent.home)
     assert child.connected >= set(addresses)
-    assert child.core.home.roots == (2,)
+    assert child.core.home.cluster_ids == (2,)
 
 
 def test_a_malformed_ring_ends_the_connection_and_nothing_else():

@@ -133,7 +133,7 @@ async def test_a_client_finds_a_new_cluster_of_the_same_name_at_its_seeds(caplog
 
 
 @virtual()
-@pytest.mark.parametrize("rows", [2, 3], ids=["journal of 0.3.0", "with roots"])
+@pytest.mark.parametrize("rows", [2, 3], ids=["journal of 0.3.0", "with cluster ids"])
 async def test_copies_of_disks_are_a_cluster_of_their_own(rows):
     as_rows = SavedState.as_rows
     async with empty_cluster() as prod, beside(prod) as staging:
@@ -193,15 +193,15 @@ async def test_nodes_and_clients_whose_seeds_are_all_gone_stay_together():
 
 @virtual()
 @pytest.mark.parametrize("actor", ["peers", "front_door"])
-async def test_roots_outlive_the_crash_of_an_actor(actor):
+async def test_cluster_ids_outlive_the_crash_of_an_actor(actor):
     async with memory_cluster(3) as cluster:
         boots = tuple(sorted(life.node.boot for life in cluster.lives.values()))
         cluster.kill("n2")
         cluster.kill("n3")
         cluster["n1"].crash(actor)
         await trio.sleep(2)
-        assert behaviour_of(cluster["n1"], "peers", Peers)._roots == boots
-        assert front_door_of(cluster["n1"]).roots == boots
+        assert behaviour_of(cluster["n1"], "peers", Peers)._cluster_ids == boots
+        assert front_door_of(cluster["n1"]).cluster_ids == boots
 
 
 @virtual()

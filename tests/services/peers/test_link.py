@@ -12,7 +12,7 @@ from actors.testing import Probe, virtual
 from cluster.core.messages.operations import Origin, ReplicaWrite, ReplicaWriteReply
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.messages.swim import Ping
-from cluster.core.ring.roots import Introduction
+from cluster.core.ring.cluster_ids import Introduction
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import ConnectionLost
 from cluster.net.handshake import accept_handshake

@@ -1,7 +1,7 @@
 """The replicator's side of its exchange with the journal; a node without a disk has none.
 
 The journal asks for changes, and reports when they are saved (`core.journal.flushes`). Ring, vote
-and roots belong to other actors, and pass through here to be saved together with the records.
+and cluster ids belong to other actors, and pass through here to be saved together with the records.
 """
 
 from collections.abc import Callable
@@ -138,9 +138,9 @@ class JournalExchange:
         self._ledger.ring = message.view.as_wire()
         self._ledger.founding = message.founding
 
-    def note_roots(self, message: RootsChanged) -> None:
-        """Have the roots of this node saved with the next flush."""
-        self._ledger.note_roots(message.address, message.roots)
+    def note_cluster_ids(self, message: RootsChanged) -> None:
+        """Have the cluster ids of this node saved with the next flush."""
+        self._ledger.note_cluster_ids(message.address, message.cluster_ids)
 
     def save_vote(self, vote: VoteCast) -> None:
         """Have a vote on the next ring saved at once, since the ring keeper waits for that."""
