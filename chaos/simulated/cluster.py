@@ -386,9 +386,9 @@ class SimulatedCluster:
             try:
                 await node.run(task_status=task_status)
             except NodeFailed:
+                if node.has_old_journal and node.journal is not None:
+                    await set_journal_aside(node.journal)
                 if not node.is_fenced:
-                    if node.outdated_by and node.journal is not None:
-                        await set_journal_aside(node.journal)
                     left = 0 if node.serving.is_set() else left - 1
                 if not (node.outdated_by and left):
                     raise

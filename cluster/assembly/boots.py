@@ -250,11 +250,11 @@ def leaves_of(error: BaseException) -> Iterator[BaseException]:
 
 async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, left: int) -> int:
     """Set an outdated journal aside after a failed boot. Returns how many boots may follow."""
+    if node.has_old_journal and node.journal is not None:
+        await _set_aside(config, node.journal)
     if node.is_fenced:
         logger.warning("{}", failure)
         return left
-    if node.outdated_by and node.journal is not None:
-        await _set_aside(config, node.journal)
     return 0 if node.serving.is_set() else left - 1
 
 

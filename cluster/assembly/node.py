@@ -155,6 +155,8 @@ class Node:
         self.events: Final = self._wiring.events
         self.outdated_by: BootId = 0
         """The next boot id must exceed this, since a peer refuses this boot; 0: none does."""
+        self.has_old_journal = False
+        """Whether a peer knows of changes that the loaded journal lacks. It must be set aside."""
         self._outdated = ""
         self._told_to_stop = False
         self._faults: Final = faults
@@ -386,11 +388,14 @@ class Node:
     def _on_outdated(self, known: BootId, reason: str) -> None:
         """Exit, since peers no longer count answers of this boot; they may accept a later one.
 
-        They know a later boot, or one in which this node ran without the journal that was loaded.
-        If no peer knows a later boot (`known` is 0), another node has the id of this one.
+        Args:
+            known: a later boot that they know, which says nothing about the journal; or an earlier
+                one, of which the journal lacks changes; or 0 if another node has this one's id.
+            reason: the message for users.
         """
         if known:
             self.outdated_by = max(known, self.boot, self.outdated_by)
+            self.has_old_journal |= known < self.boot
         self._outdated = reason
         self.system.stop()
 

@@ -48,7 +48,7 @@ def journal_spec(
         interval_s=config.fsync_interval_s,
         files=journal.files,
         boots=wiring.journal_boots,
-        end_ms=wiring.journal_end_ms,
+        ends_ms=wiring.journal_ends_ms,
         is_damaged=ledger.found is not None and not ledger.found.is_whole,
         inherit=inherit,
         on_failure=on_failure,

@@ -62,7 +62,7 @@ class Wiring:
         self._has_journal: Final = journal is not None
         self.journal_boots: Final = () if found is None else tuple(found.boots)
         self.has_saved_ring: Final = found is not None and bool(found.ring)
-        self.journal_end_ms: Final = 0 if found is None else found.end_ms
+        self.journal_ends_ms: Final = () if found is None else tuple(found.ends_ms)
         self.copy_reader: Final = CopyReader()
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)
         self.log: Final = logger.bind(node=config.node_id)
@@ -137,7 +137,7 @@ class Wiring:
             machine_ms=self.environment.machine_ms,
             compression="" if config.compression == "none" else config.compression,
             journal_boots=self.journal_boots,
-            journal_end_ms=self.journal_end_ms,
+            journal_ends_ms=self.journal_ends_ms,
         )
 
     def happened(self, kind: str, subject: str, text: str) -> None:

@@ -72,6 +72,8 @@ class Hello:
         is_to_seed: whether a node dials one of its seeds.
         knows_void: whether a node purges and recovers without the copies of void members; false up
             to release 0.4.0.
+        journal_ends_ms: until when the journal was written in each of `journal_boots`; empty up to
+            release 0.5.0.
     """
 
     version_min: int
@@ -95,6 +97,12 @@ class Hello:
     sought: str = ""
     is_to_seed: bool = False
     knows_void: bool = False
+    journal_ends_ms: list[int] = attrs.field(factory=list)
+
+    def journal_end_by_boot(self) -> dict[int, int]:
+        """Return until when the journal was written in each of its boots, at the latest."""
+        told = dict(zip(self.journal_boots, self.journal_ends_ms, strict=False))
+        return {boot: told.get(boot, self.journal_end_ms) for boot in self.journal_boots}
 
     def introduced(self, by: Introduction) -> "Hello":
         """Return the `Hello` of a node for one address."""
@@ -231,7 +239,7 @@ class LocalNode:
 
     `value_max` and `frame_max` are in bytes. `address` is where other nodes dial this one.
     `machine_ms` reads the clock of its machine; with None, the clock is not sent. `compression` is
-    the option `--compression`. `journal_boots` and `journal_end_ms` are those of `Hello`,
+    the option `--compression`. `journal_boots` and `journal_ends_ms` are those of `Hello`,
     `takes_any_keys` is that of `Welcome`.
     """
 
@@ -248,7 +256,7 @@ class LocalNode:
     machine_ms: Callable[[], int] | None = None
     compression: str = ""
     journal_boots: Sequence[int] = ()
-    journal_end_ms: int = 0
+    journal_ends_ms: Sequence[int] = ()
     takes_any_keys: bool = False
 
     def hello(self) -> Hello:
@@ -267,10 +275,11 @@ class LocalNode:
             compression=self.compression,
             keeps_hints=True,
             journal_boots=list(self.journal_boots),
-            journal_end_ms=self.journal_end_ms,
+            journal_end_ms=max(self.journal_ends_ms, default=0),
             has_ordered=True,
             tag_max=PEER_TAG_MAX,
             knows_void=True,
+            journal_ends_ms=list(self.journal_ends_ms),
         )
 
 

@@ -52,6 +52,7 @@ class SegmentHead:
         partitions: number of partitions of the ring.
         before_bytes: how much of the segment before was readable when this one was begun.
         boots: the earlier boots in which the journal was used, ascending.
+        ends_ms: for each of these, until when it was written then; empty up to release 0.5.0.
         is_strict: whether nothing is acknowledged in this boot before it is on the disk.
     """
 
@@ -62,6 +63,7 @@ class SegmentHead:
     partitions: int
     before_bytes: int
     boots: Sequence[BootId] = ()
+    ends_ms: Sequence[int] = ()
     is_strict: bool = False
 
 
@@ -130,6 +132,7 @@ class Replay:
         self.ring: Sequence[Any] = ()
         self.clock = 0
         self.boots: list[BootId] = []
+        self._ends_ms: Final[dict[BootId, int]] = {}
         self.known_boots: Sequence[Any] = ()
         self.wall_ms = 0
         self.is_closed = self.is_strict = False
@@ -153,11 +156,17 @@ class Replay:
         """Until when the journal was written, even if the wall clock was set back meanwhile."""
         return max(self.wall_ms, self.clock >> COUNTER_BITS)
 
+    @property
+    def ends_ms(self) -> list[int]:
+        """For each of `boots`, until when the journal was written then, or else its `end_ms`."""
+        return [self._ends_ms.get(boot, self.end_ms) for boot in self.boots]
+
     def begin(self, head: SegmentHead) -> None:
         """Begin a segment; the node has run since it was closed. An incomplete flush is void."""
         self._flush = []
         first, *others = sorted({*self.boots, *head.boots, head.boot})
         self.boots = [first, *others[1 - JOURNAL_BOOTS_MAX :]]
+        self._ends_ms.update(zip(head.boots, head.ends_ms, strict=False))
         self.is_strict = head.is_strict
         self.is_closed = self.is_closed and head.is_strict
 

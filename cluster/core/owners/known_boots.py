@@ -13,10 +13,11 @@ of the journal:
   after two comparisons with the node, at least 65 s apart, each of which found that its journal was
   at most 30 s behind (`ledger.BEHIND_S`). So a journal that ends more than `LAG_MS` before the last
   comparison is an old one, and every other journal has all that was purged. Both times are readings
-  of that node's clock, so that a wrong clock of another node does no harm.
+  of that node's clock, so that a wrong clock of another node does no harm. Each boot has its own
+  end, since an old copy is written again as soon as a node starts with it.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain
 from typing import Any, Final, TypeAlias
 
@@ -82,30 +83,29 @@ class KnownBoots:
         if boot in boots:
             boots[boot], self._rows = max(boots[boot], at_ms), None
 
-    def without_journal(
-        self, node: NodeId, boot: BootId, journal: Sequence[BootId], end_ms: int
-    ) -> BootId:
+    def without_journal(self, node: NodeId, boot: BootId, ends_ms: Mapping[BootId, int]) -> BootId:
         """Return the latest known boot of a node of which its journal lacks a part; 0: none.
 
         Args:
             node: the node.
             boot: its boot now.
-            journal: the boots in which its journal was used, ascending; the first one began with an
-                empty journal. Empty: it has loaded none.
-            end_ms: until when the journal was written, by the clock of the node.
+            ends_ms: for each boot in which its journal was used, until when it was written, by the
+                clock of the node. The first boot began with an empty journal. Empty: it has loaded
+                none.
         """
-        if not journal:
+        if not ends_ms:
             return 0
-        # A full list has left out the boots between its first two: nothing follows for those.
-        named_from = journal[1] if len(journal) >= JOURNAL_BOOTS_MAX else journal[0]
-        lacking = (
-            known
-            for known, compared_ms in self._boots.get(node, {}).items()
-            if journal[0] <= known < boot
-            and compared_ms != _UNPROVEN
-            and ((known >= named_from and known not in journal) or compared_ms - end_ms > LAG_MS)
-        )
-        return max(lacking, default=0)
+        used = sorted(ends_ms)
+        # A full list has left out the boots between its first two. Those ended before the second.
+        named_from = used[1] if len(used) >= JOURNAL_BOOTS_MAX else used[0]
+        for known, compared_ms in reversed(self._boots.get(node, {}).items()):
+            if compared_ms == _UNPROVEN or not used[0] <= known < boot:
+                continue
+            ran_without_it = known >= named_from and known not in ends_ms
+            end_ms = ends_ms.get(known, ends_ms[named_from])
+            if ran_without_it or compared_ms - end_ms > LAG_MS:
+                return known
+        return 0
 
     def as_rows(self) -> BootRows:
         """Return each node with its boots and their times; the same object until any changes."""

@@ -422,7 +422,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             wire,
             known_boot,
             self._options.known_boots.without_journal(
-                hello.id, hello.boot, hello.journal_boots, hello.journal_end_ms
+                hello.id, hello.boot, hello.journal_end_by_boot()
             ),
             stops=reader_context.draining,
             cluster_ids=reader_context.cluster_ids_told,

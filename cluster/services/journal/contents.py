@@ -44,14 +44,19 @@ def head_of(content: bytes) -> SegmentHead:
     fields = fields_of(content)
     if any(type(fields.get(name)) is not kind for name, kind in _HEAD.items()):
         raise InvalidEntryError("a segment begins with its number, cluster, node and boot")
-    boots = fields.get("boots", [])
-    if type(boots) is not list or {*map(type, boots)} - {int}:
-        raise InvalidEntryError("boots are numbers")
     return SegmentHead(
         **{name: fields[name] for name in _HEAD},
-        boots=boots,
+        boots=_numbers(fields, "boots"),
+        ends_ms=_numbers(fields, "ends_ms"),
         is_strict=fields.get("is_strict") is True,
     )
+
+
+def _numbers(fields: dict[str, Any], name: str) -> list[int]:
+    numbers = fields.get(name, [])
+    if type(numbers) is not list or any(type(each) is not int for each in numbers):
+        raise InvalidEntryError(f"{name} are numbers")
+    return numbers
 
 
 def packed(moment: Moment, portion: Portion) -> bytes:

@@ -85,7 +85,7 @@ class JournalOptions:
         on_failure: called if the disk fails with an interval of 0; the node has to end.
         files: the segments.
         boots: the earlier boots in which the journal was used.
-        end_ms: until when it was written in these.
+        ends_ms: until when it was written in each of these.
         is_damaged: whether a part of it could not be loaded.
         inherit: returns the ledger of the replicator, once that has ended.
     """
@@ -96,7 +96,7 @@ class JournalOptions:
     files: JournalFiles
     on_failure: Callable[[str], None]
     boots: tuple[int, ...]
-    end_ms: int
+    ends_ms: tuple[int, ...]
     is_damaged: bool
     inherit: Callable[[], JournalLedger]
 
@@ -123,7 +123,7 @@ class Journal(Behaviour[ToJournal]):
         self._due_at = 0.0
         """When the next flush is due, on the node's clock; 0: at once."""
         self._written_at = self._boots_saved_at = self._listed_at = -math.inf
-        self._end_ms = options.end_ms
+        self._end_ms = max(options.ends_ms, default=0)
         """The wall clock of the last frame. It never goes back, see `known_boots`."""
         self._was_last = False
         """`Moment.is_last` as it was saved last."""
@@ -422,6 +422,7 @@ class Journal(Behaviour[ToJournal]):
             partitions=self._options.partitions,
             before_bytes=upkeep.last_bytes if self._before_bytes is None else self._before_bytes,
             boots=self._options.boots,
+            ends_ms=self._options.ends_ms,
             is_strict=self._is_strict,
         )
         content = START + framed(packed_head(head), 0)

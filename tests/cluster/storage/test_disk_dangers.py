@@ -100,10 +100,31 @@ async def test_a_disk_that_its_node_ran_without_is_not_used_again(holds, all_cra
                 assert await cache.get_many(KEYS, consistency=ALL) == ({} if holds else OLD)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("data_dir", ["disk", None], ids=["full disk", "ran without it"])
+@virtual()
+async def test_a_later_boot_outdates_a_journal_only_if_the_node_ran_without_it(data_dir):
+    """The journal of n1 lacks a boot in which its clock was ahead."""
+    async with memory_cluster(3, data_dir="disk", boots_max=3) as cluster:
+        await trio.sleep(SAVED_S)
+        await cluster.stop("n1")
+        cluster.disks["n1"].failure = errno.ENOSPC
+        await cluster.start("n1", seeds=cluster.names, data_dir=data_dir, skew_ms=60_000)
+        await trio.sleep(3)
+        cluster.kill("n1")
+        cluster.disks["n1"].failure = 0
+        life = await cluster.start("n1", seeds=cluster.names, data_dir="disk")
+        await trio.sleep(3)
+        await cluster.serving("n1")
+        assert life.earlier, "its peers have refused a boot"
+        assert bool(await cluster.disks["n1"].set_aside_bytes()) == (data_dir is None)
+
+
 @pytest.mark.swarm
 @WITH_THE_RULE
+@pytest.mark.parametrize("starts_alone", [False, True], ids=["among peers", "alone at first"])
 @virtual(horizon_s=1000)
-async def test_a_copy_of_a_disk_from_the_same_boot_is_not_used(holds):
+async def test_a_copy_of_a_disk_from_the_same_boot_is_not_used(holds, starts_alone):
     with use_old_disks(is_on=not holds):
         async with (
             memory_cluster(3, data_dir="disk", boots_max=3) as cluster,
@@ -116,6 +137,13 @@ async def test_a_copy_of_a_disk_from_the_same_boot_is_not_used(holds):
             await trio.sleep(PURGED_S)
             cluster.kill("n1")
             cluster.disks["n1"] = copy
+            if starts_alone:
+                apart = cluster.network.faults.partition("n1", ["n2", "n3"])
+                await cluster.start("n1", seeds=cluster.names, data_dir="disk")
+                await trio.sleep(5)
+                cluster.kill("n1")
+                for fault in apart:
+                    fault.stop()
             await cluster.start("n1", seeds=cluster.names, data_dir="disk")
             await trio.sleep(3)
             await cluster.serving("n1")

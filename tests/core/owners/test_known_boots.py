@@ -13,26 +13,26 @@ def known(*boots):
 
 def test_a_boot_that_the_journal_lacks_is_found():
     boots = known(10, 20, 30)
-    assert boots.without_journal("n1", 30, [10, 20], NOW_MS) == 0
-    assert boots.without_journal("n1", 30, [10], NOW_MS) == 20
-    assert boots.without_journal("n1", 40, [10, 20], NOW_MS) == 30
-    assert boots.without_journal("n2", 30, [10], NOW_MS) == 0
+    assert boots.without_journal("n1", 30, dict.fromkeys([10, 20], NOW_MS)) == 0
+    assert boots.without_journal("n1", 30, dict.fromkeys([10], NOW_MS)) == 20
+    assert boots.without_journal("n1", 40, dict.fromkeys([10, 20], NOW_MS)) == 30
+    assert boots.without_journal("n2", 30, dict.fromkeys([10], NOW_MS)) == 0
 
 
 def test_a_boot_that_may_have_saved_nothing_is_not_missed():
     boots = known(10)
     boots.note("n1", 20)
-    assert boots.without_journal("n1", 30, [10], NOW_MS) == 0
+    assert boots.without_journal("n1", 30, dict.fromkeys([10], NOW_MS)) == 0
 
 
 def test_boots_from_before_the_journal_are_ignored():
-    assert known(10, 20).without_journal("n1", 40, [20, 30], NOW_MS) == 0
-    assert known(10, 20).without_journal("n1", 40, [30], NOW_MS) == 0
-    assert known(10, 20).without_journal("n1", 40, [], NOW_MS) == 0, "it has loaded nothing"
+    assert known(10, 20).without_journal("n1", 40, dict.fromkeys([20, 30], NOW_MS)) == 0
+    assert known(10, 20).without_journal("n1", 40, dict.fromkeys([30], NOW_MS)) == 0
+    assert known(10, 20).without_journal("n1", 40, {}) == 0, "it has loaded nothing"
 
 
 def test_the_boot_under_way_is_not_in_the_journal_yet():
-    assert known(10, 20).without_journal("n1", 20, [10], NOW_MS) == 0
+    assert known(10, 20).without_journal("n1", 20, dict.fromkeys([10], NOW_MS)) == 0
 
 
 def test_some_boots_of_the_latest_nodes_are_kept():
@@ -43,7 +43,7 @@ def test_some_boots_of_the_latest_nodes_are_kept():
     for number in range(MEMBERS_MAX):
         boots.note(f"x{number}", 5)
     assert len(boots.as_rows()) == MEMBERS_MAX
-    assert boots.without_journal("n1", 40, [1], NOW_MS) == 0
+    assert boots.without_journal("n1", 40, dict.fromkeys([1], NOW_MS)) == 0
 
 
 def test_saved_boots_are_known_again():
@@ -57,8 +57,14 @@ def test_saved_boots_are_known_again():
 def test_a_journal_that_ends_long_before_a_comparison_is_an_old_copy():
     boots = known(10)
     boots.note_comparison("n1", 10, NOW_MS)
-    assert boots.without_journal("n1", 20, [10], NOW_MS - LAG_MS) == 0
-    assert boots.without_journal("n1", 20, [5, 10], NOW_MS - LAG_MS - 1) == 10
+    assert boots.without_journal("n1", 20, dict.fromkeys([10], NOW_MS - LAG_MS)) == 0
+    assert boots.without_journal("n1", 20, dict.fromkeys([5, 10], NOW_MS - LAG_MS - 1)) == 10
     boots.note_comparison("n1", 10, NOW_MS - 5)
-    assert boots.without_journal("n1", 20, [10], NOW_MS - LAG_MS - 1) == 10
-    assert boots.without_journal("n1", 10, [5], 0) == 0, "it still runs"
+    assert boots.without_journal("n1", 20, dict.fromkeys([10], NOW_MS - LAG_MS - 1)) == 10
+    assert boots.without_journal("n1", 10, dict.fromkeys([5], 0)) == 0, "it still runs"
+
+
+def test_a_later_boot_does_not_make_an_old_copy_current():
+    boots = known(10)
+    boots.note_comparison("n1", 10, NOW_MS)
+    assert boots.without_journal("n1", 30, {10: NOW_MS - LAG_MS - 1, 20: NOW_MS}) == 10
