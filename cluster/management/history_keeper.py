@@ -11,6 +11,7 @@ from actors import Behaviour, Context
 from cluster.core.telemetry.history import STEP_S, SampleHistory
 from cluster.services.messages.history import GetHistory
 from cluster.services.node_context import NodeContext
+from cluster.services.timer import Timer
 
 STEP_MS: Final = 1000 * STEP_S
 EARLY_MS: Final = 500
@@ -22,9 +23,6 @@ class _Take:
     """A sample is due."""
 
 
-_TAKE: Final = _Take()
-
-
 HistoryMessage: TypeAlias = GetHistory | _Take
 _Context: TypeAlias = Context[HistoryMessage]
 
@@ -34,6 +32,7 @@ class HistoryKeeper(Behaviour[HistoryMessage]):
 
     def __init__(self, node: NodeContext) -> None:
         self._wall_ms: Final = node.environment.wall_ms
+        self._timer: Final = Timer(_Take())
         self._history: Final = SampleHistory(node.registry, node.environment.now())
 
     async def started(self, ctx: _Context) -> None:
@@ -56,4 +55,4 @@ class HistoryKeeper(Behaviour[HistoryMessage]):
         wait_ms = STEP_MS - self._wall_ms() % STEP_MS
         if wait_ms < EARLY_MS:
             wait_ms += STEP_MS
-        ctx.set_timer("take", wait_ms / 1000, _TAKE)
+        self._timer.restart(ctx, wait_ms / 1000)

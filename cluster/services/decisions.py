@@ -13,6 +13,7 @@ import attrs
 
 from actors import Context, Ref
 from actors.tracing import Kind, TraceLog
+from cluster.services.timer import Timer
 
 SUM_S: Final = 1.0
 """How long a frequent decision is summed up for one record."""
@@ -59,6 +60,7 @@ class DecisionSums:
 
     def __init__(self, trace: TraceLog) -> None:
         self._trace: Final = trace
+        self._timer: Final = Timer(SumsDue())
         self._sums: Final[dict[tuple[str, str], _Sum]] = {}
         """By phrase and peer. The timer runs while this is not empty."""
 
@@ -71,7 +73,7 @@ class DecisionSums:
             repeats.last_at = ctx.now()
             return
         if not self._sums:
-            ctx.set_timer("decisions", SUM_S, SumsDue())
+            self._timer.restart(ctx, SUM_S)
         self._sums[what, peer] = _Sum()
         record_decision(self._trace, ctx, what, [peer], amount)
 
@@ -81,7 +83,7 @@ class DecisionSums:
             del self._sums[key]
         self.flush(ctx)
         if self._sums:
-            ctx.set_timer("decisions", SUM_S, SumsDue())
+            self._timer.restart(ctx, SUM_S)
 
     def flush(self, ctx: Context[Never]) -> None:
         """Record the sums now, as when the work that they count has ended."""

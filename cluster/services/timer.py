@@ -1,4 +1,4 @@
-"""The timer of an actor, for the time at which its core has work next."""
+"""The timers of a node's actors; they set none in another way."""
 
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
@@ -9,9 +9,10 @@ M = TypeVar("M")
 
 
 class Timer(Generic[M]):
-    """Sends its actor one message at a time that may move. The handler calls `fired`.
+    """Sends its actor one message at a time that may move. Each type of message has one timer.
 
-    Times are seconds on the actor's clock.
+    Times are seconds on the actor's clock. The handler of the message calls `fired`, unless the
+    timer is only ever set by `restart`: the other methods go by `due`.
 
     Attributes:
         due: when the message is due; None: the timer is not set.
@@ -23,6 +24,11 @@ class Timer(Generic[M]):
         self._key: Final = type(message).__name__
         self._late_s: Final = late_s
         self.due: float | None = None
+
+    def restart(self, ctx: Context[M], delay_s: float) -> None:
+        """Have the message come after this delay, in place of any time that was set before."""
+        self.due = ctx.now() + delay_s
+        ctx.set_timer(self._key, delay_s + self._late_s(), self._message)
 
     def set(self, ctx: Context[M], due: float | None) -> None:
         """Set the timer to exactly this time; None cancels it."""

@@ -47,6 +47,8 @@ def fired_at(*orders, late_s=0.0):
         (Timer.set_by, 12.0, 13.0, [12.0]),
         (Timer.set_by, 12.0, 11.0, [11.0]),
         (Timer.set_after, 2.0, 1.0, [12.0]),
+        (Timer.restart, 2.0, 1.0, [11.0]),
+        (Timer.restart, 2.0, 3.0, [13.0]),
     ],
 )
 def test_a_second_order_moves_the_timer_or_leaves_it(way, first, second, wanted):

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from actors import Behaviour, Context
+from cluster.services.timer import Timer
 
 LAG_INJECTOR: Final = "stutter"
 """Name of the actor."""
@@ -53,25 +54,28 @@ class LagInjector(Behaviour[LagMessage]):
     def __init__(self, learn: Callable[[], Awaitable[object]]) -> None:
         """Creates the actor; `learn` updates the known names, and may fail without harm."""
         self._learn: Final = learn
+        self._learn_timer: Final = Timer(_Learn())
+        self._block_timer: Final = Timer(_Again())
         self._lag_s = 0.0
 
     async def started(self, ctx: _Context) -> None:
         """Start the timer for names."""
-        ctx.set_timer("learn", LEARN_S, _Learn())
+        self._learn_timer.restart(ctx, LEARN_S)
 
     def receive(self, ctx: _Context, message: LagMessage) -> None:
         """Block the event loop, or change for how long."""
         match message:
             case Lag():
                 self._lag_s = message.lag_s
-                ctx.cancel_timer("again")
+                self._block_timer.set(ctx, None)
             case _Again():
+                self._block_timer.fired()
                 time.sleep(self._lag_s)
             case _Learn():
                 ctx.start_task(self._learn, then=lambda _: _Learned(), name="learn")
             case _Learned():
-                ctx.set_timer("learn", LEARN_S, _Learn())
+                self._learn_timer.restart(ctx, LEARN_S)
             case _:
                 assert_never(message)
         if self._lag_s and isinstance(message, Lag | _Again):
-            ctx.set_timer("again", GAP_S, _Again())
+            self._block_timer.restart(ctx, GAP_S)

@@ -178,6 +178,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._session_id = 0
         """0 until the databases are used for the first time."""
         self._timer: Final = Timer(_Due())
+        self._check_timer: Final = Timer(_Check())
         self._unsettled = 0
         """Requests to the replicator since it was told which replies have arrived."""
         self._has_closer = False
@@ -269,7 +270,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
 
     def _check_soon(self, ctx: _Context) -> None:
         if self._has_port:
-            ctx.set_timer("check", CHECK_AFTER_S, _Check(ctx.incarnation > 1))
+            self._check_timer.restart(ctx, CHECK_AFTER_S)
 
     def _on_check(self, ctx: _Context, check: _Check) -> None:
         async def look() -> None:
@@ -280,7 +281,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             if held is None or held["records_reserved"]:
                 ctx.ref.tell_control(_Check(has_records=True))
 
-        if check.has_records or self._session_id:
+        has_crashed = ctx.incarnation > 1
+        if check.has_records or has_crashed or self._session_id:
             self._core.check_leaders()
         else:
             ctx.start_task(look, name="check")

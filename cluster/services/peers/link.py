@@ -60,6 +60,7 @@ from cluster.services.messages.link import (
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.outbox import Outbox
 from cluster.services.peers.traffic import Traffic
+from cluster.services.timer import Timer
 from cluster.wire.codec import Codec
 from cluster.wire.credentials import Credential
 from cluster.wire.handshake import Hello, Welcome
@@ -174,6 +175,7 @@ class Link(Behaviour[LinkMessage]):
         """Whether it is logged that the link fails."""
         self._is_refusal_told = False
         """Whether a refusal was announced since the link was last up."""
+        self._dial_timer: Final = Timer(_Dial())
         self._dials = False
         self._outbox = Outbox(options.codec, options.traffic, self._tell_dropped)
 
@@ -183,7 +185,7 @@ class Link(Behaviour[LinkMessage]):
             self._tell_peers(ctx, LinkDown(self._address, "the link crashed"))
         self._backoff = RetryDelays(REDIAL_FIRST_S, REDIAL_MAX_S, ctx.rng)
         self._backoff_refused = RetryDelays(REDIAL_FIRST_S, REDIAL_REFUSED_MAX_S, ctx.rng)
-        ctx.set_timer("dial", 0.0, _Dial())
+        self._dial_timer.restart(ctx, 0.0)
 
     def receive(self, ctx: _Context, message: LinkMessage) -> None:
         """Encode messages that are to be sent, or follow the connection."""
@@ -210,7 +212,7 @@ class Link(Behaviour[LinkMessage]):
                 ctx.start_task(self._converse, ctx, then=_Ended, name="converse")
             case DialNow():
                 if not self._dials:
-                    ctx.set_timer("dial", 0.0, _Dial())
+                    self._dial_timer.restart(ctx, 0.0)
             case _Connected():
                 self._on_connected(ctx, message)
             case _Ended():
@@ -402,7 +404,7 @@ class Link(Behaviour[LinkMessage]):
         delay_s = backoff.next_delay()
         if self._options.node.environment.buggify("link_redials_late"):
             delay_s += BUGGIFIED_REDIAL_S
-        ctx.set_timer("dial", delay_s, _Dial())
+        self._dial_timer.restart(ctx, delay_s)
 
     def _note(self, ctx: _Context, reason: str, cause: DialCause) -> None:
         """Send `peers` the reason of a failure, and log it once.

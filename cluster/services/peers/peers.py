@@ -50,6 +50,7 @@ from cluster.services.messages.seed_names import SeedsFound, SeedStandsFor
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.dial_failures import DialFailures
 from cluster.services.peers.link import Link, LinkOptions, weigh
+from cluster.services.timer import Timer
 from cluster.wire.messages import MembersUpdate
 
 OUTBOX_MESSAGES: Final = 4096
@@ -77,9 +78,7 @@ class _IntroduceAgain:
 
 @attrs.frozen
 class _SeekAgain:
-    """Time to dial the seeds again, which was done so many times before."""
-
-    before: int
+    """Time to dial the seeds again."""
 
 
 @attrs.frozen
@@ -140,6 +139,11 @@ class Peers(Behaviour[PeersMessage]):
         self._links: dict[str, Ref[ToLink]] = {}
         self._connected: dict[str, None] = {}
         self._up: dict[str, PeerUp] = {}
+        self._introduce_timer: Final = Timer(_IntroduceAgain())
+        self._minute_timer: Final = Timer(_Minute())
+        self._seek_timer: Final = Timer(_SeekAgain())
+        self._seeks = 0
+        """How often the seeds were dialled again since the last ring came."""
         self._links_made = 0
         self._behind: dict[str, Sequence[str]] = {}
         """The addresses behind the names of seeds; they may be known before this node listens."""
@@ -154,7 +158,7 @@ class Peers(Behaviour[PeersMessage]):
         self._ring.catch_up(ctx, self._node.refs)
         self._node.refs.front_door.tell_control(Republish(ctx.ref))
         self._tell_detector(ctx, PeersReset())
-        ctx.set_timer("introduce", INTRODUCE_INTERVAL_S, _IntroduceAgain())
+        self._introduce_timer.restart(ctx, INTRODUCE_INTERVAL_S)
 
     async def receive(self, ctx: _Context, message: PeersMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
         """Pass a message to the core, and carry out its output."""
@@ -196,7 +200,7 @@ class Peers(Behaviour[PeersMessage]):
             case NodeIdTaken():
                 self._on_name_taken(message)
             case _SeekAgain():
-                await self._seek_again(ctx, members, message.before + 1)
+                await self._seek_again(ctx, members)
             case _Minute():
                 self._log_held()
                 await self._forget_gone(ctx, members)
@@ -247,7 +251,7 @@ class Peers(Behaviour[PeersMessage]):
         for seed, addresses in self._behind.items():
             await self._do(ctx, self._members.resolve_seed(seed, addresses))
         await self._do(ctx, self._members.start())
-        ctx.set_timer("minute", MINUTE_S, _Minute())
+        self._minute_timer.restart(ctx, MINUTE_S)
         await self._meet_ring(ctx)
         self._tell_detector(ctx, Republish(ctx.ref))  # earlier verdicts could not be kept
 
@@ -301,7 +305,7 @@ class Peers(Behaviour[PeersMessage]):
         ctx.tell(message.link, self._outgoing(MembersUpdate(members.entries())))
 
     async def _forget_gone(self, ctx: _Context, members: PeerDirectory) -> None:
-        ctx.set_timer("minute", MINUTE_S, _Minute())
+        self._minute_timer.restart(ctx, MINUTE_S)
         if self._ring.view is None:
             return
         owners = frozenset(each.id for each in self._ring.view.everyone())
@@ -352,7 +356,7 @@ class Peers(Behaviour[PeersMessage]):
             for address in self._connected:
                 ctx.tell(self._links[address], self._outgoing(update))
             self._dial_failures.check(self._members, ctx.now())
-        ctx.set_timer("introduce", INTRODUCE_INTERVAL_S, _IntroduceAgain())
+        self._introduce_timer.restart(ctx, INTRODUCE_INTERVAL_S)
 
     async def _meet_ring(self, ctx: _Context) -> None:
         """Add every node that the ring names, even if none has introduced it."""
@@ -364,11 +368,13 @@ class Peers(Behaviour[PeersMessage]):
             await self._hear(ctx, self._members, "", named)
             self._tell_members(ctx)
             if self._members.members_at(UNKNOWN_ADDRESS):
-                ctx.set_timer("seek", SEEK_AGAIN.pause_s(0), _SeekAgain(0))
+                self._seeks = 0
+                self._seek_timer.restart(ctx, SEEK_AGAIN.pause_s(0))
 
-    async def _seek_again(self, ctx: _Context, members: PeerDirectory, count: int) -> None:
+    async def _seek_again(self, ctx: _Context, members: PeerDirectory) -> None:
         if members.members_at(UNKNOWN_ADDRESS):
-            ctx.set_timer("seek", SEEK_AGAIN.pause_s(count), _SeekAgain(count))
+            self._seeks += 1
+            self._seek_timer.restart(ctx, SEEK_AGAIN.pause_s(self._seeks))
             await self._do(ctx, members.dial_seeds_again())
 
     async def _do(self, ctx: _Context, output: MembershipOutput) -> None:

@@ -20,6 +20,7 @@ from cluster.services.decisions import Decision
 from cluster.services.messages.seed_names import SeedsFound
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.seed_resolver import LOOK_UP
+from cluster.services.timer import Timer
 
 ANSWER_TIMEOUT_S: Final = 10.0
 THREADS_MAX: Final = 4
@@ -71,13 +72,14 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
             "hypercache_dist_seed_source_failures_total",
             "Calls of --seed-source that raised, hung or returned something else than addresses.",
         ).labels()
+        self._timer: Final = Timer(_AskNow())
         self._calls = 0
         self._found: SeedsFound | None = None
         self._is_failing = False
 
     async def started(self, ctx: _Context) -> None:
         """Ask at once."""
-        ctx.set_timer("ask", 0.0, _AskNow())
+        self._timer.restart(ctx, 0.0)
 
     def receive(self, ctx: _Context, message: SeedPollerMessage) -> None:
         """Ask the source, and again some time after each answer."""
@@ -86,7 +88,7 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
                 ctx.start_task(self._ask, then=_SourceAnswered, name="ask")
             case _SourceAnswered():
                 self._on_answer(ctx, message.outcome.unwrap())
-                ctx.set_timer("ask", LOOK_UP.pause_s(self._calls), _AskNow())
+                self._timer.restart(ctx, LOOK_UP.pause_s(self._calls))
                 self._calls += 1
             case _:
                 assert_never(message)

@@ -17,6 +17,7 @@ from cluster.core.backoff import ExponentialBackoff
 from cluster.services.decisions import Decision
 from cluster.services.messages.seed_names import SeedStandsFor
 from cluster.services.node_context import NodeContext
+from cluster.services.timer import Timer
 
 LookUp = Callable[[str], Awaitable[Sequence[str]]]
 """Takes `name:port`. Returns the addresses of the machines behind it: the name itself if it is an
@@ -28,7 +29,7 @@ LOOK_UP: Final = ExponentialBackoff(1.0, 15.0)
 
 @attrs.frozen
 class _LookUpNow:
-    before: int
+    """Time to look up the names."""
 
 
 @attrs.frozen
@@ -54,20 +55,22 @@ class SeedResolver(Behaviour[SeedResolverMessage]):
         self._names: Final = names
         self._look_up: Final = look_up
         self._node: Final = node
+        self._timer: Final = Timer(_LookUpNow())
+        self._lookups = 0
         self._failing: Final = set[str]()
         """The names whose last lookup has failed."""
 
     async def started(self, ctx: _Context) -> None:
         """Look up the names at once."""
-        ctx.set_timer("look up", 0.0, _LookUpNow(0))
+        self._timer.restart(ctx, 0.0)
 
     def receive(self, ctx: _Context, message: SeedResolverMessage) -> None:
         """Look up the names again and again, and send the addresses to `peers`."""
         match message:
             case _LookUpNow():
                 ctx.start_task(self._look_up_all, ctx, then=_FoundSeeds, name="look up")
-                pause_s = LOOK_UP.pause_s(message.before)
-                ctx.set_timer("look up", pause_s, _LookUpNow(message.before + 1))
+                self._timer.restart(ctx, LOOK_UP.pause_s(self._lookups))
+                self._lookups += 1
             case _FoundSeeds():
                 for each in message.outcome.unwrap():
                     self._node.refs.peers.tell_control(each, cause=ctx.message_id)

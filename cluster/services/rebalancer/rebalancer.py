@@ -108,6 +108,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._ring: Final = FollowedRing()
         """It comes from the replicator, together with the partitions to pull."""
         self._timer: Final = Timer(_Wake())
+        self._loss_timer: Final = Timer(_TellLoss())
         self._merging: dict[int, str] = {}
         """The source of each page that the replicator is merging, by token."""
         self._lost: list[int] = []
@@ -226,7 +227,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         for node, boot in message.boots:
             self._pulls.learn_boot(node, boot)
         if message.lost and not self._lost:  # the first losses for the next line of the log
-            ctx.set_timer("tell loss", TELL_LOSS.pause_s(self._losses_told), _TellLoss())
+            self._loss_timer.restart(ctx, TELL_LOSS.pause_s(self._losses_told))
         self._lost += message.lost
         if self._pulls.unpulled_count:
             return

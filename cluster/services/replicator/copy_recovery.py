@@ -158,6 +158,7 @@ class CopyRecovery:
         self._table: Final = coordinator.copies.table
         self._free_timer: Final = Timer(_FreeDropped())
         self._stray_timer: Final = Timer(_PassOnStrays())
+        self._wait_timer: Final = Timer(_WaitOver())
         self._news_timer: Final = Timer(_News())
         self._rebalancer: Ref[PullPartitions] | None = None
         self._is_late = False
@@ -308,7 +309,7 @@ class CopyRecovery:
         if confirmed and self._journal is not None and not self._has_begun_wait:
             # After this wait, a majority of the disks may go on without the absent owners.
             self._has_begun_wait = True
-            ctx.set_timer("wait for owners", MAJORITY_WAIT_S, _WaitOver())
+            self._wait_timer.restart(ctx, MAJORITY_WAIT_S)
         self._tell_rebalancer(ctx)
         self._repeat_progress(view.epoch)
         self._tell_progress()

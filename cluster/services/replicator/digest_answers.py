@@ -161,6 +161,7 @@ class DigestAnswers:
         )
         self._show_purging()
         self._waiting: deque[_Asked] = deque()
+        self._answer_timer: Final = Timer(_Answer())
         self._calm_timer: Final = Timer(_Calm())
         self._build_timer: Final = Timer(_Build())
         self._purge_timer: Final = Timer(_Purge())
@@ -206,7 +207,7 @@ class DigestAnswers:
 
     def _enqueue(self, ctx: Context[DigestTimer], asked: _Asked) -> None:
         if not self._waiting:
-            ctx.set_timer("answer", 0.0, _Answer())
+            self._answer_timer.restart(ctx, 0.0)
         self._waiting.append(asked)
 
     def watch(self, ctx: Context[DigestTimer]) -> None:
@@ -329,7 +330,7 @@ class DigestAnswers:
                     break
             work_left -= self._work_done - work_before
         if self._waiting:
-            ctx.set_timer("answer", 0.0, _Answer())
+            self._answer_timer.restart(ctx, 0.0)
 
     @property
     def _work_done(self) -> int:

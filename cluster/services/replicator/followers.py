@@ -21,6 +21,7 @@ from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Registry
 from cluster.services.messages.followers import OVER, Followed, SendInvalidations
+from cluster.services.timer import Timer
 
 AT_ONCE: Final = 20
 """Clients that are sent invalidations in one turn: about 3 ms of work while much is written."""
@@ -46,9 +47,6 @@ class _Gone:
     session: "Ref[SendInvalidations]"
 
 
-_TELL: Final = _Tell()
-
-
 class Followers:
     """The clients with a near cache, and their invalidations; see the module."""
 
@@ -60,6 +58,7 @@ class Followers:
             registry: the node's metrics.
         """
         self._table: Final = table
+        self._timer: Final = Timer(_Tell())
         self._watched: Final[set[Ref[SendInvalidations]]] = set()
         """Sessions that have ever followed partitions, until they end."""
         self._unsent: Iterator[tuple[Ref[SendInvalidations], int, bytes]] = iter(())
@@ -83,7 +82,7 @@ class Followers:
         if changes is None:  # the first follower: the table begins to record its changes
             changes = KeyChanges[Ref[SendInvalidations]](self._table.partitions)
             self._table.changes = changes
-            ctx.set_timer("changes", PAUSE_S, _TELL)
+            self._timer.restart(ctx, PAUSE_S)
         changes.follow(session, message.partitions)
         if session not in self._watched:
             self._watched.add(session)
@@ -117,4 +116,4 @@ class Followers:
                 session.tell_control(OVER)
                 self._dropped.value += 1
         pause_s = max(PAUSE_S, PAUSE_FOR_EACH_S * len(turn)) if turn else IDLE_PAUSE_S
-        ctx.set_timer("changes", pause_s, _TELL)
+        self._timer.restart(ctx, pause_s)

@@ -52,6 +52,7 @@ from cluster.services.node_context import NodeContext
 from cluster.services.ring_keeper.idle_warning import IdleWarning
 from cluster.services.ring_keeper.metrics import RingKeeperMetrics
 from cluster.services.ring_keeper.ring_agreement import AskAgain, RingAgreement
+from cluster.services.timer import Timer
 from cluster.wire.client_messages import RingRequest, RingState
 
 WAITING_S: Final = 10.0
@@ -164,6 +165,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         """Where others dial this node; empty until its port is bound."""
         self._peers: Final = FollowedPeers()
         self._agreement: Final = RingAgreement(node, register, self._peers, self._adopt)
+        self._waiting_timer: Final = Timer(_StillWaiting())
+        self._startup_timer: Final = Timer(_StartupWaitOver())
         self._last_read: tuple[Any, RingSpec] | None = None
         """The last ring that was heard, as sent and as read: each peer that connects sends it."""
         self._placing: Final[dict[int, dict[tuple[type, str], VoteHeard | _Learned]]] = {}
@@ -262,9 +265,9 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             learned = state.learn(self._node.node_id, self._saved, self._saved_founding)
             self._carry_out(ctx, learned)
         self._carry_out(ctx, state.start())
-        ctx.set_timer("waiting", WAITING_S, _StillWaiting())
+        self._waiting_timer.restart(ctx, WAITING_S)
         listen_s = FIRST_STARTUP_WAIT_S if self._founds_alone else STARTUP_WAIT_S
-        ctx.set_timer("listened", listen_s, _StartupWaitOver())
+        self._startup_timer.restart(ctx, listen_s)
         # Without the core, `receive` has dropped all news of rings and members: ask again.
         self._ask_sources(ctx)
 
@@ -297,7 +300,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             self._node.log("warning", text)
         if state.obstacle:
             self._node.log("warning", state.obstacle)
-        ctx.set_timer("waiting", WAITING_S, _StillWaiting())
+        self._waiting_timer.restart(ctx, WAITING_S)
 
     # ------------------------------------------------------------------ questions
 

@@ -44,6 +44,7 @@ class AbsenceTender(Tender):
     """Observes the cluster for an `AbsenceWatch`, and carries out its requests."""
 
     def __init__(self, node: NodeContext, watch: AbsenceWatch) -> None:
+        super().__init__()
         self._node: Final = node
         self._watch: Final = watch
         self._refusal = ""

@@ -50,6 +50,7 @@ class RingAutomation(Tender):
             remove_after_s: how long a member may be unreachable before it is removed; None for
                 ever.
         """
+        super().__init__()
         self._node: Final = node
         self._answer: Final = answer
         self._joins = joins

@@ -5,6 +5,7 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from actors import Behaviour, Context, Outcome
+from cluster.services.timer import Timer
 
 LOOK_S: Final = 1.0
 """The usual pause between two looks."""
@@ -31,9 +32,12 @@ TenderMessage: TypeAlias = _Look | _Looked
 class Tender(Behaviour[TenderMessage]):
     """An actor that runs `look` beside its mailbox, with pauses. No other actor sends it mail."""
 
+    def __init__(self) -> None:
+        self._timer: Final = Timer(_Look())
+
     async def started(self, ctx: Context[TenderMessage]) -> None:
         """Set the timer for the first look."""
-        ctx.set_timer("look", LOOK_S, _Look())
+        self._timer.restart(ctx, LOOK_S)
 
     def receive(self, ctx: Context[TenderMessage], message: TenderMessage) -> None:
         """Look, and plan the next look."""
@@ -41,7 +45,7 @@ class Tender(Behaviour[TenderMessage]):
             case _Look():
                 ctx.start_task(self.look, then=_Looked, name="look")
             case _Looked():
-                ctx.set_timer("look", message.outcome.unwrap(), _Look())
+                self._timer.restart(ctx, message.outcome.unwrap())
             case _:
                 assert_never(message)
 

@@ -243,7 +243,7 @@ def test_without_a_ring_it_introduces_itself_again_and_again_to_who_is_linked():
     assert world.told() == []
     world.deliver(RingChanged(ring("n1", "n2")))
     world.harness.advance(10 * INTRODUCE_INTERVAL_S)
-    assert "introduce" not in world.harness.timers
+    assert "_IntroduceAgain" not in world.harness.timers
 
 
 def test_republish_repeats_which_peers_are_up():

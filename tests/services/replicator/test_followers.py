@@ -37,6 +37,7 @@ class Shell:
         self.followers = Followers(self.table, Registry())
         self.timers, self.watched = {}, []
         self.ctx = SimpleNamespace(
+            now=lambda: 0.0,
             set_timer=lambda key, delay_s, message: self.timers.update({key: (delay_s, message)}),
             watch=lambda ref, message: self.watched.append((ref, message)),
         )
@@ -76,7 +77,7 @@ def test_many_are_told_in_turns_so_that_requests_have_theirs():
     shell.write()
     waited_s = 0.0
     for turn in range(1, 14):
-        waited_s += shell.timers["changes"][0]
+        waited_s += shell.timers["_Tell"][0]
         shell.tick()
         assert sum(len(session.told) for session in sessions) == min(250, turn * AT_ONCE)
     assert waited_s >= 0.2, "more clients, longer pauses"
