@@ -101,7 +101,8 @@ class TraceRecord:
         actor: The path of the actor that the record is about; for a `send`, the receiver.
         incarnation: The incarnation of that actor.
         message_id: Unique over all nodes.
-        cause_id: The message that was being handled when this one was sent.
+        cause_id: The message that was being handled when this one was sent; for one that was sent
+            after a batch, the last of that batch.
         chain_id: The trace id of the client's request that this belongs to; 0 for none.
         type: The class name of the message.
         queue_len: Messages in the actor's mailbox.

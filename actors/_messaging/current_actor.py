@@ -35,7 +35,10 @@ class Active:
     blocks: Waiter | None = None
     """The actor that cannot handle messages while this code waits; None if it blocks none."""
     in_hand: Envelope | None = None
-    """The message being handled, which is the cause of all messages sent now."""
+    """The message being handled."""
+    cause: int = 0
+    """The id that is recorded as the cause of all messages sent now: that of the message being
+    handled or, while the actor settles, of the last one of its batch. 0: there is none."""
 
 
 NOBODY = Active()
@@ -43,9 +46,9 @@ ACTIVE: ContextVar[Active] = ContextVar("actors_active", default=NOBODY)
 
 
 def origin() -> tuple[int, int]:
-    """Message id and chain of the message that the running code works on; zeros without one."""
-    envelope = ACTIVE.get().in_hand
-    return (0, 0) if envelope is None else (envelope[1], envelope[3])
+    """The cause and the chain of what the running code sends; 0 for one that it lacks."""
+    active = ACTIVE.get()
+    return active.cause, 0 if active.in_hand is None else active.in_hand[3]
 
 
 def waits_for(asked: Waiter, target: Waiter) -> bool:

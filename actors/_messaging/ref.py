@@ -32,7 +32,11 @@ ASK_TIMEOUT_S: Final = 5.0
 
 
 class Ref(Generic[M_contra]):
-    """A reference to one actor, valid through all its restarts. There is one per actor."""
+    """A reference to one actor, valid through all its restarts. There is one per actor.
+
+    Each sending records its cause in the trace. Unless `cause` names another one, that is the
+    message that the sender handles; in `Behaviour.settled`, the last one that it has handled.
+    """
 
     __slots__ = ("_recipient", "path")
 
@@ -65,6 +69,7 @@ class Ref(Generic[M_contra]):
             return recipient.post(message, cause, chain)
         trace, weigh = recipient.trace, recipient.weigh
         weight = 0 if weigh is None else weigh(message)
+        cause = cause or active.cause
         handle_now((message, trace.new_id(), cause, chain, trace.clock(), None, weight), "send")
         return True
 
@@ -73,7 +78,7 @@ class Ref(Generic[M_contra]):
 
         Only for messages that are few by their nature, such as one notice per rare event.
         """
-        return self._recipient.post_control(message, cause, chain)
+        return self._recipient.post_control(message, cause or ACTIVE.get().cause, chain)
 
     async def ask(
         self,
@@ -189,6 +194,7 @@ class Recipient(Waiter):
         now = trace.clock()
         message_id = trace.new_id()
         weight = 0 if self.weigh is None else self.weigh(message)
+        cause = cause or ACTIVE.get().cause
         envelope = (message, message_id, cause, chain, now, reply, weight)
         type_name = type(message).__name__
         if reply is not None:

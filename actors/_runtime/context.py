@@ -75,23 +75,20 @@ class Context(Generic[M_contra]):
     # Sending.
 
     def tell(self, ref: Ref[T], message: T, *, chain: int | None = None) -> bool:
-        """Send like `Ref.tell`, with the cause, and with the current chain unless one is given."""
-        envelope = ACTIVE.get().in_hand
-        if envelope is None:
-            return ref.tell(message, chain=chain or 0)
-        return ref.tell(message, cause=envelope[1], chain=envelope[3] if chain is None else chain)
+        """Send like `Ref.tell`, with the current chain unless one is given."""
+        return ref.tell(message, chain=self.chain if chain is None else chain)
 
     async def ask(
         self, ref: Ref[T], request: Askable[T, R], *, timeout_s: float = ASK_TIMEOUT_S
     ) -> R:
-        """Ask like `Ref.ask`, with cause and chain, and end no later than the ask being handled."""
+        """Ask like `Ref.ask`, with the chain, and end no later than the ask being handled."""
         envelope = ACTIVE.get().in_hand
         if envelope is None:
             return await ref.ask(request, timeout_s=timeout_s)
         outer = envelope[5]
         if outer is not None:
             timeout_s = min(timeout_s, outer.deadline - self.now())
-        return await ref.ask(request, timeout_s=timeout_s, cause=envelope[1], chain=envelope[3])
+        return await ref.ask(request, timeout_s=timeout_s, chain=envelope[3])
 
     # Answering.
 
@@ -145,8 +142,7 @@ class Context(Generic[M_contra]):
         Setting a key again replaces its timer, even one whose message is already on its way.
         Timers end with the incarnation.
         """
-        envelope = ACTIVE.get().in_hand
-        payload = message, 0 if envelope is None else envelope[1]
+        payload = message, ACTIVE.get().cause
         self._cell.system.timers.set(self._cell, key, self.now() + max(0.0, delay_s), payload)
 
     def cancel_timer(self, key: Hashable) -> None:

@@ -184,6 +184,7 @@ class Incarnation:
             await self._drain()
             if self._settled is not None and (waiting := self._settled(self._context)) is not None:
                 await waiting
+            self._active.cause = 0
 
     async def _drain(self) -> None:
         """Handle the waiting messages, up to the budget. Most batches have just one."""
@@ -211,6 +212,7 @@ class Incarnation:
                 chain, type_name, mailbox.length, waited, 0.0, "", weight,
             ))  # fmt: skip
             active.in_hand = item
+            active.cause = message_id
             waiting = self._behaviour.receive(self._context, message)
             if waiting is not None:
                 await waiting
@@ -245,6 +247,7 @@ class Incarnation:
         ))  # fmt: skip
         token = ACTIVE.set(active)
         active.in_hand = envelope
+        active.cause = message_id
         try:
             waiting = self._behaviour.receive(self._context, message)
             assert waiting is None, f"{path} promised never to wait"
@@ -254,6 +257,8 @@ class Incarnation:
                 assert isinstance(waiting, Coroutine), "settled returns a coroutine or nothing"
                 waiting.close()  # not begun
                 cell.mailbox.put_control(Directive.SETTLE)
+            else:
+                active.cause = 0
         except Exception as error:  # noqa: BLE001  # turned into data, as in `run`
             self.crash(error)
             return
@@ -306,7 +311,8 @@ class Incarnation:
     ) -> None:
         """Run a helper beside the actor, until the end of the incarnation at most."""
         self.helpers += 1
-        active = Active(in_hand=ACTIVE.get().in_hand)
+        starter = ACTIVE.get()
+        active = Active(in_hand=starter.in_hand, cause=starter.cause)
         self._nursery.start_soon(self._help, active, fn, then, name=f"{self._cell.path}#{name}")
 
     async def _help(

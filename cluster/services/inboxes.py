@@ -57,7 +57,6 @@ from cluster.services.messages.peers import (
     PeerNews,
     PeersReset,
     PeerUp,
-    SendTo,
 )
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
@@ -231,7 +230,6 @@ ToPeers: TypeAlias = (
     | SeedStandsFor
     | SeedsFound
     | RingChanged
-    | SendTo
     | Republish[PeerUp]
     # Requests.
     | GetIntroduction

@@ -1,7 +1,10 @@
 """How actors follow the peers and the ring."""
 
+from unittest.mock import Mock, call
+
 import pytest
 
+from actors import TraceLog
 from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.wire.client_messages import FrameHeader
@@ -18,7 +21,7 @@ from tests.client.kit.fakes import ring_of
     ids=["down", "down before this actor started", "reset"],
 )
 def test_lost_peers_are_returned_and_forgotten(news, lost, left):
-    peers = FollowedPeers()
+    peers = FollowedPeers(TraceLog("n1", prefix=0))
     for node in ("n2", "n3"):
         peers.add(PeerUp(node, 5, "link"))
     assert peers.remove(news) == lost
@@ -26,10 +29,21 @@ def test_lost_peers_are_returned_and_forgotten(news, lost, left):
 
 
 def test_a_new_link_replaces_the_old_one():
-    peers = FollowedPeers()
+    peers = FollowedPeers(TraceLog("n1", prefix=0))
     peers.add(PeerUp("n2", 5, "old"))
     peers.add(PeerUp("n2", 6, "new"))
     assert peers.up["n2"].link == "new"
+
+
+def test_messages_go_to_the_link_of_their_peer_while_it_is_reachable():
+    link = Mock()
+    peers = FollowedPeers(TraceLog("n1", prefix=0))
+    peers.add(PeerUp("n2", 5, link))
+    peers.send("n2", "for n2")
+    peers.send("n3", "for a stranger")
+    peers.remove(PeersReset())
+    peers.send("n2", "too late")
+    assert link.mock_calls == [call.hand_over("for n2")]
 
 
 def test_the_header_names_the_ring_in_use():

@@ -55,12 +55,6 @@ async def send(ctx: Context[RingChanged], refs: NodeRefs) -> None:
 """
 
 
-def test_the_actors_of_a_node_answer_only_in_ways_that_mypy_checks():
-    untyped = re.compile(r"\bctx\.(reply|take_reply)\(")
-    sources = (ROOT / "cluster").rglob("*.py")
-    assert [path for path in sources if untyped.search(path.read_text())] == []
-
-
 def test_mypy_refuses_wrong_messages_and_missing_handlers(tmp_path):
     sender = tmp_path / "sender.py"
     sender.write_text(SENDER)

@@ -63,6 +63,7 @@ from cluster.net.handshake import Ask, Seal, accept_handshake, dial_handshake
 from cluster.net.interface import AcceptedConnection, Connection, Keep
 from cluster.net.websocket.pending_handshakes import PendingHandshakes
 from cluster.services.decisions import DecisionSums, SumsDue
+from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.inboxes import ToFrontDoor
 from cluster.services.messages.front_door import (
     BootProven,
@@ -83,7 +84,6 @@ from cluster.services.messages.replicator import BootsKnown, ClientGone
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
-from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
 from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import (
@@ -210,6 +210,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._options: Final = options
         self._local: LocalNode | None = None
         self._decisions: Final = DecisionSums(node.trace)
+        self._ring: Final = FollowedRing()
+        self._peers: Final = FollowedPeers(node.trace)
         self._reader_context: Final = ReaderContext(
             node,
             node.refs.replicator,
@@ -218,6 +220,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             RequestSamples(node),
             CallReports(node, self._decisions),
             CutOffClients(node, self._decisions),
+            self._ring,
+            self._peers,
             tickets=options.tickets,
         )
         self._connected: Final[dict[int, tuple[Principal, InFlight, float]]] = {}
@@ -249,8 +253,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
 
     async def started(self, ctx: _Context) -> None:
         """Listen; ask the ring keeper and the peers actor to publish their state again."""
-        self._node.refs.ring_keeper.tell_control(Republish(ctx.ref))
-        self._node.refs.peers.tell_control(Republish(ctx.ref))
+        self._ring.catch_up(ctx, self._node.refs)
+        self._peers.catch_up(ctx, self._node.refs)
         ctx.start_task(self._principals.follow_rules, name="rules")
         ctx.start_task(self._listen, ctx, then=_ListeningEnded, name="listen")
         await self._bound.wait()
@@ -262,16 +266,13 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         reader_context = self._reader_context
         match message:
             case RingChanged():
-                reader_context.view = message.view
-                reader_context.header = FrameHeader(0, message.view.epoch, message.view.digest)
+                self._ring.use(message.view)
                 self._has_ring.set()
             case PeerUp():
-                reader_context.links[message.node_id] = message.link
+                self._peers.add(message)
                 self._note_boot(message.node_id, message.boot)
-            case PeerDown():
-                reader_context.links.pop(message.node_id, None)
-            case PeersReset():
-                reader_context.links.clear()
+            case PeerDown() | PeersReset():
+                self._peers.remove(message)
             case RootsChanged():
                 reader_context.cluster_ids = merged(reader_context.cluster_ids, message.cluster_ids)
             case ShakinessChanged():
@@ -281,7 +282,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             case _Listening():
                 self._on_listening(ctx, message.address)
             case Republish():
-                self._tell_again(ctx, message.to)
+                self._tell_again(message.to)
             case _ListeningEnded():
                 message.outcome.unwrap()
             case Drain():
@@ -324,20 +325,20 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         if self._options.ring_within_s:
             self._ring_by = ctx.now() + self._options.ring_within_s + RING_LATE_S
         bound = Bound(self._local.address)
-        self._node.refs.ring_keeper.tell_control(bound, cause=ctx.message_id)
-        self._node.refs.peers.tell_control(bound, cause=ctx.message_id)
+        self._node.refs.ring_keeper.tell_control(bound)
+        self._node.refs.peers.tell_control(bound)
         self._options.on_bound(address)
 
-    def _tell_again(self, ctx: _Context, to: Ref[Bound]) -> None:
+    def _tell_again(self, to: Ref[Bound]) -> None:
         """Tell an actor the address again; `peers` also gets cluster ids and connections."""
         if self._local is None:
             return
-        to.tell_control(Bound(self._local.address), cause=ctx.message_id)
+        to.tell_control(Bound(self._local.address))
         peers = self._node.refs.peers
         if to is peers:
             self._tell_cluster_ids()
             for session in self._peer_sessions.values():
-                peers.tell_control(session, cause=ctx.message_id)
+                peers.tell_control(session)
 
     def _tell_cluster_ids(self) -> None:
         assert self._local is not None, "the node listens"
@@ -412,7 +413,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         if hello.role == ROLE_CLIENT and self._clients.is_closed:
             return Reject("the node stops: ask another one")
         reader_context = self._reader_context
-        view = reader_context.view
+        view = self._ring.view
         wire = None if view is None else list(view.as_wire())
         is_alone = view is None or [each.id for each in view.everyone()] == [self._node.node_id]
         known_boot = self._boots.get(hello.id, 0)

@@ -68,7 +68,6 @@ from cluster.core.messages.transfer import TransferReply
 from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
 from cluster.core.ring.cluster_ids import ClusterIds
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
-from cluster.core.ring.ring import RingView
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ConnectionLost, Forbidden, ProtocolError, Unauthorized
 from cluster.gateway.access.access_control import AccessControl, Principal
@@ -81,7 +80,8 @@ from cluster.gateway.websocket.cut_off_clients import CutOffClients
 from cluster.gateway.websocket.request_samples import RequestSamples
 from cluster.net.interface import Connection
 from cluster.services.decisions import SumsDue
-from cluster.services.hops import carry_to_client, carry_to_peer, read_from_client, read_from_peer
+from cluster.services.following import FollowedPeers, FollowedRing
+from cluster.services.hops import carry_to_client, read_from_client, read_from_peer
 from cluster.services.inboxes import ToReplicator
 from cluster.services.messages.anti_entropy import DigestHeard
 from cluster.services.messages.failure_detector import SwimHeard
@@ -143,10 +143,8 @@ class ReaderContext:
     samples: RequestSamples
     reports: CallReports
     cut_off: CutOffClients
-    view: RingView | None = None
-    header: FrameHeader = attrs.field(factory=lambda: FrameHeader(0, 0, 0))
-    links: dict[str, Ref[Outgoing]] = attrs.field(factory=dict)
-    """By node id: the links for answers that readers give themselves."""
+    ring: FollowedRing
+    peers: FollowedPeers
     draining: bool = False
     cluster_ids: ClusterIds = ()
     tickets: LastTickets = attrs.field(factory=LastTickets)
@@ -420,12 +418,12 @@ class ClientReader:
                 if type(message) not in _REQUESTS:
                     self._dispatch(message, arrived_at)
             requests = [each for each in requests if type(each) in _REQUESTS]
-        view, digest = self._context.view, frame.header.digest
+        view, digest = self._context.ring.view, frame.header.digest
         if view is not None and view.digest not in (digest, self._ring_told):
             # The client has another ring or none: send it each ring of this node once.
             self._ring_told = view.digest
             state = RingState(list(view.as_wire()), roots=self._context.cluster_ids_told)
-            self._tell_session(SendRing(self._context.header, state))
+            self._tell_session(SendRing(self._context.ring.header, state))
         return requests if self._principal.identity.is_free else self._permitted(requests)
 
     def _dispatch(self, message: Any, arrived_at: float) -> None:
@@ -436,7 +434,7 @@ class ClientReader:
             self._ring_told = 0
             self._context.cut_off.heard(
                 self._ctx, self._number, self._principal.remote, message.unreached,
-                self._context.links,
+                self._context.peers.up,
             )  # fmt: skip
         elif isinstance(message, Follow):
             self._follow(message)
@@ -520,7 +518,7 @@ class ClientReader:
         else:
             self._queued_work += turn.work
         if not samples.wait:
-            samples.note(batch, now, context.view)
+            samples.note(batch, now, context.ring.view)
         is_full = flight.is_full
         if is_full:
             context.clients_full.value += 1
@@ -560,7 +558,7 @@ class ClientReader:
         self._flight.begin(len(replies), 0)
         if hops := self._context.node.trace.hops:
             carry_to_client(hops, self._session_id, replies)
-        self._tell_session(Replies(self._context.header, replies))
+        self._tell_session(Replies(self._context.ring.header, replies))
 
     def _tell_session(self, message: ControlRequest | Replies | SendRing) -> None:
         if not self._session.hand_over(message):
@@ -709,7 +707,8 @@ class PeerReader:
             refs.ordered.hand_over(OrderedHeard(self._sender, message))
         elif isinstance(message, (Published, PublishedReply)):
             port = refs.control if refs.resp is None else refs.resp
-            link = self._context.links.get(self._sender)
+            peer = self._context.peers.up.get(self._sender)
+            link = None if peer is None else peer.link
             port.hand_over(ChannelsHeard(self._sender, self._boot, message, link))
         elif isinstance(message, (DigestReply, RecordsReply, Compared)):
             if refs.anti_entropy is not None:
@@ -745,11 +744,8 @@ class PeerReader:
                 answers.append(RegisterPromise(message.round_id, boot, [], [], [], code))
             elif isinstance(message, RegisterAccept):
                 answers.append(RegisterAccepted(message.round_id, boot, [], code))
-        link = self._context.links.get(self._sender)
-        if answers and link is not None:
-            if hops := self._trace.hops:
-                carry_to_peer(hops, self._sender, answers)
-            link.tell(Outgoing(self._context.header, answers))
+        if answers:
+            self._context.peers.send(self._sender, Outgoing(self._context.ring.header, answers))
 
 
 def slices(messages: list[Any], slice_keys: int = SLICE_KEYS) -> Sequence[list[Any]]:

@@ -17,7 +17,6 @@ from actors import Behaviour, Context, Ref, Reply
 from cluster.core.messages.operations import FailureCode, Refused, Settled
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.reserved_keys import DATABASES
-from cluster.core.ring.ring import RingView
 from cluster.core.telemetry.spans import TRACE_ID_BYTES, EndedSpan
 from cluster.errors import ClusterError, Draining, InvalidValue, Overloaded, Timeout, Unavailable
 from cluster.redis.core.event_setting import OFF, EventSetting
@@ -75,11 +74,11 @@ from cluster.redis.ordered import metrics
 from cluster.redis.ordered.coroutine import as_coroutine
 from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
+from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import OrderedHeard, PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import ClientBatch, ClientGone, GetReplicatorStatistics
-from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
@@ -155,7 +154,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         has_lua: bool,
         event_setting: EventSetting = OFF,
     ) -> None:
-        self._view: RingView | None = None
+        self._ring: Final = FollowedRing()
+        self._peers: Final = FollowedPeers(node.trace)
         self._has_port: Final = has_port
         self._has_lua: Final = has_lua
         self._event_setting: Final = event_setting
@@ -166,7 +166,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._budget: Final = budget
         self._run_script: Final = run_script
         self._list_keys: Final = list_keys
-        self._links: Final[dict[str, Ref[Outgoing]]] = {}
+        self._reachable: Final[dict[str, None]] = {}
+        """The reachable nodes that know ordered databases."""
         self._earlier: Final[dict[str, None]] = {}
         """Reachable nodes that would take the data of the databases for ordinary keys."""
         self._without_groups: Final = set[str]()
@@ -206,7 +207,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             counts=self._counts,
             rng=rng,
             clock=environment.now,
-            reachable=self._links,
+            reachable=self._reachable,
             outdated=self._outdated,
             members=self._members,
             owners_of=self._owners_of,
@@ -262,8 +263,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     async def started(self, ctx: _Context) -> None:
         """Ask for the peers that can be reached, and for the ring."""
         self._budget.note_use(0)  # the pages of an earlier incarnation are gone
-        self._node.refs.peers.tell_control(Republish(ctx.ref))
-        self._node.refs.ring_keeper.tell_control(Republish(ctx.ref))
+        self._peers.catch_up(ctx, self._node.refs)
+        self._ring.catch_up(ctx, self._node.refs)
         if self._has_port and ctx.incarnation > 1:
             redis_port_ref(self._node).tell_control(TransactionsEnded(None))
         self._check_soon(ctx)
@@ -288,11 +289,12 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             ctx.start_task(look, name="check")
 
     def _owners_of(self, key: bytes) -> Sequence[str]:
-        return () if self._view is None or self._view.is_changing else self._view.owners_of(key)
+        view = self._ring.view
+        return () if view is None or view.is_changing else view.owners_of(key)
 
     def _members(self) -> list[str]:
-        ring = (each.id for each in self._view.members) if self._view else ()
-        return sorted({*ring, *self._links} - self._without_groups - {self._node.node_id})
+        ring = (each.id for each in self._ring.view.members) if self._ring.view else ()
+        return sorted({*ring, *self._reachable} - self._without_groups - {self._node.node_id})
 
     async def stopping(self, ctx: _Context) -> None:
         """Let the replicator forget this session."""
@@ -344,14 +346,16 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             case TakeEvents():
                 self._events.take(ctx.answer_later(message))
             case PeerUp():
+                self._peers.add(message)
                 self._on_up(ctx, message)
             case PeerDown():
+                self._peers.remove(message)
                 self._on_down(ctx, message.node_id, has_left=message.has_left)
             case PeersReset():
-                for node in self._links | self._earlier:
+                for node in self._peers.remove(message):
                     self._on_down(ctx, node)
             case RingChanged():
-                self._view = message.view
+                self._ring.use(message.view)
                 self._forget_outdated_strangers()
             case _Check():
                 self._on_check(ctx, message)
@@ -554,19 +558,21 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             self._node.log("warning", f"{heard.sender} has sent {error}", peer=heard.sender)
 
     def _on_up(self, ctx: _Context, up: PeerUp) -> None:
-        if up.node_id not in self._links:  # it may have forgotten the records that it has failed
+        if (
+            up.node_id not in self._reachable
+        ):  # it may have forgotten the records that it has failed
             self._wary_until[up.node_id] = ctx.now()
         (self._without_groups.discard if up.tag_max else self._without_groups.add)(up.node_id)
         (self._outdated.discard if up.knows_void else self._outdated.add)(up.node_id)
         if up.has_ordered:
             self._earlier.pop(up.node_id, None)
-            self._links[up.node_id] = up.link
+            self._reachable[up.node_id] = None
         else:
             self._on_down(ctx, up.node_id)  # it may have led a database before it was downgraded
             self._earlier[up.node_id] = None
 
     def _on_down(self, ctx: _Context, node: str, *, has_left: bool = False) -> None:
-        self._links.pop(node, None)
+        self._reachable.pop(node, None)
         self._earlier.pop(node, None)
         self._without_groups.discard(node)
         self._forget_outdated_strangers()
@@ -579,15 +585,15 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._check_soon(ctx)
 
     def _forget_outdated_strangers(self) -> None:
-        members = [each.id for each in self._view.members] if self._view else []
-        self._outdated.intersection_update([*members, *self._links, *self._earlier])
+        members = [each.id for each in self._ring.view.members] if self._ring.view else []
+        self._outdated.intersection_update([*members, *self._reachable, *self._earlier])
 
     def settled(self, ctx: _Context) -> None:
         """Do all that can be done, and send the output."""
         while self._session_id:
             for node, parts in self._core.run().items():
-                if link := self._links.get(node):
-                    self._send_parts(node, link, parts)
+                if node in self._reachable:
+                    self._send_parts(node, parts)
             requests = self._scheduler.take_requests()
             if not requests:
                 self._log_and_arm(ctx)
@@ -604,11 +610,11 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             self._drained.send(None)
             self._drained = None
 
-    def _send_parts(self, node: str, link: Ref[Outgoing], parts: list[OrderedPart]) -> None:
+    def _send_parts(self, node: str, parts: list[OrderedPart]) -> None:
         if hops := self._node.trace.hops:
             for batch in filter(None, map(batch_of, parts)):
                 hops.carry(batch, "OrderedPart", node)
-        link.hand_over(Outgoing(_HEADER, parts, has_parts=len(parts) > 1))
+        self._peers.send(node, Outgoing(_HEADER, parts, has_parts=len(parts) > 1))
 
     def _tell_port(self, message: TransactionsEnded | CheckClients) -> None:
         """Send a message even if the port's mailbox is full. They are few: each is waited for."""

@@ -15,7 +15,7 @@ A crash of this actor loses only marks: peers are then compared soon, and comple
 """
 
 from collections.abc import Sequence
-from typing import Final, Never, TypeAlias, assert_never
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
@@ -36,7 +36,7 @@ from cluster.services.anti_entropy.metrics import AntiEntropyMetrics
 from cluster.services.anti_entropy.repair_actions import RepairActions
 from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.following import FollowedPeers, FollowedRing
-from cluster.services.hops import REPAIR, carry_to_peer
+from cluster.services.hops import REPAIR
 from cluster.services.inboxes import ToAntiEntropy
 from cluster.services.messages.anti_entropy import (
     Burst,
@@ -115,7 +115,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             node.registry, lambda: self._schedule.longest_gap_s(environment.now())
         )
         self._repair_actions: Final = RepairActions(node, self._send, self._metrics.refused.add)
-        self._peers: Final = FollowedPeers()
+        self._peers: Final = FollowedPeers(node.trace)
         self._ring: Final = FollowedRing()
         self._timer: Final = Timer(_Wake())
         self._shared: dict[str, Geometry] = {}
@@ -175,7 +175,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     async def settled(self, ctx: _Context) -> None:
         """Do the check and begin the sessions that are due, answer forced ones, set the timer."""
         if to_check := self._schedule.begin_check(ctx.now()):
-            sums = await self._root_sums(ctx, to_check)
+            sums = await self._root_sums(to_check)
             self._schedule.checked(to_check, sums)
         now = ctx.now()
         for node, marked in self._schedule.begin(now):
@@ -200,12 +200,12 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             if under_way.session.wake_at <= now:
                 await self._carry_out(ctx, node, under_way.session.tick(now))
 
-    async def _root_sums(self, ctx: _Context, nodes: Sequence[str]) -> dict[str, int]:
+    async def _root_sums(self, nodes: Sequence[str]) -> dict[str, int]:
         """Return the sums of the roots that are shared with peers, as far as they are known."""
         shared = {node: each.shared for node in nodes if (each := self._geometry(node))}
         try:
             replicator = self._node.refs.replicator
-            return await ctx.ask(replicator, GetRootSums(shared), timeout_s=CHECK_TIMEOUT_S)
+            return await replicator.ask(GetRootSums(shared), timeout_s=CHECK_TIMEOUT_S)
         except AskError:
             return {}  # these peers are compared then, and their sessions report what is wrong
 
@@ -279,7 +279,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         root = result.root if has_same_interval else None
         self._schedule.ended(node, under_way.marked, ctx.now(), result.outcome, root)
         if result.compared and result.equal:
-            self._announce_equal(ctx, node, under_way, root)
+            self._announce_equal(node, under_way, root)
         self._log_result(node, result)
         self._emit_span(ctx, node, result)
         row = SyncRow(
@@ -293,9 +293,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         )
         self._report(row, under_way.syncs)
 
-    def _announce_equal(
-        self, ctx: _Context, node: str, under_way: _UnderWay, root: int | None
-    ) -> None:
+    def _announce_equal(self, node: str, under_way: _UnderWay, root: int | None) -> None:
         """Tell the local replicator and the peer which partitions a session has found equal."""
         session = under_way.session
         result = session.result
@@ -308,9 +306,9 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             purges_early=result.purges_early,
         )
         self._tell_equal(
-            ctx, node, session.boot, report, at_ms=report.at_ms, their_ms=under_way.their_ms
+            node, session.boot, report, at_ms=report.at_ms, their_ms=under_way.their_ms
         )
-        self._send(ctx, node, report)
+        self._send(node, report)
 
     def _log_result(self, node: str, result: SessionResult) -> None:
         """Log a session that had records to repair, or has ended early."""
@@ -371,10 +369,10 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         at_ms = min(report.at_ms, wall_ms)  # the peer's clock may be ahead
         frame_ms = heard.clock >> COUNTER_BITS
         their_ms = max(report.at_ms, frame_ms)
-        self._tell_equal(ctx, sender, heard.boot, report, at_ms=at_ms, their_ms=their_ms)
+        self._tell_equal(sender, heard.boot, report, at_ms=at_ms, their_ms=their_ms)
 
     def _tell_equal(
-        self, ctx: _Context, node: str, boot: int, report: Compared, *, at_ms: int, their_ms: int
+        self, node: str, boot: int, report: Compared, *, at_ms: int, their_ms: int
     ) -> None:
         """Tell the replicator which copies were equal to those of a peer, so that it may purge.
 
@@ -391,7 +389,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             told_ms=their_ms,
             purges_early=report.purges_early,
         )
-        ctx.tell(self._node.refs.replicator, equal)
+        self._node.refs.replicator.tell(equal)
 
     def _stop(self, ctx: _Context, node: str, outcome: str, reason: str) -> None:
         under_way = self._under_way.get(node)
@@ -399,12 +397,9 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             under_way.session.end(outcome, reason)
             self._ended(ctx, node)
 
-    def _send(self, ctx: Context[Never], node: str, message: Question | Compared) -> None:
-        peer = self._peers.up.get(node)
-        if peer is not None and self._ring.view is not None:
-            if hops := self._node.trace.hops:
-                carry_to_peer(hops, node, [message])
-            ctx.tell(peer.link, Outgoing(self._ring.header, [message]))
+    def _send(self, node: str, message: Question | Compared) -> None:
+        if self._ring.view is not None:
+            self._peers.send(node, Outgoing(self._ring.header, [message]))
 
     # ------------------------------------------------------------------ peers and ring
 

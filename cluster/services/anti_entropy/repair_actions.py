@@ -5,7 +5,7 @@ the peer sends something that is not a record; a later session continues the rep
 """
 
 from collections.abc import Callable
-from typing import Final, Never
+from typing import Final
 
 from actors import AskError, AskFailed, Context
 from cluster.core.anti_entropy.digest_queries import (
@@ -42,7 +42,7 @@ class RepairActions:
     def __init__(
         self,
         node: NodeContext,
-        send: Callable[[Context[Never], str, Question], None],
+        send: Callable[[str, Question], None],
         on_refused: Callable[[], None],
     ) -> None:
         """Start without deliveries.
@@ -67,11 +67,11 @@ class RepairActions:
             if isinstance(action, AskPeer):
                 if hops := self._node.trace.hops:
                     hops.lead(session.id, action.request.exchange_id)
-                self._send(ctx, session.peer, action.request)
+                self._send(session.peer, action.request)
             elif isinstance(action, AskOwn):
-                actions += await self._ask_own(ctx, session, action)
+                actions += await self._ask_own(session, action)
             elif isinstance(action, MergeHere):
-                actions += await self._merge(ctx, session, action)
+                actions += await self._merge(session, action)
             else:
                 self._push(ctx, session, action)
 
@@ -90,24 +90,20 @@ class RepairActions:
         """Return the receiver of an ended delivery; empty if it was not requested here."""
         return self._pushes.pop(token, "")
 
-    async def _ask_own(
-        self, ctx: Context[Delivered], session: RepairSession, action: AskOwn
-    ) -> list[Action]:
+    async def _ask_own(self, session: RepairSession, action: AskOwn) -> list[Action]:
         """Ask the local replicator a session's question. Returns the next actions."""
         asked = DigestQuestion(session.peer, action.request, session.ring)
         if hops := self._node.trace.hops:
             hops.lead(session.id, action.request.exchange_id)
             hops.carry(session.id, type(action.request).__name__)
         try:
-            answer = await ctx.ask(self._node.refs.replicator, asked, timeout_s=OWN_TIMEOUT_S)
+            answer = await self._node.refs.replicator.ask(asked, timeout_s=OWN_TIMEOUT_S)
         except AskError as error:
             session.end("refused", f"the replicator of this node: {error}")
             return []
         return session.on_own(answer)
 
-    async def _merge(
-        self, ctx: Context[Delivered], session: RepairSession, action: MergeHere
-    ) -> list[Action]:
+    async def _merge(self, session: RepairSession, action: MergeHere) -> list[Action]:
         """Have the local replicator merge records of the peer. Returns the next actions."""
         merge = MergeRecords(action.keys, action.records, session.ring)
         if hops := self._node.trace.hops:
@@ -115,7 +111,7 @@ class RepairActions:
                 hops.lead(write, session.id)
             hops.carry(session.id, f"{REPAIR} from {session.peer}")
         try:
-            new_count = await ctx.ask(self._node.refs.replicator, merge, timeout_s=OWN_TIMEOUT_S)
+            new_count = await self._node.refs.replicator.ask(merge, timeout_s=OWN_TIMEOUT_S)
         except AskError as error:
             cause = error.error if isinstance(error, AskFailed) else None
             if isinstance(cause, NoRoomError):
@@ -144,7 +140,7 @@ class RepairActions:
             ring=session.ring,
             session_id=session.id,
         )
-        if ctx.tell(self._node.refs.replicator, deliver):
+        if self._node.refs.replicator.tell(deliver):
             self._pushes[token] = session.peer
         else:
             session.end("refused", "the replicator of this node is overloaded")

@@ -122,7 +122,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 self._node.environment.set_members(each.id for each in message.view.members)
             case Republish():
                 for verdict in self._verdicts.values():
-                    message.to.tell_control(_as_message(verdict), cause=ctx.message_id)
+                    message.to.tell_control(_as_message(verdict))
             case IsShaky():
                 ctx.answer(message, self._is_shaky)
             case Leave():
@@ -185,7 +185,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         for node in output.late:
             self._metrics.late_probes.add(node)
         if output.is_shaky != self._is_shaky:
-            self._report_shakiness(ctx, is_shaky=output.is_shaky)
+            self._report_shakiness(is_shaky=output.is_shaky)
         if output.has_left:
             for reply in self._leaving:
                 reply.send(None)
@@ -214,9 +214,9 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             self._node.environment.asked(node, message.seq)
         return message
 
-    def _report_shakiness(self, ctx: _Context, *, is_shaky: bool) -> None:
+    def _report_shakiness(self, *, is_shaky: bool) -> None:
         self._is_shaky = is_shaky
-        self._node.refs.front_door.tell_control(ShakinessChanged(is_shaky), cause=ctx.message_id)
+        self._node.refs.front_door.tell_control(ShakinessChanged(is_shaky))
         self._node.log("info", _SHAKY if is_shaky else _NOT_SHAKY)
 
     def _report_verdict(self, ctx: _Context, verdict: MemberChange) -> None:
@@ -225,7 +225,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         state = verdict.observed_state
         before = self._verdicts.get(node)
         self._verdicts[node] = verdict
-        self._node.refs.peers.tell_control(_as_message(verdict), cause=ctx.message_id)
+        self._node.refs.peers.tell_control(_as_message(verdict))
         self._metrics.changed(state)
         if before is not None and _has_crashed(before, verdict):
             self._metrics.crashes.add(node)

@@ -24,7 +24,8 @@ from cluster.services.hops import write_ids
 from cluster.services.inboxes import ToHintQueue
 from cluster.services.messages.anti_entropy import MarkDirty
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, HintStatus, WaitDrained
-from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp, SendTo
+from cluster.services.messages.link import Outgoing
+from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import Deliver, Delivered, Missed
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
@@ -87,7 +88,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._told: HintsHeld | None = None
         self._waiting: list[tuple[str | None, Reply[None]]] = []
         """Callers of `WaitDrained`, each with the peer that it waits for; None: all."""
-        self._peers: Final = FollowedPeers()
+        self._peers: Final = FollowedPeers(node.trace)
         self._ring: Final = FollowedRing()
         self._timer: Final = Timer(_Tick(), self._late_s)
 
@@ -160,7 +161,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
             if hops := self._node.trace.hops:
                 for write in write_ids(rest.records[:SLICE_KEYS]):
                     hops.carry(write, f"{rest.node_id} lacks the write")
-            if not ctx.tell(ctx.ref, rest):
+            if not ctx.ref.tell(rest):
                 self._hints.refuse(rest.node_id, rest.keys)
 
     def _on_delivered(self, ctx: _Context, end: Delivered) -> None:
@@ -208,12 +209,12 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 timeout_s=DELIVERY_S,
                 ring=each.ring,
             )
-            if not ctx.tell(self._node.refs.replicator, delivery):
+            if not self._node.refs.replicator.tell(delivery):
                 self._hints.not_begun(each.token, ctx.now())  # its mailbox is full
         for keepers, node, keys in output.handed_over:
             for keeper in keepers:
                 missed = DirectMissed(keys, [node])
-                self._node.refs.peers.tell(SendTo(keeper, missed))
+                self._peers.send(keeper, Outgoing(self._ring.header, [missed], urgent=True))
 
     def _tell_held(self) -> None:
         """Publish for which peers hints wait, if that has changed."""

@@ -206,7 +206,7 @@ class Journal(Behaviour[ToJournal]):
                 )
                 ctx.answer(message, JournalStatus(*status))
             case Republish():
-                message.to.tell_control(upkeep.saved, cause=ctx.message_id)
+                message.to.tell_control(upkeep.saved)
             case _:
                 assert_never(message)
 

@@ -1,6 +1,6 @@
 """Messages to and from `peers`: which members exist, and which of them are reachable."""
 
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
 import attrs
 
@@ -51,14 +51,6 @@ class PeersReset:
 
 
 PeerNews: TypeAlias = PeerUp | PeerDown | PeersReset
-
-
-@attrs.frozen
-class SendTo:
-    """Asks `peers` to send a message to one peer, if that is reachable."""
-
-    node_id: str
-    message: Any
 
 
 @attrs.frozen

@@ -182,7 +182,7 @@ class Link(Behaviour[LinkMessage]):
     async def started(self, ctx: _Context) -> None:
         """Dial at once; a connection of an earlier incarnation ended with it."""
         if ctx.incarnation > 1:
-            self._tell_peers(ctx, LinkDown(self._address, "the link crashed"))
+            self._tell_peers(LinkDown(self._address, "the link crashed"))
         self._backoff = RetryDelays(REDIAL_FIRST_S, REDIAL_MAX_S, ctx.rng)
         self._backoff_refused = RetryDelays(REDIAL_FIRST_S, REDIAL_REFUSED_MAX_S, ctx.rng)
         self._dial_timer.restart(ctx, 0.0)
@@ -332,7 +332,7 @@ class Link(Behaviour[LinkMessage]):
         welcome = message.welcome
         self._outbox = Outbox(self._codec_for(welcome), self._options.traffic, self._tell_dropped)
         up = LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, tuple(welcome.roots))
-        self._tell_peers(ctx, up)
+        self._tell_peers(up)
 
     def _codec_for(self, peer: Welcome) -> Codec:
         """Return a codec within the peer's limit: for a larger frame, it would close the link."""
@@ -347,10 +347,10 @@ class Link(Behaviour[LinkMessage]):
         return Codec(codec.name, attrs.evolve(codec.limits, frame_bytes_max=peer.frame_max))
 
     def _tell_peers(
-        self, ctx: _Context, message: LinkUp | LinkDown | LinkFails | LinkIsSelf | NodeIdTaken
+        self, message: LinkUp | LinkDown | LinkFails | LinkIsSelf | NodeIdTaken
     ) -> None:
         """Send a notice on the control lane: there are few, and none may be lost."""
-        self._peers.tell_control(message, cause=ctx.message_id)
+        self._peers.tell_control(message)
 
     def _announce(self, ctx: _Context, level: str, text: str, what: str) -> None:
         node, peer = self._options.node, self._address
@@ -363,16 +363,16 @@ class Link(Behaviour[LinkMessage]):
         self._dials = False
         self._outbox.clear()
         if isinstance(error, DialledSelfError):
-            self._tell_peers(ctx, LinkIsSelf(self._address))
+            self._tell_peers(LinkIsSelf(self._address))
             return
         reason = str(error)
         if error is not None and not isinstance(error, ClusterError):
             reason = self._on_mistake(ctx, error)
         if was_up:
-            self._tell_peers(ctx, LinkDown(self._address, reason))
+            self._tell_peers(LinkDown(self._address, reason))
         cause = self._cause_of(error)
         if isinstance(error, DuplicateNodeIdError):
-            self._on_duplicate_id(ctx, error)
+            self._on_duplicate_id(error)
         self._note(ctx, reason, cause)
         self._dial_later(ctx, self._backoff_refused if cause.is_refusal else self._backoff)
 
@@ -392,10 +392,10 @@ class Link(Behaviour[LinkMessage]):
             self._announce(ctx, "error", reason, "meets an unforeseen error in dialling")
         return reason
 
-    def _on_duplicate_id(self, ctx: _Context, error: DuplicateNodeIdError) -> None:
+    def _on_duplicate_id(self, error: DuplicateNodeIdError) -> None:
         if error.taken:
             is_outdated = isinstance(error.__cause__, OutdatedBootError)
-            self._tell_peers(ctx, NodeIdTaken(str(error), is_outdated))
+            self._tell_peers(NodeIdTaken(str(error), is_outdated))
         elif isinstance(error, OutdatedBootError):
             self._options.on_outdated(error.known_boot, str(error))
 
@@ -415,7 +415,7 @@ class Link(Behaviour[LinkMessage]):
             self._failing_since = ctx.now()
         if reason != self._reason:
             self._reason = reason
-            self._tell_peers(ctx, LinkFails(self._address, reason, cause))
+            self._tell_peers(LinkFails(self._address, reason, cause))
         if cause.is_refusal and not self._is_refusal_told:
             self._is_told = self._is_refusal_told = True
             self._announce(ctx, "warning", reason, "fails the handshake with")

@@ -1,12 +1,12 @@
 """The peers: which nodes are known, one link actor for each, and which of them are reachable.
 
 A shell around `core.membership.peer_directory`, the list of known nodes. It starts and stops
-links, tells other actors what the core reports (`PeerUp`, `PeerDown`, `MemberMet`), and passes on
-messages between members.
+links, tells other actors what the core reports (`PeerUp`, `PeerDown`, `MemberMet`), and tells
+peers which members it knows.
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
@@ -41,7 +41,6 @@ from cluster.services.messages.peers import (
     PeerNews,
     PeersReset,
     PeerUp,
-    SendTo,
     UnreachableAddress,
 )
 from cluster.services.messages.republish import Republish
@@ -154,10 +153,10 @@ class Peers(Behaviour[PeersMessage]):
 
     async def started(self, ctx: _Context) -> None:
         """Publish that no peer is reachable yet, and ask for the current ring and connections."""
-        self._publish(ctx, PeersReset())
+        self._publish(PeersReset())
         self._ring.catch_up(ctx, self._node.refs)
         self._node.refs.front_door.tell_control(Republish(ctx.ref))
-        self._tell_detector(ctx, PeersReset())
+        self._tell_detector(PeersReset())
         self._introduce_timer.restart(ctx, INTRODUCE_INTERVAL_S)
 
     async def receive(self, ctx: _Context, message: PeersMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
@@ -169,10 +168,8 @@ class Peers(Behaviour[PeersMessage]):
             case RingChanged():
                 self._ring.use(message.view)
                 await self._meet_ring(ctx)
-            case SendTo():
-                self._send(ctx, message.node_id, message.message)
             case Republish():
-                self._tell_again(ctx, message.to)
+                self._tell_again(message.to)
             case GetIntroduction():
                 ctx.answer(message, self._introduction(message.address))
             case GetMembers():
@@ -190,13 +187,13 @@ class Peers(Behaviour[PeersMessage]):
             case PeerConnection():
                 await self._on_session(ctx, members, message)
             case MembersHeard():
-                self._introduce(ctx, members, message)
+                self._introduce(members, message)
                 await self._hear(ctx, members, message.sender, message.members)
             case MemberVerdict():
                 verdict = message.node_id, message.boot, message.state, message.counter
                 await self._do(ctx, members.set_verdict(*verdict))
             case RootsChanged():
-                self._merge_cluster_ids(ctx, message.cluster_ids)
+                self._merge_cluster_ids(message.cluster_ids)
             case NodeIdTaken():
                 self._on_name_taken(message)
             case _SeekAgain():
@@ -208,30 +205,30 @@ class Peers(Behaviour[PeersMessage]):
             case _:
                 assert_never(message)
 
-    def _tell_again(self, ctx: _Context, to: Ref[PeerUp]) -> None:
+    def _tell_again(self, to: Ref[PeerUp]) -> None:
         for up in self._up.values():
-            to.tell_control(up, cause=ctx.message_id)
-        self._tell_members(ctx)
+            to.tell_control(up)
+        self._tell_members()
         if to == self._node.refs.front_door:
-            self._tell_cluster_ids(ctx)
+            self._tell_cluster_ids()
 
     def _introduction(self, address: str) -> Introduction:
         if self._members is None:
             return Introduction(self._cluster_ids)
         return self._members.introduction(address, self._cluster_ids)
 
-    def _merge_cluster_ids(self, ctx: _Context, others: ClusterIds) -> None:
+    def _merge_cluster_ids(self, others: ClusterIds) -> None:
         cluster_ids = merged(self._cluster_ids, others)
         if cluster_ids != self._cluster_ids:
             self._cluster_ids = cluster_ids
-            self._tell_cluster_ids(ctx)
+            self._tell_cluster_ids()
 
-    def _tell_cluster_ids(self, ctx: _Context) -> None:
+    def _tell_cluster_ids(self) -> None:
         """Send the ids to the front door for handshakes, and to the replicator for its disk."""
         if self._members is not None:
             changed = RootsChanged(self._members.address, self._cluster_ids)
-            self._node.refs.front_door.tell_control(changed, cause=ctx.message_id)
-            self._node.refs.replicator.tell_control(changed, cause=ctx.message_id)
+            self._node.refs.front_door.tell_control(changed)
+            self._node.refs.replicator.tell_control(changed)
 
     async def _locate(self, ctx: _Context, message: Bound | SeedStandsFor) -> None:
         """Learn the address of this node, or those of seeds."""
@@ -247,13 +244,13 @@ class Peers(Behaviour[PeersMessage]):
         self._options = self._make_options(address)
         own = self._make_own(address)
         self._members = PeerDirectory(own, self._seeds, self._clock_offset_max_ms)
-        self._tell_cluster_ids(ctx)
+        self._tell_cluster_ids()
         for seed, addresses in self._behind.items():
             await self._do(ctx, self._members.resolve_seed(seed, addresses))
         await self._do(ctx, self._members.start())
         self._minute_timer.restart(ctx, MINUTE_S)
         await self._meet_ring(ctx)
-        self._tell_detector(ctx, Republish(ctx.ref))  # earlier verdicts could not be kept
+        self._tell_detector(Republish(ctx.ref))  # earlier verdicts could not be kept
 
     async def _on_session(
         self, ctx: _Context, members: PeerDirectory, message: PeerConnection
@@ -270,7 +267,7 @@ class Peers(Behaviour[PeersMessage]):
         )
         await self._do(ctx, members.accepted(message.node_id, message.boot, message.address))
         if message.address in self._dial_failures and message.address in self._links:
-            self._links[message.address].tell_control(DialNow(), cause=ctx.message_id)
+            self._links[message.address].tell_control(DialNow())
 
     async def _on_link(
         self,
@@ -295,14 +292,14 @@ class Peers(Behaviour[PeersMessage]):
         if self._links.get(message.address) != message.link:
             return
         self._connected[message.address] = None
-        self._merge_cluster_ids(ctx, (*message.cluster_ids, message.boot))
+        self._merge_cluster_ids((*message.cluster_ids, message.boot))
         self._dial_failures.succeeded(message.address)
         self._node.log(
             "info", f"link to {message.node_id} at {message.address} is up", peer=message.node_id
         )
         output = members.linked(message.address, message.node_id, message.boot)
         await self._do(ctx, output)
-        ctx.tell(message.link, self._outgoing(MembersUpdate(members.entries())))
+        self._send(message.link, MembersUpdate(members.entries()))
 
     async def _forget_gone(self, ctx: _Context, members: PeerDirectory) -> None:
         self._minute_timer.restart(ctx, MINUTE_S)
@@ -318,7 +315,7 @@ class Peers(Behaviour[PeersMessage]):
                 "the members"
             )
             self._node.log("info", text, peer=node)
-            self._tell_detector(ctx, ForgetMember(node))
+            self._tell_detector(ForgetMember(node))
         await self._do(ctx, output)
 
     def _on_name_taken(self, message: NodeIdTaken) -> None:
@@ -339,13 +336,13 @@ class Peers(Behaviour[PeersMessage]):
     ) -> None:
         await self._do(ctx, members.introduced(sender, entries, self._node.environment.wall_ms()))
 
-    def _introduce(self, ctx: _Context, members: PeerDirectory, message: MembersHeard) -> None:
+    def _introduce(self, members: PeerDirectory, message: MembersHeard) -> None:
         for entry in message.members:
             if entry.id == message.sender:
                 there = frozenset(each.id for each in message.members)
                 here = there.union(each.id for each in members.entries())
                 met = MemberMet(entry, message.header.epoch, message.header.digest, there, here)
-                ctx.tell(self._node.refs.ring_keeper, met)
+                self._node.refs.ring_keeper.tell(met)
 
     def _introduce_again(self, ctx: _Context) -> None:
         """Send the known members to all peers at intervals, until the cluster has a ring."""
@@ -354,7 +351,7 @@ class Peers(Behaviour[PeersMessage]):
         if self._members is not None:
             update = MembersUpdate(self._members.entries())
             for address in self._connected:
-                ctx.tell(self._links[address], self._outgoing(update))
+                self._send(self._links[address], update)
             self._dial_failures.check(self._members, ctx.now())
         self._introduce_timer.restart(ctx, INTRODUCE_INTERVAL_S)
 
@@ -366,7 +363,7 @@ class Peers(Behaviour[PeersMessage]):
                 for each in self._ring.view.everyone()
             ]
             await self._hear(ctx, self._members, "", named)
-            self._tell_members(ctx)
+            self._tell_members()
             if self._members.members_at(UNKNOWN_ADDRESS):
                 self._seeks = 0
                 self._seek_timer.restart(ctx, SEEK_AGAIN.pause_s(0))
@@ -392,41 +389,41 @@ class Peers(Behaviour[PeersMessage]):
             self._transitions.labels("unreachable").value += 1
             why = "its link is down, or it does not answer"
             has_left = any(each.id == node and each.state == "left" for each in self._statuses())
-            self._publish(ctx, PeerDown(node, boot, why, has_left))
+            self._publish(PeerDown(node, boot, why, has_left))
         for node, boot, address in output.up:
             self._up[node] = PeerUp(node, boot, self._links[address], *self._supports[node])
             self._node.log("info", f"{node} can be reached", peer=node)
             if self._ring.view is not None:  # else this node starts, and meets all others
                 record_decision(self._node.trace, ctx, "reaches", [node])
             self._transitions.labels("alive").value += 1
-            self._publish(ctx, self._up[node])
+            self._publish(self._up[node])
         if output.up or output.down or self._ring.view is None:
-            self._tell_members(ctx)
+            self._tell_members()
         if output.news and self._members is not None:
             update = MembersUpdate(self._members.take_news(has_ring=self._ring.view is not None))
             for link in self._links.values():
-                ctx.tell(link, self._outgoing(update))
+                self._send(link, update)
         if self._members is not None:
-            self._tell_links(ctx, self._members)
+            self._tell_links(self._members)
 
-    def _tell_members(self, ctx: _Context) -> None:
+    def _tell_members(self) -> None:
         for port in (self._node.refs.resp, self._node.refs.http):
             if port is not None:
                 changed = MembersChanged(self._statuses(), tuple(self._up.values()))
-                port.tell_control(changed, cause=ctx.message_id)
+                port.tell_control(changed)
 
-    def _tell_links(self, ctx: _Context, members: PeerDirectory) -> None:
+    def _tell_links(self, members: PeerDirectory) -> None:
         """Send changes of members and links to the failure detector."""
         for node, (boot, way) in members.links().items():
             link, link_boot = (None, 0) if way is None else (self._links[way[0]], way[1])
             if self._linked.get(node) != (boot, link, link_boot):
                 self._linked[node] = (boot, link, link_boot)
-                self._tell_detector(ctx, LinkTo(node, boot, link, link_boot))
+                self._tell_detector(LinkTo(node, boot, link, link_boot))
 
-    def _tell_detector(self, ctx: _Context, message: ToFailureDetector) -> None:
+    def _tell_detector(self, message: ToFailureDetector) -> None:
         detector = self._node.refs.failure_detector
         if detector is not None:
-            detector.tell_control(message, cause=ctx.message_id)
+            detector.tell_control(message)
 
     def _start_link(self, ctx: _Context, address: str) -> Ref[ToLink]:
         assert self._options is not None, "nobody is dialled before the node listens"
@@ -445,7 +442,7 @@ class Peers(Behaviour[PeersMessage]):
             )
         )
 
-    def _publish(self, ctx: _Context, message: PeerNews) -> None:
+    def _publish(self, message: PeerNews) -> None:
         """Send a notice to all subscribers on the control lane: in order, and never lost."""
         refs = self._node.refs
         subscribers: tuple[Ref[PeerNews] | None, ...] = (
@@ -459,15 +456,10 @@ class Peers(Behaviour[PeersMessage]):
         )
         for subscriber in subscribers:
             if subscriber is not None:
-                subscriber.tell_control(message, cause=ctx.message_id)
+                subscriber.tell_control(message)
 
-    def _send(self, ctx: _Context, node: str, message: Any) -> None:
-        up = self._up.get(node)
-        if up is not None:
-            ctx.tell(up.link, self._outgoing(message))
-
-    def _outgoing(self, message: Any) -> Outgoing:
-        return Outgoing(self._ring.header, [message], urgent=True)
+    def _send(self, link: Ref[Outgoing], update: MembersUpdate) -> None:
+        link.hand_over(Outgoing(self._ring.header, [update], urgent=True))
 
     def _all_silent(self) -> tuple[UnreachableAddress, ...]:
         if self._members is None:

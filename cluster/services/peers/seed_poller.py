@@ -112,7 +112,7 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
             named = ", ".join(answer.addresses) or "no other node"
             self._node.log("info", f"--seed-source names {named}")
         if self._found is not None:  # each time, since `peers` forgets them in a crash
-            self._node.refs.peers.tell_control(self._found, cause=ctx.message_id)
+            self._node.refs.peers.tell_control(self._found)
 
     def _on_failure(self, ctx: _Context, why: str) -> None:
         """Announce the first failure of a series, and only log the others."""

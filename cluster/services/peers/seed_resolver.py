@@ -73,7 +73,7 @@ class SeedResolver(Behaviour[SeedResolverMessage]):
                 self._lookups += 1
             case _FoundSeeds():
                 for each in message.outcome.unwrap():
-                    self._node.refs.peers.tell_control(each, cause=ctx.message_id)
+                    self._node.refs.peers.tell_control(each)
             case _:
                 assert_never(message)
 

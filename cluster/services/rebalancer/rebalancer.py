@@ -104,7 +104,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         )
         self._attempt = 0
         """Rises when the replicator has discarded copies, so that earlier pulls no longer count."""
-        self._peers: Final = FollowedPeers()
+        self._peers: Final = FollowedPeers(node.trace)
         self._ring: Final = FollowedRing()
         """It comes from the replicator, together with the partitions to pull."""
         self._timer: Final = Timer(_Wake())
@@ -159,7 +159,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """Send the requests that are due now, and set the timer for the next ones."""
         now = ctx.now()
         for node, request in self._pulls.requests(now):
-            ctx.tell(self._peers.up[node].link, Outgoing(self._ring.header, [request]))
+            self._peers.send(node, Outgoing(self._ring.header, [request]))
         self._submit_for_verdict(ctx, self._pulls.to_report_again(now))
         if to_look_up := self._pulls.to_look_up(now):
             look_up = LookUpRoots(ctx.ref, tuple(to_look_up))
@@ -214,7 +214,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             # On the control lane: if a report were lost, its partitions would stay recovering.
             some = tuple(pulled[start : start + JUDGED_AT_ONCE])
             message = PartitionsPulled(ctx.ref, some, self._ring.header.epoch, self._attempt)
-            self._node.refs.replicator.tell_control(message, cause=ctx.message_id)
+            self._node.refs.replicator.tell_control(message)
 
     def _on_judged(self, ctx: _Context, message: PartitionsJudged) -> None:
         """Take the replicator's verdict on pulled partitions.

@@ -310,7 +310,7 @@ class CopyRecovery:
             # After this wait, a majority of the disks may go on without the absent owners.
             self._has_begun_wait = True
             self._wait_timer.restart(ctx, MAJORITY_WAIT_S)
-        self._tell_rebalancer(ctx)
+        self._tell_rebalancer()
         self._repeat_progress(view.epoch)
         self._tell_progress()
         self._plan_freeing(ctx)
@@ -409,22 +409,22 @@ class CopyRecovery:
             self._progress[said.node_id] = said
             self._keeper.tell_control(said)
 
-    def subscribe(self, ctx: Context[RecoveryTimer], message: SubscribeToPulls) -> None:
+    def subscribe(self, message: SubscribeToPulls) -> None:
         """Tell the rebalancer which partitions to pull, now and after each change."""
         self._rebalancer = message.to
-        self._tell_rebalancer(ctx)
+        self._tell_rebalancer()
 
-    def _tell_rebalancer(self, ctx: Context[RecoveryTimer]) -> None:
+    def _tell_rebalancer(self) -> None:
         """Send the rebalancer all partitions that are to be pulled now."""
         if self._rebalancer is not None and self._view is not None:
             partitions, moves, held = map(tuple, self.recovery.wanted())
             attempt, is_returning = self.recovery.attempt, bool(self.voting.returning)
             pull = PullPartitions(self._view, partitions, moves, held, attempt, is_returning)
-            self._rebalancer.tell_control(pull, cause=ctx.message_id)
+            self._rebalancer.tell_control(pull)
 
     # ------------------------------------------------------------------ pages and verdicts
 
-    def merge_page(self, ctx: Context[RecoveryTimer], message: MergePage) -> None:
+    def merge_page(self, message: MergePage) -> None:
         """Merge a page that the rebalancer has pulled, and tell it the outcome."""
         failure = self._dispatcher.merge_page(message.node_id, message.page, message.epoch)
         # The rebalancer gets the new digests, so that it does not pull what is equal already.
@@ -436,14 +436,14 @@ class CopyRecovery:
             sums=tuple(self.recovery.receiver.sums(roots)),
             is_idle=self._coordinator.time.is_idle,
         )
-        message.reply_to.tell_control(merged, cause=ctx.message_id)
+        message.reply_to.tell_control(merged)
 
-    def look_up_roots(self, ctx: Context[RecoveryTimer], message: LookUpRoots) -> None:
+    def look_up_roots(self, message: LookUpRoots) -> None:
         """Tell the rebalancer the digests of local copies, so that equal ones are not sent."""
         assert self._view is not None, "nothing is pulled without a ring"
         found = tuple(self.recovery.receiver.roots(message.partitions))
         answer = RootsFound(self._view.epoch, found, tuple(self.recovery.receiver.sums(found)))
-        message.reply_to.tell_control(answer, cause=ctx.message_id)
+        message.reply_to.tell_control(answer)
 
     def judge_pulled(self, ctx: Context[RecoveryTimer], message: PartitionsPulled) -> None:
         """Decide which of the pulled copies may vote, and tell the rebalancer."""
@@ -461,7 +461,7 @@ class CopyRecovery:
             boots=tuple(verdict.boots),
             put_off=tuple(verdict.put_off),
         )
-        message.reply_to.tell_control(answer, cause=ctx.message_id)
+        message.reply_to.tell_control(answer)
         self._tell_progress()
         self._on_change()
 
@@ -533,7 +533,7 @@ class CopyRecovery:
         answers = self._dispatcher.serve_recovery(sender, batch.boot, message, same_ring=same_ring)
         if isinstance(message, WarmBits):
             if same_ring:
-                self._tell_peer_has_ring(ctx, sender)
+                self._tell_peer_has_ring(sender)
             if self.recovery.attempt != attempt_before:  # it rises when copies are discarded
                 if self.recovery.counters.copies_superseded != superseded_before:
                     self._report_superseded(ctx, sender)
@@ -544,11 +544,11 @@ class CopyRecovery:
             self._on_change()
         return answers
 
-    def _tell_peer_has_ring(self, ctx: Context[RecoveryTimer], peer: str) -> None:
+    def _tell_peer_has_ring(self, peer: str) -> None:
         """Tell the ring keeper that a peer has the current ring, so it stops asking that peer."""
         view = self._view
         if view is not None and view.founded:  # a decided ring; a bootstrapped one is not tracked
-            ctx.tell(self._keeper, FrameObserved(peer, view.epoch, view.digest))
+            self._keeper.tell(FrameObserved(peer, view.epoch, view.digest))
 
     def _take_peer_progress(self, batch: PeerBatch, report: WarmBits) -> None:
         """Pass on how far a peer has come in a ring change, unless it has sent a newer report."""
@@ -579,7 +579,7 @@ class CopyRecovery:
         self._node.announce(ctx, "warning", text, decision, kind="memory")
 
     def _pull_discarded(self, ctx: Context[RecoveryTimer]) -> None:
-        self._tell_rebalancer(ctx)
+        self._tell_rebalancer()
         self._tell_progress()
         self._plan_freeing(ctx)
 
@@ -614,7 +614,7 @@ class CopyRecovery:
         """Send peers the reports that are due, and set the timer for the next ones."""
         header = self._mail.header()
         for node, message in self.recovery.announcer.due():
-            self._mail.send(node, Outgoing(header, [message], urgent=True))
+            self._mail.peers.send(node, Outgoing(header, [message], urgent=True))
         wake_at = self.recovery.announcer.wake_at
         if wake_at is not None:
             self._news_timer.set_by(ctx, wake_at)

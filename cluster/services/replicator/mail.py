@@ -5,9 +5,7 @@ from typing import Any, Final
 from actors import Ref, TraceLog
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.following import FollowedPeers, FollowedRing
-from cluster.services.hops import carry_to_peer
 from cluster.services.messages.front_door import ToSession
-from cluster.services.messages.link import Outgoing
 from cluster.wire.client_messages import FrameHeader
 
 ENDED_MAX: Final = 8192
@@ -22,9 +20,8 @@ class PeerMail:
     """
 
     def __init__(self, coordinator: Coordinator, trace: TraceLog) -> None:
-        self._trace: Final = trace
         self._coordinator: Final = coordinator
-        self.peers: Final = FollowedPeers()
+        self.peers: Final = FollowedPeers(trace)
         self.ring: Final = FollowedRing()
         self.answers: dict[str, list[Any]] = {}
         """Waiting answers by node. The caller that sends them replaces the dict by an empty one."""
@@ -41,14 +38,6 @@ class PeerMail:
     def answer(self, node: str, message: Any) -> None:
         """Queue an answer; it leaves with other messages for the node after this batch of mail."""
         self.answers.setdefault(node, []).append(message)
-
-    def send(self, node: str, message: Outgoing) -> None:
-        """Pass a message to the link of a peer, if the peer is reachable."""
-        peer = self.peers.up.get(node)
-        if peer is not None:
-            if self._trace.hops:
-                carry_to_peer(self._trace.hops, node, message.messages)
-            peer.link.hand_over(message)
 
 
 class ReplyRoutes:

@@ -195,7 +195,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case PeerBatch():
                 parts.peers.serve(ctx, message)
             case _Tick():
-                parts.timers.tick(ctx)
+                parts.timers.tick()
             case ClientGone():
                 parts.clients.on_gone(message)
             case BootProven():
@@ -222,7 +222,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case RingChanged():
                 parts.ring.enter(ctx, message)
             case Republish():
-                parts.ring.republish(ctx, message)
+                parts.ring.republish(message)
 
             # The hint queue and anti-entropy.
             case Deliver():
@@ -244,11 +244,11 @@ class Replicator(Behaviour[ReplicatorMessage]):
 
             # The rebalancer, and the recovery of copies.
             case SubscribeToPulls():
-                parts.recovering.subscribe(ctx, message)
+                parts.recovering.subscribe(message)
             case LookUpRoots():
-                parts.recovering.look_up_roots(ctx, message)
+                parts.recovering.look_up_roots(message)
             case MergePage():
-                parts.recovering.merge_page(ctx, message)
+                parts.recovering.merge_page(message)
             case PartitionsPulled():
                 parts.recovering.judge_pulled(ctx, message)
             case _News():

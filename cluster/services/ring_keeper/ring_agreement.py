@@ -109,6 +109,7 @@ class RingAgreement:
         self._adopt: Final = adopt
         self.change_driver: Final = ChangeDriver(node.node_id, node.boot)
         self._propagation: Final = RingPropagation(node.node_id)
+        self._peers: Final = peers
         self._links: Final = peers.up
         self._asked: Any = None
         """The last question that was sent to voters."""
@@ -184,7 +185,7 @@ class RingAgreement:
         for node in nodes:
             up = self._links.get(node)
             if up is not None and up.changes_ring:
-                up.link.tell_control(Outgoing(header, [message], urgent=True))
+                self._peers.send(node, Outgoing(header, [message], urgent=True))
 
     # ------------------------------------------------------------------ votes
 
@@ -206,14 +207,14 @@ class RingAgreement:
             register.on_answer(message.sender, said)
         self._go_on(ctx)
 
-    def save_vote(self, ctx: Context[AskAgain]) -> None:
+    def save_vote(self) -> None:
         """Have the vote of this node saved, if it has changed."""
         if self._node.refs.journal is None:
             return
         row = self.register.vote_row()
         if row != self._vote_cast:
             self._vote_cast = row
-            self._node.refs.replicator.tell_control(VoteCast(row), cause=ctx.message_id)
+            self._node.refs.replicator.tell_control(VoteCast(row))
 
     def on_saved(self, ctx: Context[AskAgain], saved: ChangesSaved) -> None:
         """Answer the questions whose answers have waited for the disk."""
@@ -234,7 +235,7 @@ class RingAgreement:
         """Adopt the next ring if it is decided; else send the next question, if there is one."""
         register = self.register
         self._count_old_releases()
-        self.save_vote(ctx)
+        self.save_vote()
         decided = register.decided
         if decided is not None and self._may_adopt_decided(ctx):
             self._adopt(ctx, decided)

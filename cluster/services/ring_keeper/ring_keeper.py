@@ -28,10 +28,11 @@ from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
 from cluster.core.values import CoreError
 from cluster.services.background_work import run_in_slices
 from cluster.services.decisions import Decision
-from cluster.services.following import FollowedPeers
+from cluster.services.following import FollowedPeers, header_of
 from cluster.services.inboxes import ToRingKeeper
 from cluster.services.messages.front_door import Bound
-from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp, SendTo
+from cluster.services.messages.link import Outgoing
+from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import (
     CancelChange,
@@ -163,7 +164,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._state: RingTracker | None = None
         self._address = ""
         """Where others dial this node; empty until its port is bound."""
-        self._peers: Final = FollowedPeers()
+        self._peers: Final = FollowedPeers(node.trace)
         self._agreement: Final = RingAgreement(node, register, self._peers, self._adopt)
         self._waiting_timer: Final = Timer(_StillWaiting())
         self._startup_timer: Final = Timer(_StartupWaitOver())
@@ -202,7 +203,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 for node in self._peers.remove(message):
                     self._on_lost(ctx, node)
             case Republish():
-                self._republish(ctx, message.to)
+                self._republish(message.to)
             case GetRing():
                 ctx.answer(message, self._status(ctx))
             case ChangeRing() | CancelChange() | ReturnToRing():
@@ -218,7 +219,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             case RingHeard():
                 self._on_ring(ctx, state, message)
             case RingAsked():
-                self._exchange_rings(ctx, RingOutput(tell=True), message.sender)
+                self._exchange_rings(RingOutput(tell=True), message.sender)
             case VoteHeard():
                 self._on_vote(ctx, state, message)
             case TargetProgress():
@@ -236,21 +237,21 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             case _:
                 assert_never(message)
 
-    def settled(self, ctx: _Context) -> None:
+    def settled(self, ctx: _Context) -> None:  # noqa: ARG002 - the signature of `Behaviour`
         """Publish the ring again if the last batch of mail has confirmed it."""
         if self._state is not None and self._agreement.register.confirmed != self._confirmed:
-            self._tell_ring(ctx, self._state)
+            self._tell_ring(self._state)
 
     # ------------------------------------------------------------------ the start
 
     def _ask_sources(self, ctx: _Context) -> None:
         """Ask for the address, the ring in use, the peers, and what the disk has saved."""
         refs = self._node.refs
-        refs.front_door.tell_control(Republish(ctx.ref), cause=ctx.message_id)
-        refs.replicator.tell_control(Republish(ctx.ref), cause=ctx.message_id)
+        refs.front_door.tell_control(Republish(ctx.ref))
+        refs.replicator.tell_control(Republish(ctx.ref))
         self._peers.catch_up(ctx, refs)
         if refs.journal is not None:
-            refs.journal.tell_control(Republish(ctx.ref), cause=ctx.message_id)
+            refs.journal.tell_control(Republish(ctx.ref))
 
     def _on_bound(self, ctx: _Context, address: str) -> None:
         """Start the core, the first time that the address of this node is told."""
@@ -304,10 +305,10 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
 
     # ------------------------------------------------------------------ questions
 
-    def _republish(self, ctx: _Context, to: Ref[RingChanged]) -> None:
+    def _republish(self, to: Ref[RingChanged]) -> None:
         state = self._state
         if state is not None and state.view is not None:
-            to.tell_control(self._ring_changed(state, state.view), cause=ctx.message_id)
+            to.tell_control(self._ring_changed(state, state.view))
 
     def _status(self, ctx: _Context) -> RingStatus:
         state = self._state
@@ -452,18 +453,18 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         learned = state.learn(told.sender, ring, told.founding, told.skipped_epoch)
         self._carry_out(ctx, learned, told.sender, told.driver)
         if learned.doubt:
-            self._tell_other_founders(ctx, state)
+            self._tell_other_founders(state)
         if learned.proven and learned.changed is None:
             assert state.view is not None, "the proof is about a ring that was adopted"
             changed = self._ring_changed(state, state.view)
-            self._node.refs.replicator.tell_control(changed, cause=ctx.message_id)
+            self._node.refs.replicator.tell_control(changed)
 
-    def _tell_other_founders(self, ctx: _Context, state: RingTracker) -> None:
+    def _tell_other_founders(self, state: RingTracker) -> None:
         """Send the doubtful ring to the members of the one before it, as evidence for them."""
         assert state.earlier_cluster is not None, "a doubt begins the proof"
         for member in state.earlier_cluster.members:
             if member != self._node.node_id:
-                self._exchange_rings(ctx, RingOutput(tell=True), member)
+                self._exchange_rings(RingOutput(tell=True), member)
 
     def _on_met(self, ctx: _Context, state: RingTracker, message: MemberMet) -> None:
         """Pass a member's description of itself to the core, which may bootstrap the ring."""
@@ -499,7 +500,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         if output.doubt:
             # If the cluster is older than this boot, an earlier boot may have voted in it.
             self._agreement.register.mark_restarted()
-            self._agreement.save_vote(ctx)
+            self._agreement.save_vote()
         if output.changed is not None:
             is_own = other in ("", self._node.node_id)
             self._enter_ring(ctx, output.changed, driver, is_own=is_own)
@@ -507,7 +508,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             self._conflicts.pop(other, None)
         else:
             self._note_conflict(ctx, other, output.conflict)
-        self._exchange_rings(ctx, output, other)
+        self._exchange_rings(output, other)
 
     def _note_conflict(self, ctx: _Context, peer: str, conflict: str) -> None:
         """Count a ring that contradicts that of this node; report it unless it is a repeat."""
@@ -517,12 +518,16 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             decision = Decision("refuses the conflicting ring of", [peer])
             self._node.announce(ctx, "error", conflict, decision, kind="ring", peer=peer)
 
-    def _exchange_rings(self, ctx: _Context, output: RingOutput, other: str) -> None:
+    def _exchange_rings(self, output: RingOutput, other: str) -> None:
         """Ask a peer for its ring, or send it that of this node, as the output says."""
         if output.ask:
-            ctx.tell(self._node.refs.peers, SendTo(other, RingRequest()))
+            self._send(other, RingRequest())
         if output.tell and (told := self._ring_for_peers()) is not None:
-            ctx.tell(self._node.refs.peers, SendTo(other, told))
+            self._send(other, told)
+
+    def _send(self, node: str, message: RingRequest | RingState) -> None:
+        view = None if self._state is None else self._state.view
+        self._peers.send(node, Outgoing(header_of(view), [message], urgent=True))
 
     def _member_count(self) -> int:
         view = None if self._state is None else self._state.view
@@ -553,7 +558,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._agreement.change_driver.enter(view, driver, ctx.now())
         to_spread = self._ring_for_peers() if is_own else None
         self._agreement.enter(ctx, view.spec, to_spread, founded=state.is_founder)
-        self._tell_ring(ctx, state)
+        self._tell_ring(state)
 
     def _describe(self, state: RingTracker, view: RingView) -> str:
         """Return the line of the log for a new ring."""
@@ -592,7 +597,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             self._node.announce(ctx, "info", text, decision, kind="ring", peer=member)
         self._void = view.void
 
-    def _tell_ring(self, ctx: _Context, state: RingTracker) -> None:
+    def _tell_ring(self, state: RingTracker) -> None:
         """Publish the current ring in this node, and whether the node is confirmed."""
         if state.view is None:
             return
@@ -611,7 +616,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         )
         for subscriber in subscribers:
             if subscriber is not None:
-                subscriber.tell_control(changed, cause=ctx.message_id)
+                subscriber.tell_control(changed)
 
     def _ring_changed(self, state: RingTracker, view: RingView) -> RingChanged:
         founding = tuple(state.founding.items())

@@ -101,7 +101,7 @@ def test_markers_excuse_no_frames_beside_those_of_comparisons():
         actor = behaviour_of(world.cluster["n1"], "anti_entropy", AntiEntropy)
         while True:
             report = Compared(at_ms=0, partitions=[], except_leaves=[])
-            actor._peers.up["n2"].link.tell(Outgoing(actor._ring.header, [report]))
+            actor._peers.send("n2", Outgoing(actor._ring.header, [report]))
             await world.sleep(0.03)
 
     async def scenario(world):

@@ -12,7 +12,7 @@ from cluster.core.messages.operations import FailureCode
 from cluster.core.replicator.digest_responder import QUESTION_WORK
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import hash_of
-from cluster.services.messages.peers import SendTo
+from cluster.services.messages.link import Outgoing
 from cluster.services.messages.replicator import (
     ComparedEqual,
     DigestQuestion,
@@ -89,7 +89,7 @@ async def test_an_idle_node_has_nothing_to_fold_and_sets_no_timer():
 async def test_peers_are_answered_and_own_questions_too():
     async with memory_cluster(3, no_anti_entropy=True) as cluster, cluster.client() as cache:
         await cache.set("key", 1, consistency=ALL)
-        peers = cluster["n1"].node.system.ref("peers")
+        asker = cluster["n1"].node.system.cell("hint_queue").current._behaviour
         hashed = hash_of(b"key")
         shift = 64 - partitions(cluster).bit_length() + 1
         leaf = hashed >> shift - 8
@@ -99,7 +99,7 @@ async def test_peers_are_answered_and_own_questions_too():
             RecordsRequest(3, [leaf], [hashed]),
             DigestRequest(4, 9, [1]),
         ):
-            peers.tell(SendTo("n2", question))
+            asker._peers.send("n2", Outgoing(asker._ring.header, [question]))
         await trio.sleep(1)
         held = await counters(cluster, "n2")
         assert (held["digests_answered"], held["digests_refused"]) == (2, 1)

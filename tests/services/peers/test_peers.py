@@ -16,13 +16,12 @@ from cluster.services.messages.peers import (
     PeerDown,
     PeersReset,
     PeerUp,
-    SendTo,
 )
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import MemberMet, RingChanged
 from cluster.services.messages.seed_names import SeedStandsFor
 from cluster.services.peers.peers import INTRODUCE_INTERVAL_S, Peers
-from cluster.wire.client_messages import FrameHeader, RingRequest
+from cluster.wire.client_messages import FrameHeader
 from cluster.wire.messages import MembersUpdate
 from tests.services.context import context_of
 
@@ -202,16 +201,6 @@ def test_an_address_that_is_this_node_is_hung_up():
     world.deliver(Bound("h1:1"))
     world.deliver(LinkIsSelf("alias:1"))
     assert world.links() == ["link-1"]
-
-
-def test_messages_go_by_the_link_of_who_can_be_reached_with_the_ring_in_force():
-    world = World("h2:1")
-    world.up()
-    world.deliver(RingChanged(ring("n1", "n2")))
-    header = FrameHeader(0, 3, ring("n1", "n2").digest)
-    sent = Outgoing(header, [RingRequest()], urgent=True)
-    assert world.deliver(SendTo("n2", RingRequest())) == [("peers/link-1", sent)]
-    assert world.deliver(SendTo("n3", RingRequest())) == []
 
 
 def test_everyone_that_the_ring_names_is_dialled():

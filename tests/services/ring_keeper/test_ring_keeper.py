@@ -1,13 +1,16 @@
 """The ring keeper, step by step: what it publishes and asks."""
 
 from cluster.core.membership.peer_directory import MemberEntry
+from cluster.core.ring.messages import RingPrepare
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.ring_keeper.ring_tracker import RingTracker
 from cluster.environment import SimulatedEnvironment
+from cluster.services.following import header_of
 from cluster.services.messages.front_door import Bound
-from cluster.services.messages.peers import SendTo
+from cluster.services.messages.link import Outgoing
+from cluster.services.messages.peers import PeerUp
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import (
     FrameObserved,
@@ -62,6 +65,9 @@ class World:
         told = self.harness.world.told
         return [(each.path.removeprefix("/n1/"), each.message) for each in told]
 
+    def reach(self, number):
+        self.deliver(PeerUp(f"n{number}", 9, self.ref(f"link-{number}")))
+
     def status(self):
         return self.harness.request(GetRing()).value
 
@@ -81,6 +87,10 @@ def ring(epoch=1, nodes=3):
 
 def wire(view):
     return [list(each) if isinstance(each, tuple) else each for each in view.as_wire()]
+
+
+def sent_to(number, message, view):
+    return f"link-{number}", Outgoing(header_of(view), [message], urgent=True)
 
 
 def published(view, *, confirmed=True):
@@ -108,11 +118,12 @@ def test_it_founds_once_all_expected_are_met_and_publishes_the_ring():
     assert world.deliver(met(2)) == []
     assert world.status().view is None
     assert (world.status().known, world.status().expected) == (2, 3)
+    world.reach(3)
     told = world.deliver(met(3))
     assert told[:-1] == published(ring())
     founding = [("n1", 0), ("n2", 9), ("n3", 9)]
     message = RingState(list(ring().as_wire()), founding)
-    assert told[-1:] == [("peers", SendTo("n3", message))]
+    assert told[-1:] == [sent_to(3, message, ring())]
     assert world.status().view == ring()
     assert world.metric("ring_epoch") == 1
     assert world.metric("ring_members") == 3
@@ -126,20 +137,26 @@ def test_alone_it_founds_at_once():
 def test_it_never_founds_if_nobody_is_expected():
     world = World(expected=0)
     for number in range(2, 6):
+        world.reach(number)
         assert world.deliver(met(number)) == []
     assert world.status().view is None
 
 
 def test_a_newer_ring_is_asked_for_and_taken_over():
     world = World()
-    assert world.deliver(met(2, 4, 99)) == [("peers", SendTo("n2", RingRequest()))]
-    assert world.deliver(RingHeard("n2", wire(ring(4)))) == published(ring(4), confirmed=False)
+    world.reach(2)
+    assert world.deliver(met(2, 4, 99)) == [sent_to(2, RingRequest(), None)]
+    (_, question), *told = world.deliver(RingHeard("n2", wire(ring(4))))
+    assert [type(each) for each in question.messages] == [RingPrepare], "is there a later ring?"
+    assert told == published(ring(4), confirmed=False)
     assert world.deliver(RingHeard("n2", wire(ring(4)))) == [], "known by now"
 
 
 def test_a_peer_that_is_behind_is_sent_the_current_ring():
     world = World(expected=1)
-    own = [("peers", SendTo("n2", RingState(list(world.status().view.as_wire()), [("n1", 0)])))]
+    world.reach(2)
+    view = world.status().view
+    own = [sent_to(2, RingState(list(view.as_wire()), [("n1", 0)]), view)]
     assert world.deliver(met(2)) == own
     assert world.deliver(FrameObserved("n2", 0, 0)) == own
     assert world.deliver(RingAsked("n2")) == own
@@ -148,12 +165,14 @@ def test_a_peer_that_is_behind_is_sent_the_current_ring():
 
 def test_without_a_ring_there_is_nothing_to_tell():
     world = World()
+    world.reach(2)
     assert world.deliver(RingAsked("n2")) == []
     assert world.deliver(Republish(world.ref("replicator"))) == []
 
 
 def test_two_rings_are_a_conflict_told_once_and_never_merged():
     world = World(expected=1)
+    world.reach(2)
     before = world.status().view
     for epoch in (1, 1, 1, 9):
         assert world.deliver(RingHeard("n2", wire(ring(epoch)))) == []
@@ -166,6 +185,7 @@ def test_two_rings_are_a_conflict_told_once_and_never_merged():
 
 def test_an_invalid_ring_or_member_is_counted_and_logged():
     world = World()
+    world.reach(2)
     assert world.deliver(RingHeard("n2", ["no", "ring"])) == []
     assert (
         world.deliver(RingHeard("n2", [1, "stable", 256, 3, [["n2", "h2:1", 1.0, ""]] * 2])) == []
@@ -207,6 +227,7 @@ def test_a_member_that_moved_is_republished_at_its_new_address():
     world = World()
     world.deliver(met(2))
     world.deliver(met(3))
+    world.reach(3)
     moved = MemberMet(MemberEntry("n3", "elsewhere:1", 10, "", 1.0), 1, ring().digest)
     told = world.deliver(moved)
     assert [name for name, _ in told] == list(SUBSCRIBERS)

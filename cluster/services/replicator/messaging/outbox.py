@@ -105,7 +105,7 @@ class ReplicatorOutbox:
         if output is not None:
             self._report(ctx, output)
         for node, remaining in answers.items():  # those that did not go along with requests
-            mail.send(node, Outgoing(header, remaining))
+            mail.peers.send(node, Outgoing(header, remaining))
 
     def send_released(self, ctx: Context[Never], batch: ReplyBatch, disk_s: float) -> None:
         """Send answers and replies that have waited for the disk, and trace that wait."""
@@ -113,7 +113,7 @@ class ReplicatorOutbox:
         waited_s = self._time.now - batch.at
         batch.trace_wait(self._trace, ctx.path, waited_s, disk_s)
         for node, answers in batch.answers.items():
-            self._mail.send(node, Outgoing(header, answers))
+            self._mail.peers.send(node, Outgoing(header, answers))
         self._send_replies(header, batch.replies, waited_s)
 
     def _send_requests(
@@ -134,7 +134,7 @@ class ReplicatorOutbox:
                 name = type(sent).__name__
                 keys = len(sent.keys)  # traced in the field `bytes`
                 ctx.notes(name, sent.chains, message_id=sent.round_id, outcome=node, bytes=keys)
-            self._mail.send(node, Outgoing(header, [*answers.pop(node, ()), *requests]))
+            self._mail.peers.send(node, Outgoing(header, [*answers.pop(node, ()), *requests]))
 
     def _send_replies(
         self, header: FrameHeader, by_session: dict[int, list[Any]], disk_s: float = 0.0

@@ -73,7 +73,7 @@ class PeerFrames:
         if not same_ring and dispatcher.note_other_ring(sender, header.digest, own_digest):
             # The ring keeper finds out which of the two nodes is behind.
             observed = FrameObserved(sender, header.epoch, header.digest)
-            ctx.tell(self._node.refs.ring_keeper, observed)
+            self._node.refs.ring_keeper.tell(observed)
         if not does_count:
             return  # the sender is fenced: the other owners have gone on without its writes
         for message in batch.messages:

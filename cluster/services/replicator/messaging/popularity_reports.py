@@ -74,4 +74,4 @@ class PopularityReports:
         for node, report in reports_for(self._routes.view, risen).items():
             peer = self._mail.peers.up.get(node)
             if peer is not None and peer.tag_max >= POPULAR_KEYS_TAG:  # its release knows reports
-                self._mail.send(node, Outgoing(header, [report]))
+                self._mail.peers.send(node, Outgoing(header, [report]))

@@ -48,10 +48,10 @@ class RingFollower:
             self._recovering.release_stray_writes(ctx)
         self._readiness.check()
 
-    def republish(self, ctx: Context[RecoveryTimer], message: Republish[RingHeard]) -> None:
+    def republish(self, message: Republish[RingHeard]) -> None:
         """Send the current ring to the ring keeper, which has lost its own in a restart."""
         view = self._coordinator.view
         if view is not None:
             node_id = self._coordinator.settings.node_id
             heard = RingHeard(node_id, list(view.as_wire()), list(self._founding))
-            message.to.tell_control(heard, cause=ctx.message_id)
+            message.to.tell_control(heard)

@@ -1,6 +1,6 @@
 """Wakes the replicator for deadlines and resends, for eviction, and to remove expired values."""
 
-from typing import Final, Never
+from typing import Final
 
 import attrs
 
@@ -71,14 +71,14 @@ class ReplicatorTimers:
         is_late = self._node.environment.buggify("replicator_ticks_late")
         return BUGGIFIED_LATE_S if is_late else 0.0
 
-    def tick(self, ctx: Context[Never]) -> None:
+    def tick(self) -> None:
         """Run the coordinator's deadlines and resends, and have silent peers probed."""
         self._tick.fired()
         self._coordinator.tick()
         detector = self._node.refs.failure_detector
         for node in self._coordinator.take_unresponsive():
             if detector is not None:
-                ctx.tell(detector, ProbeNow(node))
+                detector.tell(ProbeNow(node))
 
     def sweep_expired(self, ctx: Context[_Expire]) -> None:
         """Remove some expired values, and plan the next slice, unless no record expires."""

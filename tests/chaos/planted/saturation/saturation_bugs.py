@@ -34,7 +34,9 @@ def shed_requests_are_executed() -> AbstractContextManager[Any]:
     def shed(self: ClientReader, overdue: list[Any], arrived_at: float) -> None:
         original(self, overdue, arrived_at)
         self._submit(
-            _Turn(0, arrived_at=arrived_at, batch=ArrivedBatch(self._context.header, overdue, 0))
+            _Turn(
+                0, arrived_at=arrived_at, batch=ArrivedBatch(self._context.ring.header, overdue, 0)
+            )
         )
 
     return patch.object(ClientReader, "_shed", shed)

@@ -25,7 +25,7 @@ class Peers:
     """Plays the peers of a node. `parts` notes the calls of the parts, in their order."""
 
     def __init__(self):
-        self.ctx, self.parts = Mock(), Mock()
+        self.ctx, self.parts, self.ring_keeper = Mock(), Mock(), Mock()
         self.dispatcher = self.parts.dispatcher
         self.dispatcher.serve.return_value = ACK
         self.parts.recovering.on_peer.return_value = ["page"]
@@ -33,7 +33,7 @@ class Peers:
         self.mail.ring.header = FrameHeader(0, 3, RING)
         self.frames = PeerFrames(
             SimpleNamespace(
-                refs=SimpleNamespace(ring_keeper="ring_keeper"), trace=TraceLog("n1", prefix=0)
+                refs=SimpleNamespace(ring_keeper=self.ring_keeper), trace=TraceLog("n1", prefix=0)
             ),
             self.dispatcher,
             mail=self.mail,
@@ -92,7 +92,7 @@ def test_the_ring_keeper_hears_of_another_ring_but_not_for_every_frame():
     peers.dispatcher.note_other_ring.side_effect = [True, False, True]
     for ring in (RING + 1, RING + 1, RING):
         peers.send(ring=ring)
-    peers.ctx.tell.assert_called_once_with("ring_keeper", FrameObserved("n2", 3, RING + 1))
+    peers.ring_keeper.tell.assert_called_once_with(FrameObserved("n2", 3, RING + 1))
 
 
 def test_readiness_is_checked_once_a_new_peer_counts():

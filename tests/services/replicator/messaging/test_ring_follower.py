@@ -43,13 +43,13 @@ def test_a_restarted_ring_keeper_gets_the_current_ring_back():
     parts.coordinator.settings.node_id = "n1"
     follower = follower_of(parts)
     follower.enter(CTX, RingChanged(RING, (("n1", 7),)))
-    follower.republish(CTX, Republish(keeper))
+    follower.republish(Republish(keeper))
     heard = RingHeard("n1", list(RING.as_wire()), [("n1", 7)])
-    assert keeper.mock_calls == [call.tell_control(heard, cause=4)]
+    assert keeper.mock_calls == [call.tell_control(heard)]
 
 
 def test_a_node_without_a_ring_tells_the_ring_keeper_nothing():
     parts, keeper = Mock(), Mock()
     parts.coordinator.view = None
-    follower_of(parts).republish(CTX, Republish(keeper))
+    follower_of(parts).republish(Republish(keeper))
     assert keeper.mock_calls == []
