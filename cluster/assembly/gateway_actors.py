@@ -9,13 +9,13 @@ from typing import Final, TypeVar
 import attrs
 
 from actors import ChildSpec, MailboxSpec, SupervisorSpec
-from cluster.assembly.membership_actors import is_first
 from cluster.assembly.ordered_actor import lua_refusals, ordered_spec
 from cluster.assembly.wiring import Wiring, resp_advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.config.redis_ports import PortKind
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import BootRows, KnownBoots
+from cluster.core.ring_keeper.founding import FIRST_STARTUP_WAIT_S
 from cluster.core.ring_tenders.absence import AbsenceWatch
 from cluster.core.values import Level
 from cluster.environment import Environment
@@ -50,7 +50,6 @@ from cluster.redis.port.scripts import Scripts
 from cluster.redis.port.transactions.execution import Transactions
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers, Members
-from cluster.services.ring_keeper.ring_keeper import FIRST_STARTUP_WAIT_S
 from cluster.services.ring_tenders.absence_tender import ABSENCE_TENDER, AbsenceTender
 from cluster.services.ring_tenders.automation import RING_TENDER, RingAutomation
 
@@ -269,6 +268,6 @@ def _front_door(
             has_saved_ring=wiring.has_saved_ring,
             on_bound=gateway.on_bound,
             clients_max=gateway.budget.clients,
-            ring_within_s=FIRST_STARTUP_WAIT_S if is_first(wiring.config) else 0.0,
+            ring_within_s=FIRST_STARTUP_WAIT_S if wiring.config.founding.is_first_node else 0.0,
         ),
     )

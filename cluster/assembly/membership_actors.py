@@ -11,11 +11,11 @@ from cluster.core.failure_detector.members import SwimSettings
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.cluster_ids import ClusterIds, NodePlace
-from cluster.core.ring.ring_spec import RingMember
+from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember
+from cluster.core.ring_keeper.founding import StartPlan, plan_start
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
-from cluster.core.ring_keeper.ring_tracker import RingTracker
+from cluster.core.ring_keeper.ring_machine import RingMachine
 from cluster.core.values import BootId
-from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns import is_name
 from cluster.parsing.values import is_local
 from cluster.plugins import SeedSource
@@ -53,9 +53,13 @@ def members_spec(
         own_address: waits until the node listens, and returns the address that others dial.
     """
     cluster_ids = () if journal is None else _saved_cluster_ids(wiring, journal)
-    register = RingConsensus(
+    consensus = RingConsensus(
         wiring.config.node_id, wiring.boot, None if journal is None else journal.vote_found
     )
+    plan = _start_plan(wiring.config, consensus, journal)
+    if plan.saved_ring is not None and "failure_detector" not in wiring.absent:
+        # Before the first client, so that the node knows that its clock has to be compared.
+        wiring.environment.set_members(each.id for each in plan.saved_ring.members)
     names = [seed for seed in wiring.config.seeds if is_name(seed)]
     finders = []
     if look_up is not None and names:
@@ -70,7 +74,7 @@ def members_spec(
     return SupervisorSpec(
         "",
         (
-            ChildSpec("ring_keeper", lambda: _ring_keeper(wiring, register, journal)),
+            ChildSpec("ring_keeper", lambda: _ring_keeper(wiring, plan, consensus)),
             ChildSpec("peers", lambda: _peers(wiring, on_outdated, cluster_ids)),
             *finders,
         ),
@@ -84,16 +88,6 @@ def detector_spec(wiring: Wiring) -> ChildSpec:
         lambda: _detector(wiring),
         mailbox=MailboxSpec(capacity=DETECTOR_MESSAGES, overflow=Overflow.DROP_NEW),
     )
-
-
-def is_first(config: Config) -> bool:
-    """Whether this may be a restarted first node, whose address other nodes still know.
-
-    Such a node has no seeds, no `--bootstrap-expect`, and a fixed port. A port chosen by the system
-    was a different one before.
-    """
-    places = [parse_address(each)[1] for each in (config.advertise, config.bind) if each]
-    return config.bootstrap_expect is None and not config.has_seeds and any(places[:1])
 
 
 def _place(config: Config) -> NodePlace:
@@ -119,40 +113,27 @@ def _saved_cluster_ids(wiring: Wiring, journal: JournalLedger) -> ClusterIds:
     return journal.cluster_ids.cluster_ids
 
 
-def _ring_keeper(
-    wiring: Wiring, register: RingConsensus, journal: JournalLedger | None
-) -> RingKeeper:
-    config, boot = wiring.config, wiring.boot
-    used = None if journal is None else journal.ring_found
-    saved = max(
-        filter(None, (used, register.ring_found)), key=lambda ring: ring.epoch, default=None
+def _start_plan(
+    config: Config, consensus: RingConsensus, journal: JournalLedger | None
+) -> StartPlan:
+    if journal is None:
+        return plan_start(config.founding)
+    return plan_start(config.founding, journal.ring_found, consensus.ring_found, journal.founding)
+
+
+def _ring_keeper(wiring: Wiring, plan: StartPlan, consensus: RingConsensus) -> RingKeeper:
+    config, environment = wiring.config, wiring.environment
+    core = RingMachine(
+        RingMember(config.node_id, UNKNOWN_ADDRESS, config.weight, config.zone),
+        plan,
+        consensus,
+        environment.now,
+        environment.random(f"ballots/{config.node_id}"),
+        partitions=config.virtual_nodes,
+        replication_factor=config.replication_factor,
     )
-    if saved is not None and "failure_detector" not in wiring.absent:
-        # Before the first client, so that the node knows that its clock has to be compared.
-        wiring.environment.set_members(each.id for each in saved.members)
-    alone = is_first(config) and saved is None
-    expected = 0 if alone or saved is not None else config.founders
-
-    def state(address: str) -> RingTracker:
-        return RingTracker(
-            RingMember(config.node_id, address, config.weight, config.zone),
-            virtual_nodes=config.virtual_nodes,
-            replication_factor=config.replication_factor,
-            bootstrap_expect=expected,
-            boot=boot,
-        )
-
     warning = IdleWarning(wiring.node, _command_access(config), joins=config.join)
-    return RingKeeper(
-        wiring.node,
-        state,
-        register,
-        warning,
-        expected=expected,
-        founds_alone=alone,
-        saved=saved,
-        saved_founding=() if journal is None else journal.founding,
-    )
+    return RingKeeper(wiring.node, core, warning)
 
 
 def _command_access(config: Config) -> CommandAccess:

@@ -5,9 +5,10 @@ from typing import ClassVar
 import attrs
 
 from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.ring_keeper.founding import FoundingOptions
 from cluster.parsing.option_table import count, option, switch
 from cluster.parsing.plugin_classes import class_with_options
-from cluster.parsing.values import OFF, completed, either, host_fixed_port, host_port, name
+from cluster.parsing.values import OFF, completed, either, host_fixed_port, host_port, name, port_of
 
 
 @attrs.frozen(kw_only=True, slots=False)
@@ -120,8 +121,10 @@ class JoiningOptions:
         return bool(self.seeds or self.seed_source)
 
     @property
-    def founders(self) -> int:
-        """Number of members that bootstrap the cluster together; 0 if this node only joins one."""
-        if self.bootstrap_expect is not None:
-            return self.bootstrap_expect
-        return 0 if self.has_seeds else 1
+    def founding(self) -> FoundingOptions:
+        """The options that decide whether this node founds a cluster."""
+        return FoundingOptions(
+            bootstrap_expect=self.bootstrap_expect,
+            has_seeds=self.has_seeds,
+            has_fixed_port=bool(port_of(self.advertise or self.bind)),
+        )

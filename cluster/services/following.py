@@ -4,6 +4,7 @@ from typing import Final
 
 from actors import Context, TraceLog
 from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import NodeId
 from cluster.services.hops import carry_to_peer
 from cluster.services.inboxes import NodeRefs
@@ -49,7 +50,7 @@ class FollowedPeers:
             peer.link.hand_over(outgoing)
 
 
-def header_of(view: RingView | None) -> FrameHeader:
+def header_of(view: RingSpec | None) -> FrameHeader:
     """Return the header that names a ring, or none, and carries no reading of the clock."""
     if view is None:
         return FrameHeader(clock=0, epoch=0, digest=0)

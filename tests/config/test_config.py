@@ -31,7 +31,7 @@ def test_defaults():
     assert (config.request_timeout_s, config.clock_offset_max_ms) == (2.0, 500)
     assert (config.value_max_bytes, config.frame_max_bytes) == (1024**2, 4 * 1024**2)
     assert (config.advertise, config.seeds, config.trace) == ("", (), None)
-    assert config.founders == 1
+    assert config.founding.founders == 1
 
 
 def test_flag_wins_over_environment_over_file_over_default(tmp_path):
@@ -479,9 +479,9 @@ def test_a_huge_file_is_refused(tmp_path):
 
 
 def test_founders():
-    assert load(["--seed", "a:1"], {}).founders == 0
-    assert load(["--seed", "a:1", "--bootstrap-expect", "3"], {}).founders == 3
-    assert load(["--bootstrap-expect", "3"], {}).founders == 3
+    assert load(["--seed", "a:1"], {}).founding.founders == 0
+    assert load(["--seed", "a:1", "--bootstrap-expect", "3"], {}).founding.founders == 3
+    assert load(["--bootstrap-expect", "3"], {}).founding.founders == 3
 
 
 def test_default_node_ids():

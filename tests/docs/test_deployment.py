@@ -139,7 +139,7 @@ def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
     assert sum("build" in service for service in compose["services"].values()) == 1
     assert set(compose["volumes"]) == {*configs, "auth"}
     assert set(compose["services"]) == {*configs, "identities", "redis"}
-    assert {config.founders for config in configs.values()} == {len(configs)}
+    assert {config.founding.founders for config in configs.values()} == {len(configs)}
     assert {len(config.seeds) for config in configs.values()} == {len(configs)}
 
 
@@ -192,7 +192,7 @@ def test_a_pod_of_kubernetes_is_a_node_that_finds_the_others(pod_ip, address):
     config = started_with(given)
     assert (config.cluster_name, config.node_id) == ("shop", "hypercache-1")
     assert config.advertise == address
-    assert (config.seeds, config.founders, config.join) == (
+    assert (config.seeds, config.founding.founders, config.join) == (
         (f"{spec['serviceName']}:7946",),
         spec["replicas"],
         True,

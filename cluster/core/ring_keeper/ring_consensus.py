@@ -22,8 +22,8 @@ This module reads no clock and sends nothing: `questions` lists the questions to
 receivers, and the caller repeats them until none is left.
 """
 
-from collections.abc import Iterable, Sequence
-from typing import Any, Final, TypeAlias
+from collections.abc import Container, Iterable, Sequence
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import attrs
 
@@ -32,21 +32,29 @@ from cluster.core.ring.ring_spec import InvalidRingError, RingSpec
 from cluster.core.values import BootId, NodeId, quorum
 
 Ballot: TypeAlias = bytes
-"""A count and the boot of the proposer, 8 bytes big-endian each. Ordered as bytes; empty for
-none."""
+"""A count and the boot of the proposer, 8 bytes big-endian each. Ordered as bytes."""
+
+NO_BALLOT: Final[Ballot] = b""
+"""Lower than all ballots. A prepare with it only reads votes."""
 
 Question: TypeAlias = RingPrepare | RingAccept
 Answer: TypeAlias = RingPromise | RingAccepted
 
-_HALF: Final = 8
+_FIELD_BYTES: Final = 8
 _COUNT_MAX: Final = 1 << 62
 """No proposer reaches this count; a ballot above it would leave no room for others."""
 
 
+def is_majority(ring: RingSpec, nodes: Container[NodeId]) -> bool:
+    """Whether these nodes can decide on the next ring: only the current members count."""
+    voters = sum(member.id in nodes for member in ring.members)
+    return voters >= quorum(len(ring.members))
+
+
 def ballot_above(highest: Ballot, boot: BootId) -> Ballot:
     """The ballot of this boot of a node that follows the highest one it has seen."""
-    count = int.from_bytes(highest[:_HALF], "big") + 1
-    return count.to_bytes(_HALF, "big") + boot.to_bytes(_HALF, "big")
+    count = int.from_bytes(highest[:_FIELD_BYTES], "big") + 1
+    return count.to_bytes(_FIELD_BYTES, "big") + boot.to_bytes(_FIELD_BYTES, "big")
 
 
 def _checked(ballot: Ballot) -> Ballot:
@@ -55,7 +63,10 @@ def _checked(ballot: Ballot) -> Ballot:
     Raises:
         InvalidRingError: It is not.
     """
-    if ballot and (len(ballot) != 2 * _HALF or int.from_bytes(ballot[:_HALF], "big") >= _COUNT_MAX):
+    if ballot and (
+        len(ballot) != 2 * _FIELD_BYTES
+        or int.from_bytes(ballot[:_FIELD_BYTES], "big") >= _COUNT_MAX
+    ):
         raise InvalidRingError(f"not a ballot for a ring: {ballot!r:.80}")
     return ballot
 
@@ -64,8 +75,8 @@ def _checked(ballot: Ballot) -> Ballot:
 class Vote:
     """The promise of a member, and the ring that it accepted, in the vote on the next ring."""
 
-    promised: Ballot = b""
-    ballot: Ballot = b""
+    promised: Ballot = NO_BALLOT
+    ballot: Ballot = NO_BALLOT
     """The ballot of the ring that was accepted last."""
     ring: RingSpec | None = None
 
@@ -82,14 +93,29 @@ def latest(votes: Iterable[Vote]) -> Vote:
     """The highest promise of some votes, combined with the ring that was accepted last."""
     found = list(votes)
     last = max(found, key=lambda vote: vote.ballot, default=Vote())
-    return last.promise(max((vote.promised for vote in found), default=b""))
+    return last.promise(max((vote.promised for vote in found), default=NO_BALLOT))
 
 
-def _read_row(row: Sequence[Any]) -> tuple[RingSpec, Vote]:
+class _VoteInRing(NamedTuple):
+    """A vote on the successor of a ring."""
+
+    ring: RingSpec
+    vote: Vote
+
+
+class OpenQuestion(NamedTuple):
+    """Tells the questions of one node apart."""
+
+    epoch: int
+    ballot: Ballot
+    is_accept: bool
+
+
+def _read_row(row: Sequence[Any]) -> _VoteInRing:
     """Read the result of `RingConsensus.vote_row`; further fields are ignored."""
     ring, promised, ballot, accepted, *_ = row
     vote = Vote(promised, ballot, RingSpec.from_wire(accepted) if accepted else None)
-    return RingSpec.from_wire(ring), vote
+    return _VoteInRing(RingSpec.from_wire(ring), vote)
 
 
 @attrs.frozen
@@ -130,12 +156,12 @@ class RingConsensus:
         Raises:
             InvalidRingError: No release saves such a vote.
         """
-        self._has_journal: Final = saved is not None
+        self.has_journal: Final = saved is not None
         self._found: Final = _read_row(saved) if saved else None
         self._saved = Vote()
         """The vote that is on the disk, or was read from other members."""
-        self._own: Final = own
-        self._boot: Final = boot
+        self.own: Final = own
+        self.boot: Final = boot
         self.ring: RingSpec | None = None
         """The current ring, as far as this node knows."""
         self.confirmed = False
@@ -149,7 +175,7 @@ class RingConsensus:
         """The latest known boot of each member."""
         self.reported_votes: dict[NodeId, ReportedVote] = {}
         self.proposal: RingProposal | None = None
-        self.highest: Ballot = b""
+        self.highest: Ballot = NO_BALLOT
         """The highest ballot seen."""
 
     def enter(self, ring: RingSpec, *, founded: bool = False) -> None:
@@ -165,8 +191,8 @@ class RingConsensus:
         self.ring = ring
         self.confirmed = self.has_read = self.confirmed or founded
         self.vote, self.proposal = Vote(), None
-        if self._found is not None and self._found[0].digest == ring.digest:
-            self.vote = self._found[1]
+        if self._found is not None and self._found.ring.digest == ring.digest:
+            self.vote = self._found.vote
             self.highest = max(self.highest, self.vote.promised)
         self._saved = self.vote
         self.reported_votes.clear()
@@ -191,12 +217,12 @@ class RingConsensus:
     @property
     def ring_found(self) -> RingSpec | None:
         """The ring that the vote on the disk was about when this node started."""
-        return None if self._found is None else self._found[0]
+        return None if self._found is None else self._found.ring
 
     @property
     def _saves_votes(self) -> bool:
         """Whether the journal has all votes of this node from now on."""
-        return self._has_journal and (self.confirmed or self._found is not None)
+        return self.has_journal and (self.confirmed or self._found is not None)
 
     @property
     def _reported(self) -> Vote:
@@ -227,7 +253,7 @@ class RingConsensus:
 
     def unsaved_members(self) -> list[NodeId]:
         """The members that have answered the proposal, and have not saved their promise yet."""
-        ballot = b"" if self.proposal is None else self.proposal.ballot
+        ballot = NO_BALLOT if self.proposal is None else self.proposal.ballot
         told = self.reported_votes.items()
         return sorted(node for node, each in told if each.votes and each.vote.promised < ballot)
 
@@ -242,7 +268,7 @@ class RingConsensus:
     @property
     def votes(self) -> bool:
         """Whether this node takes part in decisions."""
-        return self.has_read and self._own in self._members()
+        return self.has_read and self.own in self._members()
 
     def is_about(self, message: Question | Answer) -> bool:
         """Whether a message is about the current ring of this node."""
@@ -284,20 +310,27 @@ class RingConsensus:
             if self.votes:
                 self.vote = self.vote.promise(ballot)
             vote = self._reported
-            knows = self.votes or (self._found is not None and self._own in self._members())
+            knows = self.votes or (self._found is not None and self.own in self._members())
             accepted = [] if vote.ring is None else list(vote.ring.as_wire())
             return RingPromise(
-                *(ring.epoch, ring.digest, boot, self._boot, knows),
-                *(vote.promised, vote.ballot, accepted, boots),
+                ring.epoch,
+                ring.digest,
+                asker=boot,
+                boot=self.boot,
+                votes=knows,
+                promised=vote.promised,
+                ballot=vote.ballot,
+                ring=accepted,
+                boots=boots,
             )
         wanted = self._next_ring(question.ring)
         if not self.votes:
             return None
         self.vote = self.vote.accept(ballot, wanted)
-        against = self.vote.promised if self.vote.promised > ballot else b""
+        against = self.vote.promised if self.vote.promised > ballot else NO_BALLOT
         if not against and self._reported.ballot != ballot:
             return None
-        return RingAccepted(ring.epoch, ring.digest, self._boot, ballot, against, boots)
+        return RingAccepted(ring.epoch, ring.digest, self.boot, ballot, against, boots)
 
     def _next_ring(self, wire: list[object]) -> RingSpec:
         ring = RingSpec.from_wire(wire)
@@ -312,7 +345,7 @@ class RingConsensus:
 
     def propose(self, wanted: RingSpec) -> None:
         """Propose a ring as the next one; another one may be decided instead."""
-        self.highest = ballot_above(self.highest, self._boot)
+        self.highest = ballot_above(self.highest, self.boot)
         self.proposal = RingProposal(wanted, self.highest)
         self._go_on()
 
@@ -335,21 +368,19 @@ class RingConsensus:
     def decided(self) -> RingSpec | None:
         """The next ring, once a majority has accepted it; None before."""
         proposal = self.proposal
-        if proposal is None or len(proposal.accepted) < quorum(len(self._members())):
+        if self.ring is None or proposal is None or not is_majority(self.ring, proposal.accepted):
             return None
         return proposal.ring
 
     @property
-    def question(self) -> tuple[int, Ballot, bool] | None:
-        """Identifies the question to ask now: epoch, ballot, and whether it is to accept a ring.
-
-        None if there is nothing to ask.
-        """
+    def question(self) -> OpenQuestion | None:
+        """The question to ask now; None if there is nothing to ask."""
         if self.ring is None or (self.confirmed and self.proposal is None):
             return None
         if self.proposal is None:
-            return self.ring.epoch, b"", False
-        return self.ring.epoch, self.proposal.ballot, self.proposal.ring is not None
+            return OpenQuestion(self.ring.epoch, NO_BALLOT, is_accept=False)
+        is_accept = self.proposal.ring is not None
+        return OpenQuestion(self.ring.epoch, self.proposal.ballot, is_accept)
 
     def questions(self) -> list[tuple[NodeId, Question]]:
         """The nodes that have not answered yet, each with the question to send."""
@@ -358,7 +389,7 @@ class RingConsensus:
             return []
         asked: Question
         if proposal is None:
-            asked = RingPrepare(ring.epoch, ring.digest, b"")
+            asked = RingPrepare(ring.epoch, ring.digest, NO_BALLOT)
             told, members = self.reported_votes, frozenset(self._members())
             left = [  # a member that had no vote may have read it by now
                 node
@@ -373,7 +404,7 @@ class RingConsensus:
             wire = list(proposal.ring.as_wire())
             asked = RingAccept(ring.epoch, ring.digest, proposal.ballot, wire)
             left = [node for node in self._members() if node not in proposal.accepted]
-        return [(node, asked) for node in left if node != self._own]
+        return [(node, asked) for node in left if node != self.own]
 
     def on_answer(self, sender: NodeId, answer: Answer) -> None:
         """Handle an answer.
@@ -383,7 +414,7 @@ class RingConsensus:
         """
         if not self.is_about(answer):
             return
-        if isinstance(answer, RingPromise) and answer.asker != self._boot:
+        if isinstance(answer, RingPromise) and answer.asker != self.boot:
             return  # the sender does not know this boot, so its later answers would not name it
         for node, boot in (*answer.boots, (sender, answer.boot)):
             self.note_boot(node, boot)
@@ -404,7 +435,7 @@ class RingConsensus:
         """Count a member whose release cannot change rings: it has accepted no other ring."""
         if self.ring is not None and not self.ring.founded:
             self.note_boot(node, boot)
-            self.reported_votes[node] = ReportedVote(boot, True, Vote())
+            self.reported_votes[node] = ReportedVote(boot, votes=True, vote=Vote())
             self._go_on()
 
     # ------------------------------------------------------------------ going on
@@ -413,20 +444,22 @@ class RingConsensus:
         if not self.has_read:
             self._read()
         proposal = self.proposal
-        if proposal is None:
+        if self.ring is None or proposal is None:
             return
         if proposal.ring is None:
             if self.votes:
                 self.vote = self.vote.promise(proposal.ballot)
-                self.reported_votes[self._own] = ReportedVote(self._boot, True, self._reported)
+                self.reported_votes[self.own] = ReportedVote(
+                    self.boot, votes=True, vote=self._reported
+                )
             promises = self._promises(proposal)
-            if len(promises) < quorum(len(self._members())):
+            if not is_majority(self.ring, promises):
                 return
             proposal.ring = latest(promises.values()).ring or proposal.wanted
         if self.votes and proposal.ballot >= self.vote.promised:
             self.vote = self.vote.accept(proposal.ballot, proposal.ring)
         if self.votes and self._reported.ballot == proposal.ballot:
-            proposal.accepted[self._own] = self._boot
+            proposal.accepted[self.own] = self.boot
 
     def _promises(self, proposal: RingProposal) -> dict[NodeId, Vote]:
         """The votes of members that have promised the proposal's ballot, and nothing higher."""
@@ -451,12 +484,12 @@ class RingConsensus:
         others = [
             self.reported_votes[each]
             for each in members
-            if each != self._own and each in self.reported_votes
+            if each != self.own and each in self.reported_votes
         ]
         votes = [told.vote for told in others if told.votes]
-        knows_own = self._found is not None and self.has_waited and self._own in members
+        knows_own = self._found is not None and self.has_waited and self.own in members
         is_enough = len(votes) + knows_own > len(members) - quorum(len(members))
-        is_all = self.reported_votes.keys() >= set(self._everyone()) - {self._own}
+        is_all = self.reported_votes.keys() >= set(self._everyone()) - {self.own}
         if not is_enough and not (is_all and self.has_waited):
             return
         self.vote, self.has_read = latest([self.vote, *votes]), True

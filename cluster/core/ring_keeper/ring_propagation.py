@@ -10,7 +10,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import NodeId, quorum
+from cluster.core.ring_keeper.ring_consensus import is_majority
+from cluster.core.ring_keeper.ring_tracker import NO_EPOCH
+from cluster.core.values import NodeId
 
 
 class RingPropagation:
@@ -40,7 +42,7 @@ class RingPropagation:
         ring = self._ring
         if ring is None or not ring.founded:
             return []
-        return [node for node in reachable if self._heard.get(node, 0) < ring.epoch]
+        return [node for node in reachable if self._heard.get(node, NO_EPOCH) < ring.epoch]
 
     @property
     def may_end(self) -> bool:
@@ -53,5 +55,5 @@ class RingPropagation:
         ring = self._ring
         if ring is None or not ring.founded or ring.member(self._own) is not None:
             return True
-        have = sum(self._heard.get(member.id, 0) >= ring.epoch for member in ring.members)
-        return have >= quorum(len(ring.members))
+        informed = {node for node, epoch in self._heard.items() if epoch >= ring.epoch}
+        return is_majority(ring, informed)

@@ -41,9 +41,14 @@ OTHERS_MAX = 16
 """Most conflicting rings that are remembered."""
 
 
+def follows(ring: RingSpec, earlier: RingSpec) -> bool:
+    """Whether a ring came from another one by later decisions. Only then may it replace that."""
+    return ring.lineage == earlier.lineage and ring.epoch > earlier.epoch
+
+
 @attrs.frozen
 class RingOutput:
-    """Instructions to the actor that uses a `RingTracker`."""
+    """Instructions of a `RingTracker` to `ring_machine`."""
 
     changed: RingView | None = None
     """Publish this view."""
@@ -124,11 +129,6 @@ class RingTracker:
         return 0 if self.view is None else self.view.digest
 
     @property
-    def owns(self) -> bool:
-        """Whether this node is in the ring; otherwise it only coordinates."""
-        return self.view is not None and self.view.member(self._own.id) is not None
-
-    @property
     def is_founder(self) -> bool:
         """Whether the ring was bootstrapped in this boot of this node."""
         return self.founding.get(self._own.id) == self._boots[self._own.id]
@@ -172,6 +172,10 @@ class RingTracker:
         if self.view is not None:
             return 0
         return max(0, self._bootstrap_expect - len(self._met))
+
+    def note_own_address(self, address: str) -> None:
+        """Note where other nodes dial this one; call it before the node has a ring."""
+        self._met[self._own.id] = self._own = attrs.evolve(self._own, address=address)
 
     def start(self) -> RingOutput:
         """Bootstrap a cluster of one node, if only one is expected."""
@@ -252,7 +256,7 @@ class RingTracker:
         """Whether `learn` would adopt a ring; if not, its owners need not be computed."""
         if self.view is None:
             return self._is_near(sender, ring) and not self._objection(sender, ring)
-        return self._is_followed_by(ring)
+        return follows(ring, self.view)
 
     def learn(
         self,
@@ -293,7 +297,7 @@ class RingTracker:
                 return RingOutput()
             if objection := self._objection(sender, ring):
                 return RingOutput(conflict=objection)
-        elif not self._is_followed_by(ring):
+        elif not follows(ring, self.view):
             return self._compare(sender, ring)
         doubt = self.is_founder and self._may_be_of_earlier_boot(ring, founded)
         if doubt:
@@ -324,11 +328,6 @@ class RingTracker:
         if founding:
             return founding != self.founding
         return ring.epoch > self.view.epoch + 1
-
-    def _is_followed_by(self, ring: RingSpec) -> bool:
-        """Whether a ring came from this node's ring by later decisions."""
-        view = self.view
-        return view is not None and ring.lineage == view.lineage and ring.epoch > view.epoch
 
     def _compare(self, sender: NodeId, ring: RingSpec) -> RingOutput:
         """Keep this node's ring, and remember a conflicting one, so as not to ask for it again.

@@ -27,6 +27,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from cluster.client.machine.call_log import WholeCall, note_outcome
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity_resolver import ANONYMOUS
+from cluster.core.ring_keeper.ring_agreement import DECIDE_S
 from cluster.core.storage import record as records
 from cluster.core.telemetry.calls import Call
 from cluster.core.telemetry.prometheus_text import CONTENT_TYPE
@@ -87,7 +88,6 @@ from cluster.management.http.value_bodies import BYTES, JSON, MSGPACK, TEXT
 from cluster.net.throttled_log import ThrottledLog
 from cluster.services.call_records import note_call, record_call
 from cluster.services.node_context import NodeContext
-from cluster.services.ring_keeper.ring_agreement import DECIDE_S
 
 REQUESTS_MAX: Final = 32
 """Most management requests handled at a time; further ones wait."""

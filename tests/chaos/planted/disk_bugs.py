@@ -8,12 +8,12 @@ from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.core.replicator.recovery.loaded_copies import LoadedCopies
 from cluster.core.ring.cluster_ids import NodePlace
+from cluster.core.ring_keeper.ring_agreement import RingAgreement
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
 from cluster.core.values import COUNTER_BITS
 from cluster.services.journal.journal import Journal
 from cluster.services.journal.memory_files import MemoryFiles
 from cluster.services.replicator.held_replies import ReservedReplies
-from cluster.services.ring_keeper.ring_agreement import RingAgreement
 
 
 def _always(value):
@@ -23,14 +23,8 @@ def _always(value):
 @contextmanager
 def changes_wait_for_no_disk() -> Iterator[None]:
     """Votes on the ring, and reports of complete copies, count while they are in memory only."""
-    refusal = RingAgreement._refusal
-
-    def blind(agreement, *arguments):
-        with patch.object(agreement, "_disk_failure", ""):
-            return refusal(agreement, *arguments)
-
     with (
-        patch.object(RingAgreement, "_refusal", blind),
+        patch.object(RingAgreement, "_check_disk", lambda _: None),
         patch.object(RingConsensus, "_reported", property(lambda register: register.vote)),
         patch.object(DiskRecovery, "unsaved_for_target", _always(0)),
     ):

@@ -6,6 +6,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.ring.messages import RingAccepted
 from cluster.core.ring.ring_spec import RingMember
+from cluster.core.ring_keeper import ring_machine
 from cluster.core.ring_keeper.change_driver import AWAY_S
 from cluster.services.messages.ring_keeper import CancelChange, ChangeRing, GetRing
 from cluster.services.ring_keeper import ring_keeper
@@ -67,11 +68,11 @@ async def test_a_change_is_decided_and_everybody_hears_of_it():
 async def test_a_ring_comes_from_its_proposer_and_from_others_if_that_is_lost(monkeypatch, is_cut):
     senders, on_ring = {}, RingKeeper._on_ring
 
-    def note(self, ctx, state, message):
+    def note(self, message):
         name = self._node.node_id
         if not (is_cut and (message.sender, name) == ("n1", "n6")):
             senders.setdefault(name, []).append(message.sender)
-            on_ring(self, ctx, state, message)
+            on_ring(self, message)
 
     async with memory_cluster(6) as cluster:
         await trio.sleep(1.0)
@@ -143,9 +144,9 @@ async def test_a_node_that_completes_the_proposal_of_another_drives_that_change(
         agreement = cluster["n2"].node.system.cell("ring_keeper").current._behaviour._agreement
         on_vote = agreement.on_vote
 
-        def without_accepted(ctx, heard):
+        def without_accepted(heard):
             if not isinstance(heard.message, RingAccepted):
-                on_vote(ctx, heard)
+                on_vote(heard)
 
         agreement.on_vote = without_accepted
         nursery.start_soon(change, cluster, "n2", "n1", "n2", "n3", "n4")
@@ -289,7 +290,7 @@ async def test_a_change_ends_though_its_driver_has_forgotten_that_it_was_asked(h
 
 @virtual()
 async def test_the_owners_of_a_large_ring_are_worked_out_beside_everything_else(monkeypatch):
-    monkeypatch.setattr(ring_keeper, "AT_ONCE_MAX", 0)
+    monkeypatch.setattr(ring_machine, "AT_ONCE_MAX", 0)
     async with memory_cluster(3) as cluster:
         assert (await change(cluster, "n3", "n1", "n2")).refused == ""
         await ring_is(cluster, 3, "n1", "n2")
@@ -306,7 +307,7 @@ async def test_slow_placement_of_a_new_ring_does_not_delay_requests(monkeypatch)
         await trio.sleep(late_s[self._node.node_id])
         await place(self, ctx, ring)
 
-    monkeypatch.setattr(ring_keeper, "AT_ONCE_MAX", 0)
+    monkeypatch.setattr(ring_machine, "AT_ONCE_MAX", 0)
     monkeypatch.setattr(RingKeeper, "_place", place_late)
     took_s = []
 

@@ -65,7 +65,7 @@ def key_of(register):
     """Return a key that is equal for registers that behave the same."""
     proposal = register.proposal
     return (
-        *(register._own, register._boot, register.ring.digest),
+        *(register.own, register.boot, register.ring.digest),
         *(register.confirmed, register.has_read, _flat(register.vote), register.highest),
         tuple(sorted(register.boots.items())),
         tuple(
@@ -162,7 +162,7 @@ class World:
         for life in state.lives:
             register = self.registers.things[life.register]
             if register.confirmed and register.ring.epoch < life.past:
-                raise UnsoundError(f"{register._own} works by a ring from before its restart")
+                raise UnsoundError(f"{register.own} works by a ring from before its restart")
 
     # ------------------------------------------------------------------ what can come next
 
@@ -183,11 +183,11 @@ class World:
                     new = self.again(life.register)
                     after = self._with(state, at, new, attempts=life.attempts - 1)
                     yield self._leaves(after, life.register)
-            if register._own in state.restarts and self._is_remembered(state, at):
+            if register.own in state.restarts and self._is_remembered(state, at):
                 past = max(life.past, register.ring.epoch if register.confirmed else 0)
-                new = self.born(at, register._boot + len(self.names), False)
+                new = self.born(at, register.boot + len(self.names), False)
                 after = self._with(state, at, new, wish=-1, attempts=self.attempts, past=past)
-                after = after._replace(restarts=state.restarts.replace(register._own, "", 1))
+                after = after._replace(restarts=state.restarts.replace(register.own, "", 1))
                 yield self._leaves(after, life.register)
 
     def _with(self, state, at, register, **changes):
@@ -271,13 +271,13 @@ class World:
         """Return both nodes after a question, with the answer lost or received."""
         asks = self.registers.things[number]
         answers = copied(self.registers.things[other])
-        question = dict(asks.questions()).get(answers._own)
+        question = dict(asks.questions()).get(answers.own)
         if question is None:
             return []
-        answer = answers.answer(asks._own, asks._boot, question)
+        answer = answers.answer(asks.own, asks.boot, question)
         answered = self._kept(answers)
         if answer is None:
             return [(number, answered)]
         hears = copied(asks)
-        hears.on_answer(answers._own, answer)
+        hears.on_answer(answers.own, answer)
         return [(self._kept(hears), answered), (number, answered)]

@@ -69,7 +69,7 @@ class Play:
 
     def send(self, sender, to, message):
         if self.rng.random() < 0.8:
-            self.late.append((sender._own, sender._boot, to, message))
+            self.late.append((sender.own, sender.boot, to, message))
         if len(self.late) > LATE_MAX:
             self.late.pop(self.rng.randrange(LATE_MAX))
 

@@ -24,9 +24,9 @@ def ask(asks, *others):
     """Let these nodes answer the first one, if it has a question for them."""
     questions = dict(asks.questions())
     for other in others:
-        answer = other.answer(asks._own, asks._boot, questions[other._own])
+        answer = other.answer(asks.own, asks.boot, questions[other.own])
         if answer is not None:
-            asks.on_answer(other._own, answer)
+            asks.on_answer(other.own, answer)
 
 
 def test_a_majority_decides():
@@ -194,7 +194,7 @@ def test_a_reply_to_an_earlier_boot_is_ignored():
     a, b = map(node, "ab")
     a.propose(LARGER)
     ((_, question), _) = a.questions()
-    late = b.answer("a", a._boot, question)
+    late = b.answer("a", a.boot, question)
     again = node("a", 2, founder=False)
     again.on_answer("b", late)
     assert "b" not in again.reported_votes

@@ -4,6 +4,7 @@ import pytest
 
 from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring_spec import RingMember
+from cluster.core.ring_keeper.ring_agreement import ASK_AGAIN_S, DECIDE_S
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import PeerUp
 from cluster.services.messages.ring_keeper import (
@@ -13,7 +14,6 @@ from cluster.services.messages.ring_keeper import (
     TargetProgress,
     VoteHeard,
 )
-from cluster.services.ring_keeper.ring_agreement import ASK_AGAIN_S, DECIDE_S
 from cluster.wire.client_messages import RingState
 from tests.services.ring_keeper.test_ring_keeper import World, met
 

@@ -3,9 +3,10 @@
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.messages import RingPrepare
 from cluster.core.ring.ring import RingView
-from cluster.core.ring.ring_spec import RingMember
+from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember
+from cluster.core.ring_keeper.founding import StartPlan
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
-from cluster.core.ring_keeper.ring_tracker import RingTracker
+from cluster.core.ring_keeper.ring_machine import RingMachine
 from cluster.environment import SimulatedEnvironment
 from cluster.services.following import header_of
 from cluster.services.messages.front_door import Bound
@@ -34,21 +35,17 @@ class World:
         environment = SimulatedEnvironment(1, None, self, 0)
         context = context_of(self.ref, environment, log=self.log, events=self.events)
         self.registry = context.registry
-        self.harness = SettlingHarness(
-            RingKeeper(
-                context,
-                lambda address: RingTracker(
-                    RingMember("n1", address),
-                    virtual_nodes=256,
-                    replication_factor=3,
-                    bootstrap_expect=expected,
-                ),
-                RingConsensus("n1", context.boot),
-                IdleWarning(context, CommandAccess(), joins=False),
-                expected=expected,
-            ),
-            path="/n1/ring_keeper",
+        core = RingMachine(
+            RingMember("n1", UNKNOWN_ADDRESS),
+            StartPlan(founders=expected),
+            RingConsensus("n1", context.boot),
+            lambda: self.harness.now,
+            environment.random("ballots"),
+            partitions=256,
+            replication_factor=3,
         )
+        keeper = RingKeeper(context, core, IdleWarning(context, CommandAccess(), joins=False))
+        self.harness = SettlingHarness(keeper, path="/n1/ring_keeper")
         self.harness.start()
         if bound:
             self.deliver(Bound("h1:1"))
@@ -121,7 +118,7 @@ def test_it_founds_once_all_expected_are_met_and_publishes_the_ring():
     world.reach(3)
     told = world.deliver(met(3))
     assert told[:-1] == published(ring())
-    founding = [("n1", 0), ("n2", 9), ("n3", 9)]
+    founding = [("n1", 1), ("n2", 9), ("n3", 9)]
     message = RingState(list(ring().as_wire()), founding)
     assert told[-1:] == [sent_to(3, message, ring())]
     assert world.status().view == ring()
@@ -156,7 +153,7 @@ def test_a_peer_that_is_behind_is_sent_the_current_ring():
     world = World(expected=1)
     world.reach(2)
     view = world.status().view
-    own = [sent_to(2, RingState(list(view.as_wire()), [("n1", 0)]), view)]
+    own = [sent_to(2, RingState(list(view.as_wire()), [("n1", 1)]), view)]
     assert world.deliver(met(2)) == own
     assert world.deliver(FrameObserved("n2", 0, 0)) == own
     assert world.deliver(RingAsked("n2")) == own

@@ -1,0 +1,460 @@
+"""Agrees with other nodes on the next ring.
+
+It joins `ring_consensus`, `change_driver` and `ring_propagation`: it asks for votes, votes itself,
+drives a ring change that is under way, and makes sure that every node learns the current ring.
+
+The members decide on each next ring by Paxos; `consensus` has this node's side of that. A
+*question* is a prepare or an accept. A restarted node first *reads* the votes of other members, to
+restore the vote that it has forgotten. It is *confirmed* once it knows that no earlier boot used a
+later ring. The *change driver* is the one node that proposes to finish or cancel a ring change.
+"""
+
+import random
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
+
+import attrs
+
+from cluster.core.backoff import RetryDelays
+from cluster.core.ring.decisions import begin, cancel, reinstate
+from cluster.core.ring.messages import RingAccept, RingPrepare
+from cluster.core.ring.ring_spec import RingMember, RingSpec
+from cluster.core.ring.waiting import DISK_ADVICE
+from cluster.core.ring_keeper.change_driver import ChangeDriver
+from cluster.core.ring_keeper.effects import (
+    AnswerChange,
+    RingEffect,
+    RingNews,
+    RingQuery,
+    SaveVote,
+    SendToPeer,
+)
+from cluster.core.ring_keeper.ring_consensus import (
+    NO_BALLOT,
+    Answer,
+    OpenQuestion,
+    Question,
+    RingConsensus,
+    is_majority,
+)
+from cluster.core.ring_keeper.ring_propagation import RingPropagation
+from cluster.core.ring_keeper.ring_tracker import NO_EPOCH
+from cluster.core.values import BootId, CoreError, NodeId
+
+DECIDE_S: Final = 10.0
+"""How long to try to get a decision."""
+
+ASK_AGAIN_S: Final = 0.5
+"""Pause before resending to nodes that have not answered."""
+
+READY_S: Final = 2.0
+"""How long a ring that a majority has accepted waits for the other reachable members."""
+
+PREEMPTED_FIRST_S: Final = 0.05
+PREEMPTED_MAX_S: Final = 1.0
+"""Longest pauses before a new ballot, while another node has a higher one."""
+
+ANY_EPOCH: Final = 0
+"""A cancel with this epoch is for whichever change is under way."""
+
+
+class ChangeRefusedError(CoreError):
+    """This node cannot propose a requested ring now. The text says why."""
+
+
+@attrs.frozen(kw_only=True)
+class RingPeer:
+    """A reachable peer.
+
+    Attributes:
+        boot: its boot.
+        changes_ring: whether its release supports rings that change.
+        knows_void: whether it purges and recovers without the copies of void members.
+    """
+
+    boot: BootId
+    changes_ring: bool = True
+    knows_void: bool = True
+
+
+@attrs.frozen
+class PeerVote:
+    """A peer's question about the next ring, or its answer."""
+
+    sender: NodeId
+    boot: BootId
+    message: Question | Answer
+
+
+@attrs.frozen
+class _PendingChange:
+    """A requested decision whose requester waits for the answer."""
+
+    wanted: RingSpec
+    until: float
+
+
+def _was_decided(ring: RingSpec) -> bool:
+    """Whether a ring comes from a decision; a bootstrapped one need not be spread."""
+    return bool(ring.founded)
+
+
+class RingAgreement:
+    """The decisions of one node; see the module.
+
+    Attributes:
+        wake_at: when to call `tick`; None: the node waits for nothing.
+    """
+
+    def __init__(
+        self,
+        consensus: RingConsensus,
+        now: Callable[[], float],
+        rng: random.Random,
+        emit: Callable[[RingEffect], None],
+        adopt: Callable[[RingSpec], None],
+    ) -> None:
+        """Start without peers.
+
+        Args:
+            consensus: the votes of this node.
+            now: returns the seconds of its monotonic clock.
+            rng: draws the pauses between ballots.
+            emit: takes the output.
+            adopt: called with a ring that was decided; has to call `enter`.
+        """
+        self.consensus: Final = consensus
+        self.change_driver: Final = ChangeDriver(consensus.own, consensus.boot)
+        self.propagation: Final = RingPropagation(consensus.own)
+        self.wake_at: float | None = None
+        self._own: Final = consensus.own
+        self._now: Final = now
+        self._emit: Final = emit
+        self._adopt: Final = adopt
+        self._peers: Final[dict[NodeId, RingPeer]] = {}
+        self._disk_failure = ""
+        """Why the journal could not save, by its last report; empty: it could."""
+        self._unanswered: dict[NodeId, PeerVote] = {}
+        """By node: its last question, while the answer waits for the disk."""
+        self._vote_cast: Sequence[Any] | None = None
+        """The row of the last `SaveVote`."""
+        self._asked: OpenQuestion | None = None
+        """The last question that was sent to voters."""
+        self._pending_change: _PendingChange | None = None
+        self._pauses: Final = RetryDelays(PREEMPTED_FIRST_S, PREEMPTED_MAX_S, rng)
+        self._preempted_ballot = NO_BALLOT
+        """The last ballot of this node that a higher one has preempted."""
+        self._decided_at: float | None = None
+        """When a majority had accepted the next ring; None: it has not yet."""
+
+    # ------------------------------------------------------------------ the ring in force
+
+    def enter(self, ring: RingSpec, news: RingNews | None, *, founded: bool) -> None:
+        """Work by this ring from now on.
+
+        Args:
+            ring: the ring.
+            news: the same ring as a message to all peers; None if another node has sent it.
+            founded: whether this node took part in its bootstrap in this boot.
+        """
+        self.propagation.enter(ring)
+        self._decided_at = None
+        if _was_decided(ring) and news is not None:
+            self._send(ring, self._peers, news)
+        self.consensus.enter(ring, founded=founded)
+        self._pauses.reset()
+        self._answer_if_decided(ring)
+        self._go_on()
+
+    # ------------------------------------------------------------------ peers
+
+    def on_peer_up(self, node: NodeId, peer: RingPeer, news: RingNews | None) -> None:
+        """Send this node's ring, if it has one, and open votes to a peer that is reachable now."""
+        self._peers[node] = peer
+        self.change_driver.up(node, peer.boot)
+        self.consensus.note_boot(node, peer.boot)
+        ring = self.consensus.ring
+        if ring is not None and _was_decided(ring) and news is not None:
+            self._send(ring, [node], news)
+        self._ask(only=node)
+        self._go_on()
+
+    def on_peer_down(self, node: NodeId) -> None:
+        """Stop waiting for a peer that is no longer reachable."""
+        self._peers.pop(node, None)
+        self.propagation.down(node)
+        self.change_driver.down(node, self._now())
+
+    def _send(
+        self,
+        ring: RingSpec,
+        nodes: Iterable[NodeId],
+        message: RingNews | RingQuery | Question | Answer,
+    ) -> None:
+        """Send to those of these nodes that are reachable and support such messages."""
+        for node in nodes:
+            peer = self._peers.get(node)
+            if peer is not None and peer.changes_ring:
+                self._emit(SendToPeer(node, ring, message))
+
+    # ------------------------------------------------------------------ votes
+
+    def on_vote(self, message: PeerVote) -> None:
+        """Vote, or count a vote.
+
+        Raises:
+            CoreError: the message makes no sense.
+        """
+        consensus = self.consensus
+        said = message.message
+        if isinstance(said, (RingPrepare, RingAccept)):
+            answer = consensus.answer(message.sender, message.boot, said)
+            if answer is not None and consensus.ring is not None:
+                self._send(consensus.ring, [message.sender], answer)
+            if consensus.is_saving:
+                self._unanswered[message.sender] = message  # `on_saved` answers it again
+        else:
+            consensus.on_answer(message.sender, said)
+        self._go_on()
+
+    def save_vote(self) -> None:
+        """Have the vote of this node saved, if it has changed."""
+        if not self.consensus.has_journal:
+            return
+        row = self.consensus.vote_row()
+        if row != self._vote_cast:
+            self._vote_cast = row
+            self._emit(SaveVote(row))
+
+    def on_saved(self, row: Sequence[Any], failure: str) -> None:
+        """Take the saved vote, and why the disk fails, if it does. Answer what has waited."""
+        self._disk_failure = failure
+        self.consensus.note_saved(row)
+        waiting = self._unanswered
+        self._unanswered = {}
+        for message in waiting.values():
+            self.on_vote(message)
+        self._go_on()
+
+    def on_startup_wait_over(self) -> None:
+        """Note that other nodes have had time to send a later ring."""
+        self.consensus.end_startup_wait()
+        self._go_on()
+
+    def _go_on(self) -> None:
+        """Adopt the next ring if it is decided; else send the next question, if there is one."""
+        consensus = self.consensus
+        self._count_old_releases()
+        self.save_vote()
+        decided = consensus.decided
+        if decided is not None and self._may_adopt_decided():
+            self._adopt(decided)
+            return
+        if consensus.question != self._asked:
+            self._asked = consensus.question
+            self._ask()
+        self._plan_tick()
+
+    def _count_old_releases(self) -> None:
+        """While this node reads votes, count an empty one for each peer that cannot be asked.
+
+        Such a peer runs a release in which rings do not change, so it has accepted no other ring.
+        """
+        for node, peer in self._peers.items():
+            if not peer.changes_ring and not self.consensus.has_read:
+                self.consensus.note_old_release(node, peer.boot)
+
+    def _may_adopt_decided(self) -> bool:
+        """Whether every reachable member has accepted the ring, or was waited for long enough.
+
+        The first call for a ring begins that wait. A member that accepts the ring can work by it
+        immediately. While only some owners do, requests wait.
+        """
+        if self._decided_at is None:
+            self._decided_at = self._now()
+        unanswered = {node for node, _ in self.consensus.questions()}
+        return unanswered.isdisjoint(self._peers) or self._now() >= self._decided_at + READY_S
+
+    def _ask(self, only: NodeId | None = None) -> None:
+        """Send the open question to all nodes that have not answered it, or to `only` of them.
+
+        An accept also goes to joining nodes. They have no vote, but learn the proposed ring early.
+        """
+        ring = self.consensus.ring
+        if ring is None:
+            return
+        proposal = self.consensus.proposal
+        questions = self.consensus.questions()
+        if proposal is not None and proposal.ring is not None and questions:
+            _, accept = questions[0]  # all members get the same question
+            voters = {each.id for each in ring.members}
+            joining = [each.id for each in proposal.ring.everyone() if each.id not in voters]
+            questions += [(node, accept) for node in joining]
+        for node, question in questions:
+            if only is None or node == only:
+                self._send(ring, [node], question)
+
+    def _plan_tick(self) -> None:
+        """Plan `tick` while the node waits for anything; messages do not postpone it.
+
+        After each preempted ballot the pause is random, so that two proposers get out of step.
+        """
+        proposal = self.consensus.proposal
+        is_preempted = self.consensus.is_preempted
+        if proposal is not None and is_preempted and proposal.ballot != self._preempted_ballot:
+            self._preempted_ballot = proposal.ballot
+            self.wake_at = self._now() + self._pauses.next_delay()
+        elif self.wake_at is None and self._is_waiting():
+            self.wake_at = self._now() + ASK_AGAIN_S
+
+    def _is_waiting(self) -> bool:
+        """Whether a question is open, the ring is changing, or a peer has not reported the ring."""
+        ring = self.consensus.ring
+        return (
+            self.consensus.question is not None
+            or (ring is not None and ring.is_changing)
+            or bool(self.propagation.lacking(self._peers))
+        )
+
+    def tick(self) -> None:
+        """Resend unanswered messages, and end the ring change if it is time."""
+        self.wake_at = None
+        consensus = self.consensus
+        if self._pending_change is not None and self._now() >= self._pending_change.until:
+            self._give_up_change()
+        if consensus.is_preempted and consensus.decided is None:
+            consensus.retry()
+        if consensus.question == self._asked:  # a new question is sent by `_go_on`, below
+            self._ask()
+        if consensus.ring is not None:
+            # Peers that have not reported the current ring are asked which one they have.
+            self._send(consensus.ring, self.propagation.lacking(self._peers), RingQuery())
+        self._drive()
+
+    def _give_up_change(self) -> None:
+        """Stop proposing the requested ring, and tell its requester that the time is over."""
+        unsaved = ", ".join(self.consensus.unsaved_members())
+        self.consensus.abandon()
+        why = f"fewer than a majority of the members have answered within {DECIDE_S:g} s"
+        if unsaved:
+            why += f", as {unsaved} could not save a vote: {DISK_ADVICE}"
+        self._answer_change(refused=f"{why}; it may still be decided")
+
+    def _drive(self) -> None:
+        """Finish or cancel the ring change, if this node is its change driver and it is time."""
+        consensus = self.consensus
+        if consensus.confirmed and consensus.proposal is None:
+            following = self.change_driver.next_ring(self._now())
+            if following is not None:
+                consensus.propose(following)
+        self._go_on()
+
+    # ------------------------------------------------------------------ requested changes
+
+    def on_progress(
+        self, epoch: int, node: NodeId, boot: BootId, unsynced: int, *, waits_for_disk: bool
+    ) -> None:
+        """Note how many partitions a target member still lacks."""
+        self.change_driver.progress(epoch, node, boot, unsynced)
+        self.change_driver.note_saving(node, self._now(), is_saving=waits_for_disk)
+        if not unsynced:
+            self._drive()
+
+    def request_change(
+        self,
+        epoch: int,
+        target: Sequence[RingMember],
+        *,
+        removed: Sequence[NodeId] = (),
+        loss: bool = False,
+    ) -> None:
+        """Propose to `begin` a change that was planned for this epoch.
+
+        Like the other two requests, it either raises `CoreError` or ends with one `AnswerChange`.
+        """
+        ring = self._ring_to_change()
+        if epoch != ring.epoch:
+            raise ChangeRefusedError(
+                f"the plan is for epoch {epoch}, but the ring has epoch {ring.epoch}: plan again"
+            )
+        self._check_disk()
+        self._check_releases(ring, target)
+        self._check_majority(ring)
+        self._propose(begin(ring, target, removed=removed, loss=loss))
+
+    def request_cancel(self, epoch: int = ANY_EPOCH) -> None:
+        """Propose to cancel the change of this epoch."""
+        ring = self._ring_to_change()
+        if epoch not in (ANY_EPOCH, ring.epoch):
+            raise ChangeRefusedError(f"the change of epoch {epoch} has ended")
+        self._check_majority(ring)
+        self._propose(cancel(ring))
+
+    def request_return(self, wall_ms: int) -> None:
+        """Propose that this node, which is void, gets the place of its placeholder."""
+        ring = self._ring_to_change()
+        self._check_majority(ring)
+        self._propose(reinstate(ring, self._own, wall_ms))
+
+    @property
+    def epoch(self) -> int:
+        """The epoch of the ring whose successor is voted on, or `NO_EPOCH`."""
+        return NO_EPOCH if self.consensus.ring is None else self.consensus.ring.epoch
+
+    def _propose(self, wanted: RingSpec) -> None:
+        self._pending_change = _PendingChange(wanted, self._now() + DECIDE_S)
+        self.consensus.propose(wanted)
+        self._go_on()
+
+    def _ring_to_change(self) -> RingSpec:
+        """Return the current ring, if this node may take a request now."""
+        if self.consensus.ring is None:
+            raise ChangeRefusedError("there is no ring yet")
+        if not self.consensus.confirmed:
+            raise ChangeRefusedError(
+                "this node has just been started and does not know the latest ring yet"
+            )
+        if self._pending_change is not None:
+            raise ChangeRefusedError("another change is being decided here")
+        return self.consensus.ring
+
+    def _check_disk(self) -> None:
+        if self._disk_failure:
+            raise ChangeRefusedError(
+                f"the disk of {self._own} cannot take the change "
+                f"({self._disk_failure}): {DISK_ADVICE}, or ask another node"
+            )
+
+    def _check_majority(self, ring: RingSpec) -> None:
+        reached = {self._own, *self._peers}.intersection(member.id for member in ring.members)
+        if not is_majority(ring, reached):
+            share = f"{len(reached)} of {len(ring.members)} members"
+            raise ChangeRefusedError(f"{share} can be reached, which is no majority")
+
+    def _check_releases(self, ring: RingSpec, target: Sequence[RingMember]) -> None:
+        """Refuse a change that the release of a reachable node cannot follow."""
+        nodes = sorted(self._peers.keys() & {each.id for each in (*ring.members, *target)})
+        too_old = ", ".join(node for node in nodes if not self._peers[node].changes_ring)
+        if too_old:
+            raise ChangeRefusedError(f"{too_old}: of a release in which rings do not change")
+        # A void member has been away for so long that the others go on without its copies.
+        too_old = ", ".join(node for node in nodes if not self._peers[node].knows_void)
+        if too_old and any(each.is_void for each in target):
+            raise ChangeRefusedError(
+                f"{too_old}: of a release that waits for every owner; upgrade it"
+            )
+
+    def _answer_if_decided(self, ring: RingSpec) -> None:
+        """Tell the requester of a change the outcome, once a ring of its epoch is decided."""
+        change = self._pending_change
+        if change is None or ring.epoch < change.wanted.epoch:
+            return
+        if ring.digest == change.wanted.digest:
+            self._answer_change(refused="")
+        else:
+            self._answer_change(refused="another change was decided first: plan again")
+
+    def _answer_change(self, *, refused: str) -> None:
+        """Answer the requester of the pending change; an empty `refused` means success."""
+        self._pending_change = None
+        self._emit(AnswerChange(refused, self.epoch))

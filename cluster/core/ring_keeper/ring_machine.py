@@ -1,0 +1,305 @@
+"""The core of the ring keeper: which ring a node works by, from its start on.
+
+It joins `founding`, `ring_tracker` and `ring_agreement`. The ring keeper and the explorer
+(`chaos.explore`) both run it: they pass in an event, and then carry out `take_effects`.
+
+The first ring of a cluster is *bootstrapped* by its *founders*; all later ones are decided. To
+*place* a ring is to compute the owners of its partitions. A node is *confirmed* once it knows that
+no earlier boot of it used a later ring.
+"""
+
+import random
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Final
+
+from cluster.core.ring.messages import RingAccept
+from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import RingMember, RingSpec
+from cluster.core.ring_keeper.effects import (
+    PlaceRing,
+    PublishRing,
+    ReleaseStrayWrites,
+    ReportConflict,
+    ReportInvalid,
+    ReportRing,
+    RingEffect,
+    RingNews,
+    RingQuery,
+    SendToPeer,
+)
+from cluster.core.ring_keeper.founding import FIRST_STARTUP_WAIT_S, StartPlan
+from cluster.core.ring_keeper.ring_agreement import PeerVote, RingAgreement, RingPeer
+from cluster.core.ring_keeper.ring_consensus import RingConsensus
+from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
+from cluster.core.values import BootId, CoreError, NodeId
+
+AT_ONCE_MAX: Final = 2_000
+"""Members times partitions of a ring whose owners are computed in one go, in a few milliseconds."""
+
+PLACED_MAX: Final = 8
+"""Larger rings that are remembered to have been placed; `placement` keeps more tables than that."""
+
+STARTUP_WAIT: Final = (
+    f"this node has no --seed, and waits {FIRST_STARTUP_WAIT_S:g} s for others that know it from "
+    "before; --bootstrap-expect 1 does without"
+)
+
+
+class RingMachine:
+    """The ring of one node; see the module.
+
+    Attributes:
+        tracker: has the current ring.
+        agreement: takes requests for changes, reports of progress and of the disk, and ticks.
+        conflicts: by peer, how its ring contradicts that of this node.
+    """
+
+    def __init__(
+        self,
+        own: RingMember,
+        plan: StartPlan,
+        consensus: RingConsensus,
+        now: Callable[[], float],
+        rng: random.Random,
+        *,
+        partitions: int,
+        replication_factor: int,
+    ) -> None:
+        """Begin without a ring.
+
+        Args:
+            own: this node; `start` tells its address.
+            plan: how it gets its first ring.
+            consensus: its votes. They outlive a crash of the ring keeper, which makes a new
+                machine.
+            now: returns the seconds of its monotonic clock.
+            rng: draws the pauses between ballots.
+            partitions: number of partitions of the ring.
+            replication_factor: owners of each partition.
+        """
+        self._own: Final = own.id
+        self._now: Final = now
+        self._effects: Final[list[RingEffect]] = []
+        self._emit: Final = self._effects.append
+        self.is_started = False
+        self.plan: Final = plan
+        self.consensus: Final = consensus
+        self.tracker: Final = RingTracker(
+            own,
+            virtual_nodes=partitions,
+            replication_factor=replication_factor,
+            bootstrap_expect=plan.founders,
+            boot=consensus.boot,
+        )
+        self.agreement: Final = RingAgreement(consensus, now, rng, self._emit, self._adopt_decided)
+        self.conflicts: Final[dict[NodeId, str]] = {}
+        self._placing: Final[dict[int, dict[tuple[type, NodeId], PeerVote | RingNews]]] = {}
+        """By digest of a large ring whose owners are being computed: the messages that wait for
+        that, the last one of each type and sender."""
+        self._placed: Final[deque[int]] = deque(maxlen=PLACED_MAX)
+        """Digests of large rings whose owners are computed."""
+        self._has_waited = False
+        """Whether other nodes have had time to send their ring."""
+
+    def take_effects(self) -> list[RingEffect]:
+        """Return the output since the last call."""
+        effects = self._effects.copy()
+        self._effects.clear()
+        return effects
+
+    # ------------------------------------------------------------------ the start
+
+    def start(self, address: str) -> None:
+        """Begin with the saved ring, or found a cluster of one, if that is the plan.
+
+        It comes before all news of rings and members. `end_startup_wait` follows after
+        `StartPlan.wait_s`.
+        """
+        self.is_started = True
+        self.tracker.note_own_address(address)
+        if self.plan.saved_ring is not None:
+            # The ring from the disk comes before any other, so it does not wait to be placed.
+            # Mostly the replicator has computed its owners already.
+            learned = self.tracker.learn(self._own, self.plan.saved_ring, self.plan.saved_founding)
+            self._apply(learned, self._own)
+        self._apply(self.tracker.start(), self._own)
+
+    def end_startup_wait(self) -> None:
+        """Note that other nodes have had their time to send their ring."""
+        self._has_waited = True
+        if self.plan.founds_after_wait:
+            self._apply(self.tracker.bootstrap_alone(), self._own)
+        self.agreement.on_startup_wait_over()
+
+    def why_no_ring(self) -> str:
+        """Return why there is no ring, as far as known; empty if there is one."""
+        if self._has_waited:
+            return self.tracker.obstacle
+        return STARTUP_WAIT if self.plan.founds_after_wait and self.tracker.view is None else ""
+
+    # ------------------------------------------------------------------ peers
+
+    def on_peer_up(self, node: NodeId, peer: RingPeer) -> None:
+        """Note a peer that has become reachable."""
+        self.agreement.on_peer_up(node, peer, self.news())
+
+    def on_peer_down(self, node: NodeId) -> None:
+        """Forget what was known about a peer that is no longer reachable."""
+        self.agreement.on_peer_down(node)
+        self.conflicts.pop(node, None)
+        self.tracker.peer_down(node)
+
+    def on_met(
+        self,
+        member: RingMember,
+        boot: BootId,
+        *,
+        epoch: int,
+        digest: int,
+        known_there: Iterable[NodeId],
+        known_here: Iterable[NodeId],
+    ) -> None:
+        """Take a node's introduction, which may found the cluster; see `RingTracker.introduced`."""
+        met = self.tracker.introduced(member, epoch, digest, boot, known_there, known_here)
+        self._apply(met, member.id)
+
+    def on_frame(self, sender: NodeId, epoch: int, digest: int) -> None:
+        """Compare the ring that a peer's frame has named with that of this node."""
+        self._apply(self.tracker.compare_ring(sender, epoch, digest), sender)
+        self.agreement.propagation.note_epoch(sender, epoch)
+
+    def on_news(self, sender: NodeId, news: RingNews) -> None:
+        """Learn from the ring of a peer, or from that which this node used before a crash here."""
+        self._learn(sender, news)
+        if sender != self._own:
+            self.agreement.propagation.note_epoch(sender, news.ring.epoch)
+
+    def on_vote(self, vote: PeerVote) -> None:
+        """Vote, or count a vote; compare the sender's ring with this node's first.
+
+        If they differ, the sender is sent this node's ring, or is asked for its own. A node accepts
+        a ring only when it could work by it immediately: while only some owners do, no request
+        reaches its quorum.
+        """
+        said = vote.message
+        self._apply(self.tracker.compare_ring(vote.sender, said.epoch, said.digest), vote.sender)
+        try:
+            if isinstance(said, RingAccept) and self.consensus.is_about(said):
+                ring = RingSpec.from_wire(said.ring)
+                if not self._is_placed(ring):
+                    self._keep_until_placed(ring, vote.sender, vote)
+                    return
+            self.agreement.on_vote(vote)
+        except CoreError as error:
+            self._emit(ReportInvalid(f"{vote.sender} sent an invalid vote on a ring: {error}"))
+
+    def tell_ring(self, node: NodeId) -> None:
+        """Send a node the current ring, if there is one."""
+        news = self.news()
+        if news is not None:
+            self._emit(SendToPeer(node, self.tracker.view, news))
+
+    def news(self) -> RingNews | None:
+        """Return the current ring as a message to peers; None if there is none."""
+        view = self.tracker.view
+        if view is None:
+            return None
+        driver = self.agreement.change_driver.proposer if view.is_changing else ""
+        return RingNews(view, self._founding, driver, self.tracker.skipped_epoch)
+
+    def publication(self) -> PublishRing:
+        """Return the current ring for the other parts of this node."""
+        tracker = self.tracker
+        assert tracker.view is not None, "the caller knows that there is one"
+        return PublishRing(
+            tracker.view, self._founding, self.consensus.confirmed, tracker.has_bootstrapped_again
+        )
+
+    @property
+    def _founding(self) -> tuple[tuple[NodeId, BootId], ...]:
+        return tuple(self.tracker.founding.items())
+
+    # ------------------------------------------------------------------ large rings
+
+    def _is_placed(self, ring: RingSpec) -> bool:
+        """Whether the owners in a ring are known, or can be computed in one go."""
+        is_small = len(ring.everyone()) * ring.virtual_nodes <= AT_ONCE_MAX
+        return is_small or ring.digest in self._placed
+
+    def _keep_until_placed(
+        self, ring: RingSpec, sender: NodeId, message: PeerVote | RingNews
+    ) -> None:
+        if ring.digest not in self._placing:
+            self._placing[ring.digest] = {}
+            self._emit(PlaceRing(ring))
+        self._placing[ring.digest][type(message), sender] = message
+
+    def on_placed(self, digest: int) -> None:
+        """Remember that a ring is placed, and process the messages that waited for that."""
+        self._placed.append(digest)
+        for (_, sender), message in self._placing.pop(digest, {}).items():
+            if isinstance(message, PeerVote):
+                self.on_vote(message)
+            else:
+                self._learn(sender, message)
+
+    # ------------------------------------------------------------------ adopting a ring
+
+    def _adopt_decided(self, ring: RingSpec) -> None:
+        """Use a ring that was decided here. This node drives the change that it begins, if any."""
+        if self.is_started:  # a decision may be left over from before a crash
+            self._learn(self._own, RingNews(ring, driver=self._own))
+
+    def _learn(self, sender: NodeId, news: RingNews) -> None:
+        """Use a ring if this node has none or an earlier one."""
+        if self.tracker.would_adopt(sender, news.ring) and not self._is_placed(news.ring):
+            self._keep_until_placed(news.ring, sender, news)
+            return
+        learned = self.tracker.learn(sender, news.ring, news.founding, news.skipped_epoch)
+        self._apply(learned, sender, news.driver)
+        if learned.doubt:
+            self._tell_other_founders()
+        if learned.proven and learned.changed is None:
+            self._emit(ReleaseStrayWrites(self.publication()))
+
+    def _tell_other_founders(self) -> None:
+        """Send the doubtful ring to the members of the one before it, as evidence for them."""
+        proof = self.tracker.earlier_cluster
+        assert proof is not None, "a doubt begins the proof"
+        for member in proof.members:
+            if member != self._own:
+                self.tell_ring(member)
+
+    def _apply(self, output: RingOutput, source: NodeId, driver: NodeId = "") -> None:
+        """Act on the output of the tracker.
+
+        Args:
+            output: what the tracker has returned.
+            source: the peer whose message has led to the output, or else this node.
+            driver: the node that drives the change that a new ring begins; empty: unknown.
+        """
+        if output.doubt:
+            # If the cluster is older than this boot, an earlier boot may have voted in it.
+            self.consensus.mark_restarted()
+            self.agreement.save_vote()
+        if output.changed is not None:
+            self._enter(output.changed, source, driver)
+        if output.conflict is None:
+            self.conflicts.pop(source, None)
+        else:
+            is_new = output.conflict != self.conflicts.get(source)
+            self.conflicts[source] = output.conflict
+            self._emit(ReportConflict(source, output.conflict, is_new))
+        if output.ask:
+            self._emit(SendToPeer(source, self.tracker.view, RingQuery()))
+        if output.tell:
+            self.tell_ring(source)
+
+    def _enter(self, view: RingView, source: NodeId, driver: NodeId) -> None:
+        """Pass a new ring to the agreement, and then to the rest of the node."""
+        self._emit(ReportRing(view))
+        self.agreement.change_driver.enter(view, driver, self._now())
+        to_spread = self.news() if source == self._own else None
+        self.agreement.enter(view.spec, to_spread, founded=self.tracker.is_founder)
+        self._emit(self.publication())  # the agreement may have adopted the next ring already
