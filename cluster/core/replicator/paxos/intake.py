@@ -47,7 +47,7 @@ class StepIntake:
         counters: Counters,
         queues: KeyQueues,
         open_steps: OpenSteps,
-        room: RoomElsewhere,
+        room: RoomElsewhere[QueueSteps],
     ) -> None:
         """Fill these queues. `room` takes over steps for which the local copy has no room."""
         self._settings: Final = settings

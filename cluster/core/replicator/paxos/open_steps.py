@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 from cluster.core.messages.operations import FailureCode
 from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.paxos.atomic import AtomicStep
-from cluster.core.replicator.paxos.follow_ups import StepDone
+from cluster.core.replicator.paxos.follow_ups import FollowUp, StepDone
 from cluster.core.replicator.replication.follow_ups import Agenda
 from cluster.core.values import Stamp
 
@@ -30,7 +30,7 @@ OnWritten: TypeAlias = Callable[[Stamp | None], None]
 class OpenSteps:
     """The open steps of one node. Times are seconds on the node's clock."""
 
-    def __init__(self, agenda: Agenda) -> None:
+    def __init__(self, agenda: Agenda[FollowUp]) -> None:
         """Start without steps. The end of each is put on the agenda."""
         self._agenda: Final = agenda
         self._count = 0

@@ -14,6 +14,7 @@ from cluster.core.rare_branches import Rare, reach
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.request import PendingRequest, RequestPart, RequestStage
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, StepResult
+from cluster.core.replicator.paxos.follow_ups import FollowUp
 from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.paxos.proposal import Proposal
 from cluster.core.replicator.replication.follow_ups import (
@@ -45,7 +46,7 @@ class StepOutcomes:
         clock: HybridClock,
         counters: Counters,
         open_steps: OpenSteps,
-        agenda: Agenda,
+        agenda: Agenda[FollowUp],
     ) -> None:
         self._clock: Final = clock
         self._counters: Final = counters

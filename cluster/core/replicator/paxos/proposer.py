@@ -24,7 +24,7 @@ from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
 from cluster.core.replicator.paxos.ballots import Ballots
-from cluster.core.replicator.paxos.follow_ups import EndProposal
+from cluster.core.replicator.paxos.follow_ups import EndProposal, FollowUp
 from cluster.core.replicator.paxos.key_queues import KeyQueues
 from cluster.core.replicator.paxos.open_steps import OpenSteps
 from cluster.core.replicator.paxos.outcomes import StepOutcomes
@@ -63,7 +63,7 @@ class Proposer:
         outcomes: StepOutcomes,
         ballots: Ballots,
         rounds: PaxosRounds,
-        agenda: Agenda,
+        agenda: Agenda[FollowUp],
     ) -> None:
         self._settings: Final = settings
         self._time: Final = time

@@ -40,9 +40,10 @@ from cluster.core.owners.tally import QuorumAnswer, QuorumTally, counts
 from cluster.core.replicator.common.output import NodeReply
 from cluster.core.replicator.paxos.acceptor import Acceptor
 from cluster.core.replicator.paxos.atomic import Act
-from cluster.core.replicator.paxos.follow_ups import Advance, AskApart
+from cluster.core.replicator.paxos.follow_ups import Advance, AskApart, FollowUp
 from cluster.core.replicator.paxos.late_accepts import LateAccepts
 from cluster.core.replicator.paxos.proposal import Next, OwnerAnswer, Proposal
+from cluster.core.replicator.replication.follow_ups import Agenda
 from cluster.core.replicator.replication.hedging import Hedging
 from cluster.core.replicator.replication.quorum import Round
 from cluster.core.replicator.replication.rounds import ANY_OWNERS, RoundHandler
@@ -167,6 +168,7 @@ class PaxosRound(Round):
 class PaxosRounds(RoundHandler[PaxosRound]):
     """The rounds of level LINEARIZABLE of one node. Times are seconds on the node's clock."""
 
+    _agenda: Agenda[FollowUp]
     _acceptor: Acceptor
     _hedging: Hedging
     """Knows when to ask further owners."""

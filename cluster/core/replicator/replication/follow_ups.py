@@ -5,11 +5,11 @@ other. A part appends a follow-up to the agenda instead. When it has returned, t
 carries the follow-ups out in their order. Those of Paxos are in `paxos.follow_ups`.
 
 The order matters: a key that moves on gets its new part before its old part is done. Otherwise its
-request would end in between.
+request would end in between. Indices are those of keys in a request.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, Protocol, TypeAlias, TypeVar
 
 import attrs
 
@@ -24,20 +24,18 @@ from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.values import NodeId, Stamp
 
 WriteRoundT = TypeVar("WriteRoundT", bound=WriteRound)
+FollowUpT_contra = TypeVar("FollowUpT_contra", contravariant=True)
 
 
-class FollowUp:
-    """Something that the coordinator has to do next. Indices are those of keys in a request."""
+class Agenda(Protocol[FollowUpT_contra]):
+    """The one list of a coordinator's open follow-ups, as its parts see it."""
 
-    __slots__ = ()
-
-
-Agenda: TypeAlias = list[FollowUp]
-"""The follow-ups that are not carried out yet. All parts of a coordinator append to one list."""
+    def append(self, follow_up: FollowUpT_contra, /) -> None:
+        """Have this carried out after those that are there."""
 
 
 @attrs.define
-class PartDone(FollowUp):
+class PartDone:
     """A request no longer waits for a round, in which so many owners were asked and answered."""
 
     request: PendingRequest
@@ -46,7 +44,7 @@ class PartDone(FollowUp):
 
 
 @attrs.define
-class ReadAgain(FollowUp):
+class ReadAgain:
     """Read a key once more. `refusers` are the owners that are known to have a newer record."""
 
     request: PendingRequest
@@ -55,7 +53,7 @@ class ReadAgain(FollowUp):
 
 
 @attrs.define
-class ReadApart(FollowUp):
+class ReadApart:
     """Read keys that a mixed round has not settled, in rounds of their own owners."""
 
     request: PendingRequest
@@ -63,7 +61,7 @@ class ReadApart(FollowUp):
 
 
 @attrs.define
-class WriteFinal(FollowUp):
+class WriteFinal:
     """Write keys that have asked first: the clock has observed the stamps of their owners."""
 
     request: PendingRequest
@@ -71,7 +69,7 @@ class WriteFinal(FollowUp):
 
 
 @attrs.define
-class Restamp(FollowUp):
+class Restamp:
     """Write records, by index, under a new and final stamp."""
 
     request: PendingRequest
@@ -79,7 +77,7 @@ class Restamp(FollowUp):
 
 
 @attrs.define
-class WriteAgain(FollowUp):
+class WriteAgain:
     """Write records, by index, in new rounds and under the same stamps."""
 
     request: PendingRequest
@@ -91,7 +89,7 @@ class WriteAgain(FollowUp):
 
 
 @attrs.define
-class PushRecords(FollowUp):
+class PushRecords:
     """Send owners existing records, or markers that evict their keys, at once. Stamps are kept.
 
     Attributes:
@@ -142,7 +140,7 @@ class PushRecords(FollowUp):
 
 
 @attrs.define
-class PushLeavingOut(FollowUp):
+class PushLeavingOut:
     """Write records back, and count some owners only later; see `requests.left_out`."""
 
     push: PushRecords
@@ -150,7 +148,7 @@ class PushLeavingOut(FollowUp):
 
 
 @attrs.define
-class RepairLater(FollowUp):
+class RepairLater:
     """Bring a record that is at a write quorum to the owners that lack it, in the background."""
 
     nodes: Sequence[NodeId]
@@ -159,7 +157,7 @@ class RepairLater(FollowUp):
 
 
 @attrs.define
-class GoOnAsRegister(FollowUp):
+class GoOnAsRegister:
     """Continue a key at level LINEARIZABLE, since an owner reports that it is a register."""
 
     request: PendingRequest
@@ -171,7 +169,7 @@ class GoOnAsRegister(FollowUp):
 
 
 @attrs.define
-class AdoptLateWrite(FollowUp):
+class AdoptLateWrite:
     """Take a write at level ONE into the register that it met only after it was answered."""
 
     key: bytes
@@ -180,15 +178,32 @@ class AdoptLateWrite(FollowUp):
 
 
 @attrs.define
-class CheckGuesses(FollowUp):
+class CheckGuesses:
     """Find out whether later writes have overtaken the refused guesses that wait in a round."""
 
     round_: WriteRound
 
 
 @attrs.define
-class TellEarly(FollowUp):
+class TellEarly:
     """Report the keys of a set that a round has written, if the request still waits for others."""
 
     round_: WriteRound
     part: RequestPart
+
+
+ReplicationFollowUp: TypeAlias = (
+    PartDone
+    | ReadAgain
+    | ReadApart
+    | WriteFinal
+    | Restamp
+    | WriteAgain
+    | PushRecords
+    | PushLeavingOut
+    | RepairLater
+    | GoOnAsRegister
+    | AdoptLateWrite
+    | CheckGuesses
+    | TellEarly
+)

@@ -6,6 +6,7 @@ make room instead (`backlog`).
 """
 
 from collections.abc import Sequence
+from typing import Any, Generic
 
 import attrs
 
@@ -14,7 +15,11 @@ from cluster.core.owners.routes import Route
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally
 from cluster.core.replicator.common.output import NodeReply, Output
 from cluster.core.replicator.common.request import PendingRequest, RequestPart
-from cluster.core.replicator.replication.follow_ups import FollowUp
+from cluster.core.replicator.replication.follow_ups import (
+    Agenda,
+    FollowUpT_contra,
+    ReplicationFollowUp,
+)
 from cluster.core.replicator.replication.quorum import RequestRound
 from cluster.core.replicator.replication.rounds import RequestHandler
 from cluster.core.reserved_keys import any_reserved
@@ -26,8 +31,8 @@ from cluster.core.values import BootId, NodeId
 class RoomRound(RequestRound):
     """The question whether other owners have `size_bytes` left for some keys of one request."""
 
-    write: FollowUp
-    """Begins the write, if they have."""
+    write: Any
+    """The follow-up that begins the write, if they have. `seek` has checked its type."""
     answers: QuorumTally[None] = attrs.field(factory=QuorumTally)
     """The owners that have room."""
 
@@ -50,9 +55,10 @@ class RoomRound(RequestRound):
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
-class RoomElsewhere(RequestHandler[RoomRound]):
+class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
     """The writes of one coordinator for which its own copies have no room."""
 
+    _agenda: Agenda[ReplicationFollowUp | FollowUpT_contra]
     _output: Output
 
     def seek(
@@ -61,7 +67,7 @@ class RoomElsewhere(RequestHandler[RoomRound]):
         route: Route,
         indices: Sequence[int],
         record_bytes: int,
-        write: FollowUp,
+        write: FollowUpT_contra,
     ) -> None:
         """Begin a write once enough other owners have room, or else fail its keys as `FULL`.
 

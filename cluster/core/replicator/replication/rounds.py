@@ -33,7 +33,7 @@ from cluster.core.replicator.common.output import NodeReply, Output
 from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.replicator.common.request import PendingRequest, RequestPart
 from cluster.core.replicator.common.settings import Settings
-from cluster.core.replicator.replication.follow_ups import Agenda, PartDone
+from cluster.core.replicator.replication.follow_ups import Agenda, PartDone, ReplicationFollowUp
 from cluster.core.replicator.replication.quorum import RequestRound, Round
 from cluster.core.replicator.replication.resend_timeouts import ResendTimeouts
 from cluster.core.storage.clock import HybridClock, highest_reading
@@ -313,7 +313,7 @@ class RoundHandler(ABC, Generic[RoundT]):
     """
 
     _rounds: Rounds
-    _agenda: Agenda
+    _agenda: Agenda[ReplicationFollowUp]
     _settings: Settings
     _time: BatchTime
     _clock: HybridClock

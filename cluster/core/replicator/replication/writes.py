@@ -49,6 +49,7 @@ from cluster.core.replicator.replication.follow_ups import (
     GoOnAsRegister,
     PushRecords,
     ReadAgain,
+    ReplicationFollowUp,
     Restamp,
     TellEarly,
     WriteAgain,
@@ -93,7 +94,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
 
     _output: Output
     _old_peers: OldPeers
-    _room: RoomElsewhere
+    _room: RoomElsewhere[ReplicationFollowUp]
     _stragglers: Stragglers
     _quickest: QuickestOwners = attrs.field(factory=lambda: QuickestOwners(HELD_S), init=False)
     unapplied: list[WriteRound] = attrs.field(factory=list, init=False)

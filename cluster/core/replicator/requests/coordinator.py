@@ -31,7 +31,7 @@ above these. A *register* is a key that was written at level LINEARIZABLE.
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, assert_never
 
 from cluster.core.messages.operations import (
     INQUIRY_IDS_MAX,
@@ -70,6 +70,7 @@ from cluster.core.replicator.paxos.follow_ups import (
     Advance,
     AskApart,
     EndProposal,
+    FollowUp,
     QueueSteps,
     StepDone,
 )
@@ -78,7 +79,6 @@ from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
 from cluster.core.replicator.replication.follow_ups import (
     AdoptLateWrite,
     CheckGuesses,
-    FollowUp,
     GoOnAsRegister,
     PartDone,
     PushLeavingOut,
@@ -568,7 +568,7 @@ class Coordinator:
             case CheckGuesses(round_):
                 parts.undecided.read(round_)
             case _:
-                raise TypeError(f"no part carries out {type(follow_up).__name__}")
+                assert_never(follow_up)
 
     # ------------------------------------------------------------------ 5. a stage ends
 

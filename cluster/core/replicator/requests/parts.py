@@ -13,6 +13,7 @@ from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.acceptor import Acceptor
 from cluster.core.replicator.paxos.ballots import Ballots
+from cluster.core.replicator.paxos.follow_ups import FollowUp
 from cluster.core.replicator.paxos.intake import StepIntake
 from cluster.core.replicator.paxos.key_queues import KeyQueues
 from cluster.core.replicator.paxos.late_accepts import LateAccepts
@@ -21,7 +22,6 @@ from cluster.core.replicator.paxos.outcomes import StepOutcomes
 from cluster.core.replicator.paxos.proposer import Proposer
 from cluster.core.replicator.paxos.rounds import PaxosRound, PaxosRounds
 from cluster.core.replicator.replication.admission import Admission
-from cluster.core.replicator.replication.follow_ups import Agenda
 from cluster.core.replicator.replication.hedging import Hedging
 from cluster.core.replicator.replication.mixed_reads import MixedReadRound, MixedReads
 from cluster.core.replicator.replication.quorum import ReadRound, Round, WriteRound
@@ -47,7 +47,7 @@ class _HandlerArguments(TypedDict):
     """The arguments of `RoundHandler`."""
 
     rounds: Rounds
-    agenda: Agenda
+    agenda: list[FollowUp]
     settings: Settings
     time: BatchTime
     clock: HybridClock
@@ -74,7 +74,7 @@ class CoordinatorParts:
         counters = self.counters = Counters()
         output = self.output = Output(time, routes, counters)
         old_peers = self.old_peers = OldPeers(settings.node_id, table)
-        agenda = self.agenda = Agenda()
+        agenda = self.agenda = list[FollowUp]()
         rounds = self.rounds = Rounds(settings, time, routes, output, counters, new_id)
         queues = self.key_queues = KeyQueues()
         open_steps = self.open_steps = OpenSteps(agenda)
@@ -98,7 +98,7 @@ class CoordinatorParts:
             counters=counters,
             copies=copies,
         )
-        room = RoomElsewhere(**shared, output=output)
+        room: RoomElsewhere[FollowUp] = RoomElsewhere(**shared, output=output)
         self.stragglers: Final = Stragglers(routes, output, counters, rounds)
         writes = self.writes = WriteCoordinator(
             **shared, output=output, old_peers=old_peers, room=room, stragglers=self.stragglers
