@@ -14,23 +14,23 @@ from actors import TraceLog
 from actors.calls import HopLog
 from cluster.core.messages.operations import (
     UNANSWERED,
+    ClientReply,
     DirectWrite,
     FailureCode,
     Origin,
     Refused,
-    ReplicaReadReply,
+    ReplicaReply,
     ReplicaWrite,
-    ReplicaWriteReply,
     chain_of,
 )
 from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.services.messages.replicator import Deliver
+from cluster.wire.messages import ToPeer
 
 HINT_REPLAY: Final = "hint replay"
 REPAIR: Final = "repair"
 
-_DIRECT_REPLIES: Final = (ReplicaReadReply, ReplicaWriteReply)
 _BACKGROUND: Final = (Origin.HINT, Origin.REPAIR)
 
 
@@ -45,7 +45,7 @@ def flush_id(trace: TraceLog, flush: int) -> int:
     return xxhash.xxh3_64_intdigest(f"{trace.node} {trace.boot_id} {flush}".encode())
 
 
-def _id_between_nodes(message: Any) -> int:
+def _id_between_nodes(message: ToPeer) -> int:
     """Return the id of the round or exchange of a message; 0 if it belongs to none."""
     return getattr(message, "round_id", 0) or getattr(message, "exchange_id", 0)
 
@@ -67,33 +67,35 @@ def read_from_client(
                 hops.lead(chain, write)
 
 
-def read_from_peer(hops: HopLog, peer: str, messages: Iterable[Any], took_s: float) -> None:
+def read_from_peer(hops: HopLog, peer: str, messages: Iterable[ToPeer], took_s: float) -> None:
     """Record what the reader of a peer passes on with its next message. It waits for no turn."""
     for message in messages:
         hops.read(_id_between_nodes(message), type(message).__name__, peer, 0.0, took_s)
 
 
-def carry_to_client(hops: HopLog, session_id: int, replies: Iterable[Any]) -> None:
+def carry_to_client(
+    hops: HopLog, session_id: int, replies: Iterable[ClientReply | ReplicaReply]
+) -> None:
     """Record the replies that the next message takes to a session."""
     for reply in replies:
         kind = type(reply)
-        if kind in _DIRECT_REPLIES:
+        if isinstance(reply, ReplicaReply):
             number = reply.round_id
             code = reply.refused
         else:
             number = reply.request_id
-            code = reply.code if kind is Refused else 0
+            code = reply.code if isinstance(reply, Refused) else 0
         hops.carry(chain_of(session_id, number), _refusal(kind, code) if code else kind.__name__)
 
 
-def carry_to_peer(hops: HopLog, peer: str, messages: Iterable[Any]) -> None:
+def carry_to_peer(hops: HopLog, peer: str, messages: Iterable[ToPeer]) -> None:
     """Record what the next message takes to a link, and which writes it delivers late."""
     for message in messages:
         kind = type(message)
         if subject := _id_between_nodes(message):
             code = getattr(message, "refused", 0)
             hops.carry(subject, _refusal(kind, code) if code else kind.__name__, peer)
-        if kind is ReplicaWrite and message.origin in _BACKGROUND:
+        if isinstance(message, ReplicaWrite) and message.origin in _BACKGROUND:
             delivery = next(filter(None, message.chains), subject)  # a read repair has none
             for write in write_ids(message.records):
                 hops.lead(write, delivery)

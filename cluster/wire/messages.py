@@ -12,7 +12,7 @@ in their own modules.
 
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any, Final, TypeAlias
 
 import attrs
 
@@ -25,9 +25,7 @@ from cluster.core.messages.ordered import OrderedPart
 from cluster.core.messages.popularity import PopularKeys
 from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.ring import messages as ring
-from cluster.wire.client_messages import (
-    CLIENT_MESSAGES,
-)
+from cluster.wire.client_messages import CLIENT_MESSAGES, RingRequest, RingState
 
 
 @attrs.frozen
@@ -36,6 +34,38 @@ class MembersUpdate:
 
     members: list[MemberEntry]
 
+
+ToPeer: TypeAlias = (
+    # Of the replicator and the hint queue.
+    op.ReplicaRequest
+    | op.ReplicaReply
+    | register.RegisterRequest
+    | register.RegisterReply
+    | op.DirectMissed
+    | PopularKeys
+    # About members and ring.
+    | MembersUpdate
+    | swim.SwimMessage
+    | RingRequest
+    | RingState
+    | ring.RingPrepare
+    | ring.RingPromise
+    | ring.RingAccept
+    | ring.RingAccepted
+    # For repair and recovery.
+    | digests.Question
+    | digests.Answer
+    | digests.Compared
+    | TransferRead
+    | TransferReply
+    | WarmBits
+    | WarmBitsHeard
+    # For clients of Redis.
+    | OrderedPart
+    | Published
+    | PublishedReply
+)
+"""All that a node may send by its link to a peer."""
 
 NODE_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
     {

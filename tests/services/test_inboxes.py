@@ -4,10 +4,11 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from typing import get_args
 
 import pytest
 
-pytestmark = pytest.mark.slow
+from cluster.wire.messages import MESSAGE_TYPES, NODE_MESSAGES, ToPeer
 
 ROOT = Path(__file__).parents[2]
 INBOXES = "cluster/services/inboxes.py"
@@ -24,11 +25,12 @@ SENDER = """\
 from actors import Context
 from cluster.services.asking import ask
 from cluster.services.inboxes import NodeRefs
-from cluster.services.messages.link import DialNow
+from cluster.services.messages.link import DialNow, Outgoing
 from cluster.services.messages.replicator import GetRecovery
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import GetRing, RingAsked, RingChanged
 from cluster.services.timer import Timer
+from cluster.wire.client_messages import FrameHeader, RingRequest
 
 
 async def send(ctx: Context[RingChanged], refs: NodeRefs) -> None:
@@ -47,6 +49,8 @@ async def send(ctx: Context[RingChanged], refs: NodeRefs) -> None:
     refs.ring_keeper.tell_control(Republish(ctx.ref))
     refs.peers.tell_control(Republish(ctx.ref))  # refused
     Timer(DialNow()).set(ctx, 1.0)  # refused
+    Outgoing(FrameHeader(0, 0, 0), [RingRequest()])
+    Outgoing(FrameHeader(0, 0, 0), [RingAsked("n2")])  # refused
     status = await refs.ring_keeper.ask(GetRing())
     ctx.answer(GetRing(), status)
     ctx.answer(GetRecovery(), status)  # refused
@@ -55,6 +59,11 @@ async def send(ctx: Context[RingChanged], refs: NodeRefs) -> None:
 """
 
 
+def test_the_messages_to_peers_are_those_that_have_a_tag():
+    assert {*NODE_MESSAGES.values()} <= {*get_args(ToPeer)} <= {*MESSAGE_TYPES.values()}
+
+
+@pytest.mark.slow
 def test_mypy_refuses_wrong_messages_and_missing_handlers(tmp_path):
     sender = tmp_path / "sender.py"
     sender.write_text(SENDER)

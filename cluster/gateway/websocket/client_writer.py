@@ -117,7 +117,7 @@ _WITH_RECORDS: Final = (ReplicaReadReply, ReadReply, AtomicReply)
 _WITHOUT_FAILURES: Final = (ReplicaReadReply, ReplicaWriteReply, InquiryReply, Refused)
 
 
-def weigh(message: Any) -> int:
+def weigh(message: object) -> int:
     """Estimate the bytes that a waiting message holds; small messages count as 0.
 
     Replies note it, so that the session need not find it out again.
@@ -153,7 +153,7 @@ class UnreadReplies:
         self.is_dropped = False
         self.is_closed = False
 
-    def weigh(self, message: Any) -> int:
+    def weigh(self, message: object) -> int:
         """Weigh a message for the mailbox; large replies count here instead.
 
         Without room, refusals take the place of their large values, and the client asks for these

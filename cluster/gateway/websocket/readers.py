@@ -38,12 +38,14 @@ from cluster.core.messages.operations import (
     UNANSWERED,
     AboutRequests,
     CallReport,
+    ClientReply,
     ClientRequest,
     DirectRequest,
     FailureCode,
     Refused,
     ReplicaRead,
     ReplicaReadReply,
+    ReplicaReply,
     ReplicaWrite,
     ReplicaWriteReply,
 )
@@ -55,14 +57,7 @@ from cluster.core.messages.paxos import (
     RegisterPromise,
 )
 from cluster.core.messages.swim import (
-    Ack,
-    Gossip,
-    IndirectAck,
-    Nack,
-    Ping,
-    PingRequest,
-    StateDigest,
-    StateList,
+    SwimMessage,
 )
 from cluster.core.messages.transfer import TransferReply
 from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
@@ -97,7 +92,7 @@ from cluster.services.peers.traffic import Traffic
 from cluster.wire.client_messages import Frame, FrameHeader, RingRequest, RingState
 from cluster.wire.codec import Codec
 from cluster.wire.control import ControlRequest
-from cluster.wire.messages import MembersUpdate
+from cluster.wire.messages import MembersUpdate, ToPeer
 
 PORT: Final = "websocket"
 """The name of this port in metrics of turns."""
@@ -125,11 +120,6 @@ _REQUESTS: Final = frozenset(
     (*get_args(ClientRequest), *get_args(AboutRequests), *get_args(DirectRequest))
 )
 _REPLICA: Final = frozenset(get_args(PeerMessage))
-
-
-_SWIM: Final = frozenset(
-    (Ping, Ack, PingRequest, IndirectAck, Nack, Gossip, StateDigest, StateList)
-)
 
 
 @attrs.define
@@ -550,7 +540,7 @@ class ClientReader:
     def _refuse(
         self, requests: list[Any], code: FailureCode, text: str, retry_after_ms: int
     ) -> None:
-        replies: list[Any] = [
+        replies: list[ClientReply | ReplicaReply] = [
             Refused(request.request_id, code, text, retry_after_ms)
             for request in requests
             if not isinstance(request, UNANSWERED)
@@ -650,13 +640,14 @@ class PeerReader:
         elif messages:
             self._batch = ArrivedBatch(header, messages, size_bytes)
 
-    def _sort(self, header: FrameHeader, messages: list[Any]) -> list[Any]:
+    def _sort(self, header: FrameHeader, messages: list[object]) -> list[PeerMessage]:
         """Dispatch messages for other actors; returns those for the replicator."""
-        data, swim = [], []
+        data: list[PeerMessage] = []
+        swim: list[SwimMessage] = []
         for message in messages:
-            if type(message) in _REPLICA:
+            if isinstance(message, PeerMessage):
                 data.append(message)
-            elif type(message) in _SWIM:
+            elif isinstance(message, SwimMessage):
                 swim.append(message)
             else:
                 self._pass_on(header, message)
@@ -679,7 +670,7 @@ class PeerReader:
                 await trio.lowlevel.checkpoint()
             self._submit(batch.header, some, batch.size_bytes * len(some) // len(batch.messages))
 
-    def _submit(self, header: FrameHeader, messages: list[Any], size_bytes: int) -> None:
+    def _submit(self, header: FrameHeader, messages: list[PeerMessage], size_bytes: int) -> None:
         """Send messages to the replicator, or refuse them if it is full."""
         batch = PeerBatch(self._sender, self._boot, header, messages, size_bytes)
         environment = self._context.node.environment
@@ -691,13 +682,13 @@ class PeerReader:
         if refuses or not self._context.replicator.tell(batch):
             self._refuse(messages)
 
-    def _trace_reading(self, messages: list[Any]) -> None:
+    def _trace_reading(self, messages: Sequence[ToPeer]) -> None:
         """Tell a full trace what the next message to an actor brings."""
         if hops := self._trace.hops:
             took_s = self._context.node.environment.now() - self._began_at
             read_from_peer(hops, self._sender, messages, took_s)
 
-    def _pass_on(self, header: FrameHeader, message: Any) -> None:
+    def _pass_on(self, header: FrameHeader, message: object) -> None:
         """Dispatch a message that is not for the replicator; drop it if its actor is off."""
         refs = self._context.node.refs
         if isinstance(message, MembersUpdate):
@@ -728,13 +719,13 @@ class PeerReader:
         else:
             raise ProtocolError(f"a peer sends no {type(message).__name__}")
 
-    def _refuse(self, messages: list[Any]) -> None:
+    def _refuse(self, messages: list[PeerMessage]) -> None:
         """Refuse messages for the replicator, which is full.
 
         Answers of the peer in the same batch are lost: this node asks for them again.
         """
         boot, code = self._context.node.boot, FailureCode.OVERLOADED
-        answers: list[Any] = []
+        answers: list[ToPeer] = []
         for message in messages:
             if isinstance(message, ReplicaWrite):
                 answers.append(ReplicaWriteReply(message.round_id, boot, [], code))
@@ -748,13 +739,15 @@ class PeerReader:
             self._context.peers.send(self._sender, Outgoing(self._context.ring.header, answers))
 
 
-def slices(messages: list[Any], slice_keys: int = SLICE_KEYS) -> Sequence[list[Any]]:
+def slices(
+    messages: list[PeerMessage], slice_keys: int = SLICE_KEYS
+) -> Sequence[list[PeerMessage]]:
     """Split the messages of a large frame into slices of about `slice_keys` keys.
 
     The replicator handles one slice without a pause; between two slices, other requests get their
     turn.
     """
-    runs: list[list[Any]] = [[]]
+    runs: list[list[PeerMessage]] = [[]]
     keys = 0
     for message in messages:
         if keys >= slice_keys:

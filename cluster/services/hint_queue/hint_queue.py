@@ -7,7 +7,7 @@ crash it marks all partitions for which it had hints; it knows them from the led
 an incarnation.
 """
 
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
@@ -45,7 +45,7 @@ class _Tick:
     """A replay or a retry is due."""
 
 
-def weigh(message: Any) -> int:
+def weigh(message: object) -> int:
     """Return how many bytes a message holds while it waits for the hint queue."""
     if not isinstance(message, Missed):
         return 0

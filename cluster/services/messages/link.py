@@ -1,6 +1,7 @@
 """Messages to the link to a peer, and its notices about the connection."""
 
-from typing import Any, TypeAlias
+from collections.abc import Sequence
+from typing import TypeAlias
 
 import attrs
 
@@ -8,6 +9,7 @@ from actors import Ref, Request
 from cluster.core.ring.cluster_ids import ClusterIds, Introduction
 from cluster.net.dial_causes import DialCause
 from cluster.wire.client_messages import FrameHeader
+from cluster.wire.messages import ToPeer
 
 
 @attrs.define  # made for every frame: frozen ones cost three times as much
@@ -15,7 +17,7 @@ class Outgoing:
     """Messages for one peer; all that wait for the same link leave in one frame."""
 
     header: FrameHeader
-    messages: list[Any]
+    messages: Sequence[ToPeer]
     urgent: bool = False
     """Whether they overtake data that waits for the same link, as messages between members do."""
     heartbeat: bool = False

@@ -14,8 +14,8 @@ refuses this one does so for a lasting reason, so it is dialled more and more ra
 the reason of each failure immediately. The log gets one line once the link has failed for a while.
 """
 
-from collections.abc import Awaitable, Callable
-from typing import Any, Final, TypeAlias, assert_never
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
@@ -64,6 +64,7 @@ from cluster.services.timer import Timer
 from cluster.wire.codec import Codec
 from cluster.wire.credentials import Credential
 from cluster.wire.handshake import Hello, Welcome
+from cluster.wire.messages import ToPeer
 
 DIAL_TIMEOUT_S: Final = 3.0
 REDIAL_FIRST_S: Final = 0.05
@@ -119,31 +120,30 @@ class _GoOn:
 
 
 _GO_ON: Final = _GoOn()
-_WITH_RECORDS: Final = frozenset((ReplicaWrite, RegisterAccept, ReplicaReadReply, RegisterPromise))
-_REQUESTS_AND_ANSWERS: Final = _WITH_RECORDS | {
+_WITH_RECORDS: Final = (ReplicaWrite, RegisterAccept, ReplicaReadReply, RegisterPromise)
+_REQUESTS_AND_ANSWERS: Final = frozenset(_WITH_RECORDS) | {
     ReplicaWriteReply, ReplicaRead, RegisterPrepare, RegisterAccepted, OrderedPart, Published,
     PublishedReply,
 }  # fmt: skip
 
 
-def _are_requests_or_answers(messages: list[Any]) -> bool:
+def _are_requests_or_answers(messages: Sequence[ToPeer]) -> bool:
     """Whether all messages are of the kinds that clients wait for; hints and repairs are not."""
     for each in messages:
-        kind = type(each)
-        if kind not in _REQUESTS_AND_ANSWERS:
+        if type(each) not in _REQUESTS_AND_ANSWERS:
             return False
-        if kind is ReplicaWrite and each.origin not in AWAITED:
+        if type(each) is ReplicaWrite and each.origin not in AWAITED:
             return False
     return True
 
 
-def weigh(message: Any) -> int:
+def weigh(message: object) -> int:
     """Return how many bytes a message holds while it waits for its link; small ones count as 0."""
     if not isinstance(message, Outgoing):
         return 0
     total = 0
     for each in message.messages:
-        if type(each) in _WITH_RECORDS:
+        if isinstance(each, _WITH_RECORDS):
             total += sum(map(len, filter(None, each.records)))
         elif type(each) is OrderedPart:
             total += len(each.data)
@@ -222,13 +222,15 @@ class Link(Behaviour[LinkMessage]):
             case _:
                 assert_never(message)
 
-    def _without_repeats(self, parts: list[OrderedPart]) -> list[OrderedPart]:
+    def _without_repeats(self, messages: Sequence[ToPeer]) -> list[OrderedPart]:
         """Leave out large messages whose last copy still waits: copies would pile up for ever."""
+        parts = [each for each in messages if isinstance(each, OrderedPart)]
+        assert len(parts) == len(messages), "parts are sent without other messages"
         lasts = (each for each in parts if 0 < each.index == each.count - 1)
         repeats = {(each.database, each.checksum) for each in lasts if self._outbox.has(each)}
         return [each for each in parts if (each.database, each.checksum) not in repeats]
 
-    def _tell_dropped(self, message: Any, error: ValueError) -> None:
+    def _tell_dropped(self, message: ToPeer, error: ValueError) -> None:
         name = type(message).__name__
         self._options.node.log(
             "error", f"a {name} for {self._address} is dropped: {error}", peer=self._address

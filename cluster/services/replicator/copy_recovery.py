@@ -11,8 +11,8 @@ The *ceiling* is a clock reading that is saved ahead of time; the tokens of lock
 *Buggify* makes unusual but legal choices, in simulations only.
 """
 
-from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeAlias
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final, TypeAlias
 
 import attrs
 
@@ -47,6 +47,7 @@ from cluster.services.messages.ring_keeper import FrameObserved, TargetProgress
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.timer import Timer
+from cluster.wire.messages import ToPeer
 
 BUGGIFIED_LATE_S: Final = 0.3
 """How late reports to peers are when buggify delays them."""
@@ -520,7 +521,7 @@ class CopyRecovery:
         message: RecoveryMessage,
         *,
         same_ring: bool,
-    ) -> list[Any]:
+    ) -> Sequence[ToPeer]:
         """Serve a peer's request for a page, or take its report. Returns the answers.
 
         In its report (`WarmBits`), a peer names its recovering and unsynced partitions.

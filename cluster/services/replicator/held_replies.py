@@ -16,19 +16,27 @@ The journal saves changes in numbered *flushes*. *Answers* go to peers, and *rep
 
 from collections import deque
 from collections.abc import Iterable, Iterator
-from typing import Any, Final
+from typing import Final
 
 import attrs
 
 from actors import TraceLog
 from cluster.core.journal.ledger import JournalLedger
-from cluster.core.messages.operations import AboutRequests, ClientRequest, ReplicaWrite, chain_of
+from cluster.core.messages.operations import (
+    AboutRequests,
+    ClientReply,
+    ClientRequest,
+    ReplicaReply,
+    ReplicaWrite,
+    chain_of,
+)
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest
 from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
 from cluster.services.hops import flush_id
+from cluster.services.replicator.mail import AnswersByNode, RepliesBySession
 
 HELD_MAX_S: Final = 60.0
 """How long replies are held: as long as a request may take."""
@@ -52,8 +60,8 @@ class ReplyBatch:
 
     flush: int
     at: float
-    answers: dict[str, list[Any]]
-    replies: dict[int, list[Any]]
+    answers: AnswersByNode
+    replies: RepliesBySession
     disk_s: float
 
     def trace_wait(self, trace: TraceLog, actor: str, took_s: float, disk_s: float) -> None:
@@ -109,16 +117,14 @@ class HeldReplies:
             self._ledger.saved.failure or (self._held and now - self._held[0].at >= STUCK_S)
         )
 
-    def hold_all(
-        self, answers: dict[str, list[Any]], replies: dict[int, list[Any]], now: float
-    ) -> bool:
+    def hold_all(self, answers: AnswersByNode, replies: RepliesBySession, now: float) -> bool:
         """Have all changes saved, and hold these replies until then. Returns whether any wait."""
         flush = self._ledger.next_saved
         self.save(flush)
         return bool(answers or replies) and self.hold(flush, answers, replies, now)
 
     def hold(
-        self, flush: int, answers: dict[str, list[Any]], replies: dict[int, list[Any]], now: float
+        self, flush: int, answers: AnswersByNode, replies: RepliesBySession, now: float
     ) -> bool:
         """Hold replies if a flush is not on the disk yet. Returns whether they are held."""
         if flush <= self._ledger.saved.flush:
@@ -190,7 +196,7 @@ class ReservedReplies:
         flush = self._ledger.flush_of(message.keys)
         return self._held.hold(flush, answers={node: [answer]}, replies={}, now=now)
 
-    def hold_own(self, output: Effects | None, replies: dict[int, list[Any]], now: float) -> None:
+    def hold_own(self, output: Effects | None, replies: RepliesBySession, now: float) -> None:
         """Take out of `replies` those that have to wait, since the own copy may count in them."""
         if output is not None:
             self._note_output(output)
@@ -212,11 +218,14 @@ class ReservedReplies:
             if reserved_prefix(done.keys[0]) == PREFIX:
                 self._flush = max(self._flush, ledger.flush_of(done.keys))
 
-    def _hold_of_session(self, session_id: int, replies: list[Any], now: float) -> list[Any]:
+    def _hold_of_session(
+        self, session_id: int, replies: list[ClientReply | ReplicaReply], now: float
+    ) -> list[ClientReply | ReplicaReply]:
         """Hold the replies to one session that have to wait. Returns those that may leave now."""
-        free: list[Any] = []
-        need_disk: list[Any] = []
+        free: list[ClientReply | ReplicaReply] = []
+        need_disk: list[ClientReply | ReplicaReply] = []
         for reply in replies:
+            assert not isinstance(reply, ReplicaReply), "ordered databases take no direct path"
             request = session_id, reply.request_id
             if request in self._abstained:
                 self._abstained.remove(request)

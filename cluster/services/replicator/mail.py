@@ -1,12 +1,17 @@
 """Where the replicator's messages go: to nodes by their links, to clients by their connections."""
 
-from typing import Any, Final
+from typing import Final, TypeAlias
 
 from actors import Ref, TraceLog
+from cluster.core.messages.operations import ClientReply, ReplicaReply
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.messages.front_door import ToSession
 from cluster.wire.client_messages import FrameHeader
+from cluster.wire.messages import ToPeer
+
+AnswersByNode: TypeAlias = dict[str, list[ToPeer]]
+RepliesBySession: TypeAlias = dict[int, list[ClientReply | ReplicaReply]]
 
 ENDED_MAX: Final = 8192
 """Ended connections that are remembered: twice as many as frames fit into a mailbox."""
@@ -23,7 +28,7 @@ class PeerMail:
         self._coordinator: Final = coordinator
         self.peers: Final = FollowedPeers(trace)
         self.ring: Final = FollowedRing()
-        self.answers: dict[str, list[Any]] = {}
+        self.answers: AnswersByNode = {}
         """Waiting answers by node. The caller that sends them replaces the dict by an empty one."""
 
     def header(self) -> FrameHeader:
@@ -35,7 +40,7 @@ class PeerMail:
         ring = self.ring.header
         return FrameHeader(reading, ring.epoch, ring.digest)
 
-    def answer(self, node: str, message: Any) -> None:
+    def answer(self, node: str, message: ToPeer) -> None:
         """Queue an answer; it leaves with other messages for the node after this batch of mail."""
         self.answers.setdefault(node, []).append(message)
 

@@ -9,7 +9,7 @@ without restarts.
 """
 
 from enum import Enum, auto
-from typing import Any, Final, TypeAlias, assert_never
+from typing import Final, TypeAlias, assert_never
 
 import attrs
 
@@ -101,7 +101,7 @@ class _Phase(Enum):
 _BATCHES: Final = (ClientBatch, PeerBatch)
 
 
-def weigh(message: Any) -> int:
+def weigh(message: object) -> int:
     """Return how many bytes a message holds while it waits for the replicator."""
     return message.size_bytes if isinstance(message, _BATCHES) else 0
 

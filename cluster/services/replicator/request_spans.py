@@ -10,7 +10,7 @@ request on all nodes; a message between nodes lists the chains of the requests t
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Final
 
 import attrs
 
@@ -30,7 +30,15 @@ from cluster.core.messages.operations import (
     Write,
     chain_of,
 )
-from cluster.core.telemetry.spans import SPAN_ID_BYTES, TRACE_ID_BYTES, EndedSpan, SpanKind, checked
+from cluster.core.replicator.common.output import NodeRequest
+from cluster.core.telemetry.spans import (
+    SPAN_ID_BYTES,
+    TRACE_ID_BYTES,
+    Attribute,
+    EndedSpan,
+    SpanKind,
+    checked,
+)
 from cluster.core.values import Level
 from cluster.services.spans import Spans
 
@@ -77,7 +85,7 @@ class RequestSpans:
             context = trace_id + self._spans.new_id() if given else self._spans.root()
             self._open[chain] = _Open(request, context, parent=given[TRACE_ID_BYTES:], started=now)
 
-    def sent(self, sends: Mapping[str, list[Any]], now: float) -> None:
+    def sent(self, sends: Mapping[str, list[NodeRequest]], now: float) -> None:
         """Begin spans for messages to other nodes, and put the contexts into the messages.
 
         Several nodes may be sent one and the same message object, so a traced message is replaced
@@ -101,7 +109,9 @@ class RequestSpans:
         span_id, _ = request.calls[node]
         return request.context[:TRACE_ID_BYTES] + span_id
 
-    def served(self, message: Any, sender: str, started: float, ended: float, outcome: str) -> None:
+    def served(
+        self, message: NodeRequest, sender: str, started: float, ended: float, outcome: str
+    ) -> None:
         """Emit the spans of a message from another node that was processed here."""
         for chain, context in zip(message.chains, message.traces, strict=False):
             if not checked(context):
@@ -150,7 +160,7 @@ class RequestSpans:
         trace_id = done.context[:TRACE_ID_BYTES]
         request_span_id = done.context[-SPAN_ID_BYTES:]
         name = _name_of(done.request)
-        attributes: dict[str, Any] = {
+        attributes: dict[str, Attribute] = {
             "db.system.name": SYSTEM,
             "db.operation.name": name.upper(),
             **_size_of(done.request),
@@ -181,7 +191,7 @@ class RequestSpans:
         self._spans.emit(span)
 
 
-def _size_of(message: Any) -> dict[str, int]:
+def _size_of(message: ClientRequest | NodeRequest) -> dict[str, int]:
     """Return the number of keys. By the conventions, a single operation is not a batch."""
     count = len(message.keys)
     size = {"hypercache.keys": count}

@@ -4,7 +4,7 @@ Requests go to peers, answers to the peers that asked, and replies to clients. A
 may have to wait for the disk (`held_replies`); requests never do.
 """
 
-from typing import Any, Final, Never
+from typing import Final, Never
 
 from actors import Context
 from cluster.core.replicator.common.batch_time import BatchTime
@@ -15,7 +15,7 @@ from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch, ReservedReplies
-from cluster.services.replicator.mail import PeerMail, ReplyRoutes
+from cluster.services.replicator.mail import AnswersByNode, PeerMail, RepliesBySession, ReplyRoutes
 from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.pushes import Pushes, record_missed
 from cluster.services.replicator.request_spans import RequestSpans
@@ -120,7 +120,7 @@ class ReplicatorOutbox:
         self,
         ctx: Context[Never],
         output: Effects,
-        answers: dict[str, list[Any]],
+        answers: AnswersByNode,
         header: FrameHeader,
     ) -> None:
         """Send each peer its requests. Its answers go along, and are taken out of `answers`."""
@@ -137,7 +137,7 @@ class ReplicatorOutbox:
             self._mail.peers.send(node, Outgoing(header, [*answers.pop(node, ()), *requests]))
 
     def _send_replies(
-        self, header: FrameHeader, by_session: dict[int, list[Any]], disk_s: float = 0.0
+        self, header: FrameHeader, by_session: RepliesBySession, disk_s: float = 0.0
     ) -> None:
         """Hand each connected session its replies, which have waited `disk_s` for the disk."""
         for session_id, replies in by_session.items():
