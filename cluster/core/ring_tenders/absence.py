@@ -13,7 +13,6 @@ docs/protocol/absence.md has the rules, and says why they are safe at any moment
 
 from collections.abc import Collection, Mapping
 from collections.abc import Set as AbstractSet
-from math import inf
 from typing import Final, TypeAlias
 
 import attrs
@@ -190,21 +189,16 @@ class AbsenceWatch:
         self._peers: dict[NodeId, _Peer] = {}
         self._needed_since_s: float | None = None
         """While this node is void: since when an owner is lost; None if none is."""
-        self._too_small_at_s = -inf
-        """When this node was last seen to be too small."""
-        self._stuck: Observation | None = None
-        """The observation since which a change waits for copies that do not fit into this node."""
 
     def due(self, view: RingView, seen: Observation) -> Due:
         """Take an observation, and return the request that follows from it, if any."""
         self._follow(view, seen)
-        self._follow_room(view, seen)
         if self._own in view.void:
             return Return() if self._may_return(view, seen) else None
         self._needed_since_s = None
         if self._own in view.removed:
             return None  # of the two ends of a broken link, the other one was quicker
-        if self._stuck is not None and seen.now_s - self._stuck.now_s >= AWAY_S:
+        if view.is_changing and seen.is_too_small and not seen.is_whole(self._own):
             return EndChange(too_small_text(self._own))
         awaited = self._awaited(view, seen).difference(view.removed)
         change = change_without(view, view.void | awaited) if awaited else None
@@ -214,16 +208,6 @@ class AbsenceWatch:
         if change is None or not all(map(seen.is_whole, holders)):
             return None
         return _with_renewed_pauses(change, awaited, seen.wall_ms)
-
-    def _follow_room(self, view: RingView, seen: Observation) -> None:
-        """Note whether this node is too small, and since when that holds up a change."""
-        if seen.is_too_small:
-            self._too_small_at_s = seen.now_s
-        lacking = seen.lacking.get(self._own, 0)
-        if not (seen.is_too_small and view.is_changing and lacking):
-            self._stuck = None
-        elif self._stuck is None or lacking != self._stuck.lacking[self._own]:
-            self._stuck = seen
 
     # ------------------------------------------------------------------ becoming void
 
@@ -280,10 +264,9 @@ class AbsenceWatch:
         is_needed = self._needed_for_s(view, seen) >= AWAY_S
         if view.is_changing or seen.is_disk_behind:
             return False
-        has_waited = seen.is_hasty or not (seen.is_shaky or _is_in_pause(own, seen.wall_ms))
         has_broken_link = not holders <= seen.reachable | seen.lost
-        may_fit = seen.now_s - self._too_small_at_s >= RETURN_PAUSE_S
-        return is_needed or (has_waited and may_fit and not has_broken_link)
+        has_waited = seen.is_hasty or not (seen.is_shaky or _is_in_pause(own, seen.wall_ms))
+        return is_needed or (has_waited and not has_broken_link)
 
     def _needed_for_s(self, view: RingView, seen: Observation) -> float:
         """Note whether an owner is lost, and return for how long one has been."""

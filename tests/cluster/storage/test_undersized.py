@@ -171,7 +171,7 @@ async def test_it_does_not_stay_void(monkeypatch, is_needed):
         await trio.sleep(15)
         async with cluster.only("n2") as cache:
             await cache.delete_many([f"gone-{number}" for number in range(100)])
-            await trio.sleep(60)
+            await trio.sleep(120)  # it returns once, runs out of room again, and has to pause
             assert await members(cluster) == ["n2", "n3"]
             if is_needed:
                 cluster.kill("n3")

@@ -219,7 +219,6 @@ def test_markers_still_press_after_a_return_that_came_before_their_purge():
         ({"lacking": {"n2": 256}}, True),
         ({"unreachable": ["n2"]}, False),
         ({"is_disk_behind": True}, False),
-        ({"is_too_small": True}, False),
     ],
 )
 def test_a_void_member_returns_as_soon_as_it_could_be_compared(state, returns):
