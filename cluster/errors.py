@@ -170,8 +170,8 @@ class StoreFull(ClusterError):
 class LevelConflict(ClusterError):
     """A node refused a write below level LINEARIZABLE to a key that was written at that level.
 
-    Programs need not catch it: the client then writes at LINEARIZABLE by itself. See
-    docs/operating/upgrading.md for the nodes that refuse such writes.
+    Programs need not catch it: the client then writes at LINEARIZABLE by itself. Only builds from
+    before release 0.1.0 refuse such writes.
     """
 
     effect = Effect.UNKNOWN

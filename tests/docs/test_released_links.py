@@ -60,8 +60,17 @@ def is_there(page, heading):
     return not heading or anchor_of(heading) in anchors
 
 
-def test_released_addresses_lead_somewhere():
-    addresses = {each for release in RELEASES for each in addresses_in(release)}
+@pytest.fixture(scope="module")
+def addresses():
+    return {each for release in RELEASES for each in addresses_in(release)}
+
+
+def test_a_moved_page_stays_only_where_a_release_leads(addresses):
+    moved = set(git("grep", "-l", "^# Moved$", "--", "docs/*.md").split())
+    assert moved <= {page for page, _ in addresses}
+
+
+def test_released_addresses_lead_somewhere(addresses):
     assert ("docs/alerts/HyperCacheNodeDown.md", "") in addresses
     assert ("docs/redis.md", "Transactions") in addresses
     missing = sorted(each for each in addresses if not is_there(*each))
