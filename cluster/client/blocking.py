@@ -359,7 +359,9 @@ def connect(
             the nodes, or an `ssl.SSLContext`, which may also hold a certificate of this client.
             None: connections are not encrypted.
         direct: True: this client sends to the replicas of a key and counts their answers itself.
-            False: a node does so for it. None: whichever is faster.
+            False: a node does so for it. None: a node does so for the first 32 keys, for a while
+            after a direct call had to fall back on one, and from 64 calls in flight if each node
+            holds all keys.
         mutual_auth: whether each node has to prove that it knows the token, too. A node without
             access control cannot do so, and is refused.
         prefix: stands before every key of this client in the cluster. Callers neither give nor see
