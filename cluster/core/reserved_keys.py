@@ -67,3 +67,8 @@ def reserved_prefix(key: bytes) -> bytes:
     if not key.startswith(PREFIX):
         return b""
     return ROOM_PREFIX if key.startswith(ROOM_PREFIX) else PREFIX
+
+
+def database_label(database: int) -> str:
+    """Name an ordered database for people: also by the number that applications select."""
+    return f"{database} ({database - DATABASES.start} at the ordered port)"

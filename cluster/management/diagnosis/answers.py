@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.core.reserved_keys import database_label
 from cluster.errors import ClusterError
 from cluster.net.dial_causes import DialCause, cause_of
 
@@ -74,10 +75,11 @@ def holder_of_ordered(statuses: Sequence[Answer]) -> SurveyedMember | None:
 
 def database_text(row: Mapping[str, Any]) -> str:
     """Describe one of the ordered databases in the answer to `databases`."""
+    label = database_label(row["database"])
     if "error" in row:
-        return f"database {row['database']}: {'lost pages' if row['is_damaged'] else row['error']}"
+        return f"database {label}: {'lost pages' if row['is_damaged'] else row['error']}"
     keys = "1 key" if row["keys"] == 1 else f"{row['keys']} keys"
-    return f"database {row['database']}: {keys}, led by {row['leader']}"
+    return f"database {label}: {keys}, led by {row['leader']}"
 
 
 def ring_text(ring: Mapping[str, Any], digits: int = 16) -> str:

@@ -10,6 +10,7 @@ from statistics import median_high
 from typing import Final
 
 from cluster.client.control.answers import copies_per_key
+from cluster.core.reserved_keys import database_label
 from cluster.core.ring.waiting import void_text
 from cluster.core.telemetry.history import percentile
 from cluster.core.telemetry.load import RECENT
@@ -74,7 +75,7 @@ def _ordered(situation: Situation, answer: Answer) -> Finding:
     advice = "if this stays, look for owners that are slow, or have trouble with their disks"
     if situation.is_broken:
         advice = as_consequence(situation)
-    if damaged := [str(each["database"]) for each in rows if each.get("is_damaged")]:
+    if damaged := [database_label(each["database"]) for each in rows if each.get("is_damaged")]:
         headline = f"Ordered database {', '.join(damaged)} has lost data"
         advice = when_settled(
             situation,

@@ -8,6 +8,7 @@ from typing import Any, Final
 import trio
 
 from cluster.core.identity.identity import Identity, Scope
+from cluster.core.reserved_keys import database_label
 from cluster.core.telemetry.metrics import AnyFamily, Gauge, MetricFamily, Registry
 from cluster.core.telemetry.prometheus_text import render_prometheus
 from cluster.errors import ClusterError
@@ -54,7 +55,7 @@ async def queues_topic(node: NodeContext, given: Arguments, timeout_s: float) ->
         for queue in [queue for queue in each.queues if sees(queue.key)][:limit]
     ]
     rows.sort(key=lambda row: -row["length"])
-    gaps = [f"database {each.database}: {each.gap}" for each in found if each.gap]
+    gaps = [f"database {database_label(each.database)}: {each.gap}" for each in found if each.gap]
     return {"node": node.node_id, "queues": rows[:limit], "gaps": gaps}
 
 

@@ -327,7 +327,10 @@ async def test_status_doctor_and_info_count_keys_and_name_lost_pages(tmp_path):
         await trio.sleep(15)
         status = json.loads((await run(cluster, "status", "--json")).out)
         assert [each["keys"] for each in status["nodes"]] == [0, 0, 0]
-        assert "ordered database 16: 2 keys, led by n1" in (await run(cluster, "status")).err
+        assert (
+            "ordered database 16 (0 at the ordered port): 2 keys, led by n1"
+            in (await run(cluster, "status")).err
+        )
         async with cluster.redis_link("redis", lambda: ["n2"]) as link:
             await link.open()
             (info,) = await link.ask([["INFO", "keyspace"]], 5)
@@ -340,9 +343,14 @@ async def test_status_doctor_and_info_count_keys_and_name_lost_pages(tmp_path):
         assert status["nodes"][0]["ordered_records"] > len(pages) > 2
         await ReservedSession(cluster, "n1").write(pages[:1], b"", ttl_ms=1)
         ran = await run(cluster, "doctor")
-        assert (ran.code, b"database 16: lost pages" in ran.out) == (1, True)
+        assert (ran.code, b"database 16 (0 at the ordered port): lost pages" in ran.out) == (
+            1,
+            True,
+        )
         findings = (await cluster.ask("n2", "overview"))["findings"]
-        assert findings[0]["headline"] == "Ordered database 16 has lost data"
+        assert (
+            findings[0]["headline"] == "Ordered database 16 (0 at the ordered port) has lost data"
+        )
         for lost in (pages[:1], pages):
             await ReservedSession(cluster, "n1").write(lost, b"", ttl_ms=1)
             ran = await run(cluster, "export", "-")

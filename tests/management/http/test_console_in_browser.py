@@ -158,6 +158,7 @@ def stop_a_node(browser):
     page.get_by_role("link", name="Overview", exact=True).click()
     page.get_by_role("heading", name="Node n3 is down").wait_for()
     assert page.title().startswith("⚠ 2 of 3 nodes up · Node n3 is down")
+    assert page.locator(".advice-step").first.inner_text().startswith("start n3 again")
 
     page.get_by_role("table", name="Events").get_by_text("n3 has left").wait_for()
     page.get_by_role("list", name="Legend").get_by_text("an event").wait_for()
@@ -276,7 +277,8 @@ async def test_a_cluster_with_identities(tmp_path):
 def see_a_queue(browser):
     page = browser.page()
     row = page.get_by_role("table", name="Queues").get_by_role("row").last
-    row.get_by_text(f"{EVIL} in database 16").wait_for()
+    row.get_by_text(f"{EVIL} in database 16 (0 at the ordered port)").wait_for()
+    page.locator("#summary").get_by_text("1 key (0 in the cache, 1 in ordered databases").wait_for()
     assert re.fullmatch(r"list 2 \S+ 0 n1", " ".join(row.get_by_role("cell").all_inner_texts()))
     page.get_by_role("link", name="Requests", exact=True).click()
     page.get_by_role("table", name="Large keys").get_by_role("link", name=EVIL).click()

@@ -135,7 +135,7 @@ class KeyBrowser {
 
 /** How many keys there are. Keys are spread evenly over the ring, so a part of it tells the whole. */
 function total({ count, cursor, done, search, database }) {
-  if (!cursor && !count) return `${search ? "No key matches" : "There are no keys"}${database ? ` in database ${database}` : ""}.`;
+  if (!cursor && !count) return `${search ? "No key matches" : "There are no keys"}${database ? ` in database ${databaseText(database)}` : ""}.`;
   if (!cursor) return counted(count, "key");
   if (count < 100 || !done) return `${number(count)} so far`;
   const estimate = Math.max(count, Number((count / done).toPrecision(2)));

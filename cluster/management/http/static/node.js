@@ -106,7 +106,7 @@ function factsOf(row, nodes) {
     ["Safe to stop", stopOf(row)],
   ];
   const data = [
-    ["Keys", row.error ? null : number(row.keys)],
+    ["Cache keys", row.error ? null : number(row.keys)],
     ["Memory", row.error ? null : memoryOf(row)],
     ["Share of keys", percent(keyShare(row, nodes))],
     ["Weight", number(row.weight)],

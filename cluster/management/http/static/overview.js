@@ -61,7 +61,7 @@ export class OverviewPage {
         { class: each.word === "WRONG" ? "wrong" : "look" },
         element("h2", {}, each.headline, " ", element("span", { class: "word" }, each.word === "WRONG" ? "problem" : "warning")),
         element("p", {}, ...unbroken(each.seen)),
-        each.advice ? element("p", { class: "advice" }, element("strong", {}, "What to do: "), ...unbroken(each.advice)) : null,
+        each.advice ? element("p", { class: "advice" }, element("strong", {}, "What to do: "), ...steps(each.advice)) : null,
       ),
     );
     const rows = well.map((each) => element("li", {}, element("span", {}, each.headline), element("span", {}, each.seen)));
@@ -116,6 +116,12 @@ function unbroken(text) {
   return text.split(/(--[\w-]+)/).map((part, at) => (at % 2 ? element("code", { class: "option" }, part) : part));
 }
 
+/** An advice, whose steps are joined by semicolons. If there are several, each gets a line. */
+function steps(advice) {
+  const all = advice.split("; ");
+  return all.length === 1 ? unbroken(advice) : all.map((each) => element("span", { class: "advice-step" }, ...unbroken(each)));
+}
+
 /** A ring change as it moves. */
 export function changeProgress(change) {
   const done = change.partitions - change.to_go;
@@ -142,7 +148,7 @@ const COLUMNS = [
   },
   { label: "State", sort: (row) => stateOf(row)[0], of: stateMark },
   { label: "Share of keys", means: "The node has a replica of this share of all keys. Each key has several replicas, so the shares add up to more than 100 %.", number: true, sort: (row) => row.copies, of: (row) => meter(row.key_share, 1, percent(row.key_share), `replicas of ${counted(row.copies, "partition")}`) },
-  { label: "Keys", means: "Keys of which the node has a replica.", number: true, sort: (row) => row.keys, of: (row) => number(row.keys) },
+  { label: "Cache keys", means: "Keys of which the node has a replica, without those of ordered databases.", number: true, sort: (row) => row.keys, of: (row) => number(row.keys) },
   { label: "Memory", means: "Memory of the records, and its limit: --memory-max.", number: true, sort: (row) => row.memory_bytes, of: memoryOf },
   { label: "Disk", means: "Size of the journal in --data-dir. Without one, the node keeps its records in memory only.", number: true, sort: (row) => row.disk?.bytes, of: diskOf },
   { label: "Requests/s", means: "Requests of clients that the node has answered, on average over the last minute.", number: true, sort: (row) => row.requests_per_s, of: (row) => number(row.requests_per_s) },

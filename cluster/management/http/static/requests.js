@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { element, fill, Table } from "./dom.js";
-import { bytes, clock, keyBase64, keyFrom, keyText, number, seconds, UNKNOWN, visible } from "./format.js";
+import { bytes, clock, databaseText, keyBase64, keyFrom, keyText, number, seconds, UNKNOWN, visible } from "./format.js";
 import { Loader } from "./parts.js";
 
 const ROWS = 20;
@@ -147,7 +147,7 @@ function placeOf(name) {
 export function keyLink(name) {
   const [database, key] = placeOf(name);
   const link = element("a", { class: "key", href: `#/keys/${encodeURIComponent(key) || "-"}${database ? `/${database}` : ""}` }, keyText(keyFrom(key)));
-  return database ? element("span", {}, link, element("span", { class: "quiet" }, ` in database ${database}`)) : link;
+  return database ? element("span", {}, link, element("span", { class: "quiet" }, ` in database ${databaseText(database)}`)) : link;
 }
 
 function requestLink({ chain, op }) {

@@ -1,7 +1,7 @@
 // The state of the cluster in one line: above every page, and in the title and icon of the tab.
 
 import { element, fill } from "./dom.js";
-import { counted } from "./format.js";
+import { counted, number } from "./format.js";
 
 const line = document.getElementById("summary");
 const icon = document.querySelector("link[rel=icon]");
@@ -35,15 +35,23 @@ function healthOf(findings) {
   return { level: problems ? "bad" : "warn", verdict: counts.filter(Boolean).join(", "), headline: findings[0].headline };
 }
 
-function factsOf({ summary, nodes, ring }) {
-  const { keys, is_estimate: isEstimate, releases } = summary;
+function factsOf({ summary, nodes, ring, databases }) {
+  const { keys, releases } = summary;
   return [
     `${summary.nodes_up} of ${counted(summary.nodes, "node")} up`,
-    keys !== null && (isEstimate ? `about ${counted(Number(keys.toPrecision(2)), "key")}` : counted(keys, "key")),
+    keys !== null && keysText(summary, databases),
     storageOf(nodes.filter((each) => each.copies && !each.error)),
     `${releases.length > 1 ? "releases" : "release"} ${releases.join(", ")}`,
     ring.change && "ring change under way",
   ].filter(Boolean);
+}
+
+/** The keys of ordered databases are named apart, since the rows of the nodes cannot count them. */
+function keysText({ keys, is_estimate: isEstimate }, databases = []) {
+  const total = isEstimate ? `about ${counted(Number(keys.toPrecision(2)), "key")}` : counted(keys, "key");
+  const ordered = databases.reduce((sum, each) => sum + (each.keys ?? 0), 0);
+  const cached = isEstimate ? "" : `${number(keys - ordered)} in the cache, `;
+  return ordered ? `${total} (${cached}${number(ordered)} in ordered databases)` : total;
 }
 
 /** Which of the owners that answer have a disk that works. */
