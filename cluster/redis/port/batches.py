@@ -427,10 +427,14 @@ class CommandBatch:
                 room = AnswerRoom(ANSWERED_AT_ONCE_BYTES)
             cell = cell_of(record, wall_ms, self._value_max, next(self._store.seeds))
             step.answers = await read_with(step.calls, cell, room)
+            del cell  # it has a copy of the value, which no budget counts
             if leaves_out and room is not None and room.problem is not None:
                 self._leave_out(keys, records)
                 return
-            read_bytes += len(record or b"")
+            # Answers that may be left out count in no budget yet, so every client could hold some
+            # during a pause. They are no reason for one, since `room` limits that work.
+            answered_bytes = sum(map(bytes_in, step.answers)) if leaves_out and room else 0
+            read_bytes += len(record or b"") - answered_bytes
             if read_bytes > READ_AT_ONCE_BYTES:
                 read_bytes = 0
                 await trio.lowlevel.checkpoint()

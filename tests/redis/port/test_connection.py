@@ -235,6 +235,28 @@ class SlowReader:
             self.error = str(error)
 
 
+@virtual()
+async def test_clients_that_get_a_large_value_at_once_hold_no_copies_beyond_the_room(monkeypatch):
+    size, room = 300_000, 4
+    monkeypatch.setattr(batches, "READ_AT_ONCE_BYTES", size)
+    async with redis_cluster(1) as cluster:
+        services_of(cluster).access_control.kept.waiting_max = room * size
+        say = await talker(cluster)
+        assert await say("SET", b"large", bytes(size)) == "OK"
+        readers = [SlowReader(await talker(cluster)) for _ in range(10 * room)]
+        tracemalloc.start()
+        try:
+            async with trio.open_nursery() as nursery:
+                for each in readers:
+                    each.reads.set()
+                    nursery.start_soon(each.ask, [b"GET", b"large"])
+            assert tracemalloc.get_traced_memory()[1] < 3 * room * size
+        finally:
+            tracemalloc.stop()
+        expected = hashlib.sha256(encoded(bytes(size), 2)).digest()
+        assert {each.found.digest() for each in readers} == {expected}
+
+
 @pytest.mark.swarm
 @virtual()
 async def test_large_answers_wait_for_room_without_taking_memory():
