@@ -17,7 +17,7 @@ RULES = {
         set(),
     ),
     "answer so that mypy checks it": (r"ctx\.(reply|take_reply)\(", "ctx.reply(1)", set()),
-    "type each context": (r": Context\[Any\]", "ctx: Context[Any]", set()),
+    "type each context": (r"Context\[Any\]", "ctx: Context[Any]", set()),
     "set timers by Timer": (
         r"ctx\.(set|cancel)_timer\(",
         "ctx.set_timer('dial', 1.0, dial)",
@@ -40,6 +40,11 @@ RULES = {
             "redis/channels.py",
             "redis/port/publisher.py",
         },
+    ),
+    "end a client's session by tell_gone": (
+        r"\.tell\w*\(\s*ClientGone",
+        "replicator.tell_control(ClientGone(session, connection))",
+        set(),
     ),
     "ask for the ring by FollowedRing": (
         r"ring_keeper\.tell\w*\(\s*Republish",

@@ -80,7 +80,7 @@ from cluster.services.messages.front_door import (
     ShakinessChanged,
 )
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
-from cluster.services.messages.replicator import BootsKnown, ClientGone
+from cluster.services.messages.replicator import BootsKnown, tell_gone
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
@@ -546,13 +546,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             session.tell_control(HangUp())
             # A client that finds its session in use leaves at once. That must not end the session.
             if reader.heard_at > -math.inf:
-                self._tell_gone(ClientGone(hello.boot, grown))
-
-    def _tell_gone(self, gone: ClientGone) -> None:
-        """Send the notice behind the client's last requests, so that those are still executed."""
-        replicator = self._node.refs.replicator
-        if not replicator.tell(gone):
-            replicator.tell_control(gone)  # it must not be lost, though the mailbox is full
+                tell_gone(self._node.refs.replicator, hello.boot, grown)
 
     def _connected_clients(self, now: float) -> list[ConnectedClient]:
         return [

@@ -78,7 +78,11 @@ from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import OrderedHeard, PeerDown, PeersReset, PeerUp
-from cluster.services.messages.replicator import ClientBatch, ClientGone, GetReplicatorStatistics
+from cluster.services.messages.replicator import (
+    ClientBatch,
+    GetReplicatorStatistics,
+    tell_gone,
+)
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
@@ -300,7 +304,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         """Let the replicator forget this session."""
         del ctx
         if self._session_id:
-            self._node.refs.replicator.tell_control(ClientGone(self._session_id, _CONNECTION))
+            tell_gone(self._node.refs.replicator, self._session_id, _CONNECTION)
 
     def receive(self, ctx: _Context, message: OrderedActorMessage) -> None:  # noqa: C901, PLR0912, PLR0915 - one case for each message
         """Pass a message to the core; its output leaves in `settled`."""

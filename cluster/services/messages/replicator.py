@@ -75,6 +75,13 @@ class ClientGone:
     connection: int
 
 
+def tell_gone(replicator: Ref[ClientGone], session_id: int, connection: int) -> None:
+    """Send `ClientGone` behind the client's last requests, so that those are still executed."""
+    gone = ClientGone(session_id, connection)
+    if not replicator.tell(gone):
+        replicator.tell_control(gone)  # it must not be lost, though the mailbox is full
+
+
 @attrs.define  # made for every frame: frozen ones cost three times as much
 class PeerBatch:
     """Replica messages of a peer that have arrived together."""

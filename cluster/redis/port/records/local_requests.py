@@ -58,7 +58,7 @@ from cluster.errors import Overloaded, Timeout, error_for
 from cluster.redis.core.ordered.runtime.flows import answer_in
 from cluster.redis.port.records.own_copy import LocalReads
 from cluster.services.messages.front_door import KeysUsed, ToSession
-from cluster.services.messages.replicator import ClientBatch, ClientGone
+from cluster.services.messages.replicator import ClientBatch, ClientGone, tell_gone
 from cluster.wire.client_messages import FrameHeader
 
 SLOW_TOTAL: Final = "hypercache_dist_resp_slow_requests_total"
@@ -341,7 +341,7 @@ class LocalRequests:
                 await self._submit_gathered()
         finally:
             self._reply_to = None
-            self._replicator.tell_control(ClientGone(self._session_id, _CONNECTION))
+            tell_gone(self._replicator, self._session_id, _CONNECTION)
 
     async def _submit_gathered(self) -> None:
         while True:

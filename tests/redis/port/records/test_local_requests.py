@@ -13,6 +13,7 @@ from cluster.core.storage.record import value_of
 from cluster.core.values import Level
 from cluster.errors import Effect, Timeout
 from cluster.redis.port.records.local_requests import ELSEWHERE, LEFT_OUT, LocalCall
+from cluster.services.messages.replicator import ClientGone
 from tests.cluster.kit.memory_cluster import generator
 from tests.redis.port.ports import requests_at
 from tests.redis.port.talk import redis_cluster, requests_to, services_of, talker
@@ -208,12 +209,10 @@ class Replicator:
     def __init__(self):
         self.requests = []
 
-    def tell(self, batch):
-        self.requests += batch.requests
+    def tell(self, message):
+        if not isinstance(message, ClientGone):
+            self.requests += message.requests
         return True
-
-    def tell_control(self, _):
-        pass
 
 
 @virtual()
