@@ -39,6 +39,10 @@ FINISHING_S: Final = 0.4
 cycles smaller, since a request needs the time of several cycles for its messages. Less would
 not help beside hundreds of clients: their requests would share so few rounds that most are refused,
 which costs nearly as much as to serve them together."""
+IDLE_WAITS: Final = 4
+IDLE_WAIT_S: Final = 0.001
+"""A node that does not become idle begins the next cycle after this many waits of this length. No
+wait ends before the event loop has made a pass, so the busier it is, the longer they take."""
 SLOW_PASS_S: Final = 0.05
 """A timer that is this late shows that the node may have begun too much."""
 

@@ -11,7 +11,13 @@ from typing import Final, Protocol
 import attrs
 import trio
 
-from cluster.core.identity.fair_line import FairAccount, FairLine, LinePlace
+from cluster.core.identity.fair_line import (
+    IDLE_WAIT_S,
+    IDLE_WAITS,
+    FairAccount,
+    FairLine,
+    LinePlace,
+)
 from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
 from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.metrics import Registry
@@ -25,10 +31,6 @@ SHED_TOTAL: Final = "hypercache_dist_requests_shed_total"
 PORTS: Final = ("websocket", "redis", "http")
 """The values of the label `port` of these two metrics."""
 
-IDLE_WAITS: Final = 4
-IDLE_WAIT_S: Final = 0.001
-"""A node that does not become idle begins the next cycle after this many waits of this length. No
-wait ends before the event loop has made a pass, so the busier it is, the longer they take."""
 
 BUSY_WAIT_S: Final = 0.05
 BUSY_S: Final = 1.0

@@ -14,7 +14,7 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from actors import Behaviour, Context, Reply
-from cluster.core.identity.fair_line import FINISHING_S
+from cluster.core.identity.fair_line import FINISHING_S, IDLE_WAITS
 from cluster.core.journal.flushes import BeginTurn, ChangesSaved, ContinueTurn
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.telemetry.slow_requests import SlowRequest
@@ -146,8 +146,8 @@ _Context: TypeAlias = Context[ReplicatorMessage]
 class Replicator(Behaviour[ReplicatorMessage]):
     """The actor that owns the records, and coordinates requests; see the module."""
 
-    batch_s = FINISHING_S / 4
-    """The ports begin a cycle of new work after four passes of the event loop at the latest. Within
+    batch_s = FINISHING_S / IDLE_WAITS
+    """The ports begin a cycle of new work after that many passes of the event loop at most. Within
     these, the replicator has either finished the last cycle, or has taken so long that the next one
     shrinks. With shorter batches, a flood would pile up in its mailbox, ahead of the peers.
     """

@@ -7,12 +7,18 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.identity.fair_line import TURN_WORK, FairAccount, LinePlace
+from cluster.core.identity.fair_line import (
+    IDLE_WAIT_S,
+    IDLE_WAITS,
+    TURN_WORK,
+    FairAccount,
+    LinePlace,
+)
 from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.metrics import Registry
 from cluster.environment import RealEnvironment
 from cluster.gateway.access import turns as module
-from cluster.gateway.access.turns import IDLE_WAIT_S, IDLE_WAITS, SAMPLED_EVERY, ClientTurns
+from cluster.gateway.access.turns import SAMPLED_EVERY, ClientTurns
 from cluster.wire.client_messages import BUSY, SHAKY
 
 CLIENT = SimpleNamespace(shown_as="billing")
