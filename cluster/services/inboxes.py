@@ -22,7 +22,6 @@ from cluster.services.messages.failure_detector import (
     ProbeNow,
     SwimHeard,
 )
-from cluster.services.messages.followers import Followed
 from cluster.services.messages.front_door import (
     BootProven,
     Bound,
@@ -57,6 +56,8 @@ from cluster.services.messages.peers import (
     PeerNews,
     PeersReset,
     PeerUp,
+    SeedsFound,
+    SeedStandsFor,
 )
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
@@ -80,6 +81,7 @@ from cluster.services.messages.replicator import (
     Delivered,
     DigestQuestion,
     FindLargeKeys,
+    Followed,
     GetDigests,
     GetEvictions,
     GetPurging,
@@ -111,7 +113,6 @@ from cluster.services.messages.ring_keeper import (
     VoteHeard,
     WaitRingHeard,
 )
-from cluster.services.messages.seed_names import SeedsFound, SeedStandsFor
 
 # --------------------------------------------------------------------------- the six subsystems
 

@@ -49,8 +49,13 @@ from cluster.errors import (
 from cluster.gateway.access.buffer_limit import Held, KeptBytes
 from cluster.net.close_codes import CLOSE_REFUSED
 from cluster.net.interface import Connection, Keep
-from cluster.services.messages.followers import OVER, SendInvalidations
-from cluster.services.messages.front_door import CloseSlowClient, Replies, ToSession
+from cluster.services.messages.front_door import (
+    OVER,
+    CloseSlowClient,
+    Replies,
+    SendInvalidations,
+    ToSession,
+)
 from cluster.services.peers.outbox import Outbox
 from cluster.services.peers.traffic import Traffic
 from cluster.wire.client_messages import FrameHeader, RingState

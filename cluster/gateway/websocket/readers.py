@@ -80,12 +80,11 @@ from cluster.services.hops import carry_to_client, read_from_client, read_from_p
 from cluster.services.inboxes import ToReplicator
 from cluster.services.messages.anti_entropy import DigestHeard
 from cluster.services.messages.failure_detector import SwimHeard
-from cluster.services.messages.followers import OVER, Followed
-from cluster.services.messages.front_door import CloseSlowClient, Replies
+from cluster.services.messages.front_door import OVER, CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import ChannelsHeard, MembersHeard, OrderedHeard
 from cluster.services.messages.rebalancer import TransferHeard
-from cluster.services.messages.replicator import ClientBatch, PeerBatch, PeerMessage
+from cluster.services.messages.replicator import ClientBatch, Followed, PeerBatch, PeerMessage
 from cluster.services.messages.ring_keeper import RingAsked, RingHeard, VoteHeard
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.traffic import Traffic

@@ -1,10 +1,11 @@
 """Messages to and from the front door, and to the sessions of clients."""
 
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 import attrs
 
 from actors import Request
+from cluster.core.messages.following import Changed
 from cluster.core.messages.operations import ClientReply, ReplicaReply
 from cluster.core.ring.cluster_ids import ClusterIds
 from cluster.core.telemetry.hot_keys import HotKey
@@ -150,3 +151,14 @@ class KeysUsed:
 
     keys: list[bytes]
     is_write: bool
+
+
+@attrs.frozen
+class SendInvalidations:
+    """Gives the session of a client with a near cache an invalidation to send."""
+
+    message: Changed
+
+
+OVER: Final = SendInvalidations(Changed(0, b""))
+"""Ends the client's invalidations: it gets no more."""

@@ -1,5 +1,6 @@
 """Messages to and from `peers`: which members exist, and which of them are reachable."""
 
+from collections.abc import Sequence
 from typing import Final, TypeAlias
 
 import attrs
@@ -126,3 +127,18 @@ class OrderedHeard:
 
     sender: str
     part: OrderedPart
+
+
+@attrs.frozen
+class SeedStandsFor:
+    """Tells `peers` for which machines the name of a seed stands, or that it is just itself."""
+
+    seed: str
+    addresses: Sequence[str]
+
+
+@attrs.frozen
+class SeedsFound:
+    """Tells `peers` the last answer of the seed source, without this node's own address."""
+
+    addresses: tuple[str, ...]

@@ -33,7 +33,7 @@ from cluster.core.owners.known_boots import BootRows
 from cluster.core.replicator.recovery.majority import PossibleLoss
 from cluster.core.storage.counting import KeyCount, KeySelection
 from cluster.core.telemetry.slow_requests import SlowRequest
-from cluster.services.messages.front_door import ToSession
+from cluster.services.messages.front_door import SendInvalidations, ToSession
 from cluster.wire.client_messages import FrameHeader
 
 # --------------------------------------------------------------------------- frames
@@ -427,3 +427,14 @@ class GetPurging(Request[PurgingStatus]):
 @attrs.frozen
 class GetRecovery(Request[RecoveryStatus]):
     """Asks `replicator` how many partitions are recovering."""
+
+
+@attrs.frozen
+class Followed:
+    """Tells the replicator that a client follows these partitions.
+
+    `partitions` is encoded as in `Follow`.
+    """
+
+    session: Ref[SendInvalidations]
+    partitions: bytes

@@ -41,11 +41,12 @@ from cluster.services.messages.peers import (
     PeerNews,
     PeersReset,
     PeerUp,
+    SeedsFound,
+    SeedStandsFor,
     UnreachableAddress,
 )
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import MemberMet, RingChanged
-from cluster.services.messages.seed_names import SeedsFound, SeedStandsFor
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.dial_failures import DialFailures
 from cluster.services.peers.link import Link, LinkOptions, weigh

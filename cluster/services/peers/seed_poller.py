@@ -17,7 +17,7 @@ from cluster.parsing.plugin_errors import described
 from cluster.parsing.values import host_fixed_port
 from cluster.plugins import SeedSource
 from cluster.services.decisions import Decision
-from cluster.services.messages.seed_names import SeedsFound
+from cluster.services.messages.peers import SeedsFound
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.seed_resolver import LOOK_UP
 from cluster.services.timer import Timer

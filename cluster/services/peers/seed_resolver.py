@@ -15,7 +15,7 @@ import attrs
 from actors import Behaviour, Context, Outcome
 from cluster.core.backoff import ExponentialBackoff
 from cluster.services.decisions import Decision
-from cluster.services.messages.seed_names import SeedStandsFor
+from cluster.services.messages.peers import SeedStandsFor
 from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
 

@@ -20,7 +20,8 @@ from cluster.core.messages.following import Changed
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Registry
-from cluster.services.messages.followers import OVER, Followed, SendInvalidations
+from cluster.services.messages.front_door import OVER, SendInvalidations
+from cluster.services.messages.replicator import Followed
 from cluster.services.timer import Timer
 
 AT_ONCE: Final = 20

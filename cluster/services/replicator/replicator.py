@@ -20,7 +20,6 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.decisions import SumsDue
 from cluster.services.inboxes import ToReplicator
-from cluster.services.messages.followers import Followed
 from cluster.services.messages.front_door import BootProven, RootsChanged
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import (
@@ -39,6 +38,7 @@ from cluster.services.messages.replicator import (
     Deliver,
     DigestQuestion,
     FindLargeKeys,
+    Followed,
     GetDigests,
     GetEvictions,
     GetPurging,

@@ -13,7 +13,7 @@ from actors.testing import Probe, running, virtual
 from chaos.simulated.cluster import PORT
 from cluster.core.membership.peer_directory import MemberEntry, PeerDirectory
 from cluster.environment import RealEnvironment
-from cluster.services.messages.seed_names import SeedsFound
+from cluster.services.messages.peers import SeedsFound
 from cluster.services.peers import seed_poller
 from tests.cluster.kit.memory_cluster import ALL, QUIET, empty_cluster
 from tests.kit.transports import Unprintable

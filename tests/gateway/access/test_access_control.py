@@ -28,9 +28,8 @@ from cluster.gateway.websocket.connected_principals import PEER_DISCONNECT_PAUSE
 from cluster.gateway.websocket.graceful_close import ANSWERED_MAX_S
 from cluster.gateway.websocket.session_owners import GONE_MAX, REMEMBERED_S, SessionOwners
 from cluster.net.handshake import dial_handshake
-from cluster.services.messages.followers import Followed, SendInvalidations
-from cluster.services.messages.front_door import Replies
-from cluster.services.messages.replicator import ClientBatch
+from cluster.services.messages.front_door import Replies, SendInvalidations
+from cluster.services.messages.replicator import ClientBatch, Followed
 from cluster.wire.credentials import NodeCredential, TokenCredential
 from cluster.wire.handshake import client_hello
 from tests.gateway.kit.door_world import CODEC, NOBODY, client, front_door, local, peer, write

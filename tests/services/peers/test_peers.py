@@ -16,10 +16,10 @@ from cluster.services.messages.peers import (
     PeerDown,
     PeersReset,
     PeerUp,
+    SeedStandsFor,
 )
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import MemberMet, RingChanged
-from cluster.services.messages.seed_names import SeedStandsFor
 from cluster.services.peers.peers import INTRODUCE_INTERVAL_S, Peers
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.messages import MembersUpdate

@@ -14,8 +14,8 @@ from cluster.environment import RealEnvironment, SimulatedEnvironment
 from cluster.net.websocket.transport import WebSocketTransport
 from cluster.services.messages.front_door import Bound
 from cluster.services.messages.link import LinkIsSelf
+from cluster.services.messages.peers import SeedStandsFor
 from cluster.services.messages.ring_keeper import RingChanged
-from cluster.services.messages.seed_names import SeedStandsFor
 from cluster.services.peers.seed_resolver import LOOK_UP, SeedResolver
 from tests.services.context import context_of
 from tests.services.peers.test_peers import World, ring

@@ -6,7 +6,8 @@ from cluster.core.messages.following import Changed
 from cluster.core.storage import record as rec
 from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Registry
-from cluster.services.messages.followers import Followed, SendInvalidations
+from cluster.services.messages.front_door import SendInvalidations
+from cluster.services.messages.replicator import Followed
 from cluster.services.replicator.followers import AT_ONCE, Followers
 
 ALL = b"\xff\xff"
