@@ -142,3 +142,5 @@ class SeedsFound:
     """Tells `peers` the last answer of the seed source, without this node's own address."""
 
     addresses: tuple[str, ...]
+    is_cut: bool = False
+    """Whether the source has named more addresses than a cluster can have members."""

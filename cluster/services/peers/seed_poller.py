@@ -26,6 +26,11 @@ ANSWER_TIMEOUT_S: Final = 10.0
 THREADS_MAX: Final = 4
 """Most calls that may hang; a further one waits for one of them to return."""
 
+_TOO_MANY: Final = (
+    f"--seed-source names more than {MEMBERS_MAX} addresses, and the later ones are ignored: "
+    "let it name only nodes that run"
+)
+
 
 @attrs.frozen
 class _AskNow:
@@ -111,6 +116,8 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
             self._is_failing = False
             named = ", ".join(answer.addresses) or "no other node"
             self._node.log("info", f"--seed-source names {named}")
+            if answer.is_cut:
+                self._node.log("warning", _TOO_MANY)
         if self._found is not None:  # each time, since `peers` forgets them in a crash
             self._node.refs.peers.tell_control(self._found)
 
@@ -132,9 +139,11 @@ def _answer_of(source: SeedSource, own: str) -> SeedsFound | _Failure:
         answer: object = source.seeds(own)
         if isinstance(answer, str | bytes) or not isinstance(answer, Iterable):
             return _Failure(f"returned {type(answer).__name__}, not a list of addresses")
-        addresses = list(islice(answer, MEMBERS_MAX))
+        addresses = list(islice(answer, MEMBERS_MAX + 1))
     except BaseException as error:  # noqa: BLE001 - the code of others, even `sys.exit`
         return _Failure(f"raised {described(error)}")
+    is_cut = len(addresses) > MEMBERS_MAX
+    del addresses[MEMBERS_MAX:]
     for each in addresses:
         if not isinstance(each, str):
             return _Failure(f"returned {type(each).__name__} as an address, not a text host:port")
@@ -143,4 +152,4 @@ def _answer_of(source: SeedSource, own: str) -> SeedsFound | _Failure:
         except ValueError as error:
             return _Failure(f"returned a wrong address: {error}")
     plain = set(map(str.__str__, addresses))  # the codec takes no subclass of `str`
-    return SeedsFound(tuple(sorted(plain - {own})))
+    return SeedsFound(tuple(sorted(plain - {own})), is_cut)

@@ -105,3 +105,13 @@ async def test_a_call_that_hangs_is_left_behind(answer, mock_clock):
         mock_clock.jump(2)
         assert await peers.wait_count(1) == [SeedsFound(("n2:1",))]
     over.set()
+
+
+@virtual()
+@pytest.mark.parametrize(("count", "warns"), [(256, False), (257, True)])
+async def test_the_log_warns_of_addresses_that_are_ignored(answer, count, warns):
+    answer(lambda own: [own] * count)
+    async with empty_cluster() as cluster:
+        await cluster.start("n1", bootstrap_expect=1, **OPTIONS)
+        await trio.sleep(1)
+        assert bool(cluster.logged("n1 warning --seed-source names more than 256")) == warns
