@@ -119,7 +119,7 @@ class Life:
     def fenced(self) -> set[str]:
         """The nodes for which it has known a fence."""
         journals = (each.journal for each in (*self.earlier, self.node))
-        return {node for each in journals if each for node in each.ledger.known_boots.fences}
+        return {node for each in journals if each for node in each.found.known_boots.fences}
 
     def has_saved(self, since_s: float) -> bool:
         """Whether the disk has all that the node held at this time, or fails."""

@@ -16,10 +16,10 @@ import trio
 from loguru import logger
 
 from cluster.assembly.node import Node
-from cluster.assembly.node_plugins import plugins_of
+from cluster.assembly.wiring import plugins_of
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.found import FoundJournal
 from cluster.core.storage.memory.sizing import MIB, OWN_BYTES, MachineMemory, planned_bytes
 from cluster.core.telemetry.metrics import Counter
 from cluster.core.telemetry.spans import EndedSpan
@@ -275,26 +275,26 @@ async def _load(config: Config, directory: Directory) -> LoadedJournal:
     except OSError as error:
         text = f"--data-dir: cannot read the journal in {config.data_dir}: {error.strerror}"
         raise ConfigError(text) from None
-    loaded = journal.ledger.loaded
+    loaded = journal.found.records
     if loaded is not None:
         took_s = trio.current_time() - began
         logger.info("{} records loaded from {} in {:.1f} s", len(loaded), config.data_dir, took_s)
-        _warn_of_excess(config, journal.ledger)
+        _warn_of_excess(config, journal.found)
     return journal
 
 
-def _warn_of_excess(config: Config, ledger: JournalLedger) -> None:
+def _warn_of_excess(config: Config, found: FoundJournal) -> None:
     """Log it if the journal has more records than fit into `--memory-max`."""
-    assert ledger.found is not None, "records were loaded"
-    assert ledger.loaded is not None, "the replicator has yet to take them"
-    if (limit := ledger.found.limit) is not None and limit.evicted:
+    assert found.replay is not None, "records were loaded"
+    assert found.records is not None, "the replicator has yet to take them"
+    if (limit := found.replay.limit) is not None and limit.evicted:
         logger.warning(
             "--memory-max is too low for the records in {}: the oldest were evicted while they "
             "were loaded, {} in all; if most other owners have more than twice the memory, they "
             "keep them",
             config.data_dir, limit.evicted,
         )  # fmt: skip
-    held_bytes = ledger.loaded.held_bytes
+    held_bytes = found.records.held_bytes
     if config.memory_max_bytes and held_bytes > planned_bytes(config.memory_max_bytes) - OWN_BYTES:
         logger.warning(
             "{} MiB of records that may not be dropped were loaded, far more than --memory-max: "

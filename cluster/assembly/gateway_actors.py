@@ -50,6 +50,7 @@ from cluster.redis.port.scripts import Scripts
 from cluster.redis.port.transactions.execution import Transactions
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers, Members
+from cluster.services.replicator.copy_reader import CopyReader
 from cluster.services.ring_tenders.absence_tender import ABSENCE_TENDER, AbsenceTender
 from cluster.services.ring_tenders.automation import RING_TENDER, RingAutomation
 
@@ -65,6 +66,7 @@ class GatewayParts:
 
     Attributes:
         control: returns the object that answers questions about the node.
+        copy_reader: returns the reader of the local records.
         bind: returns the address to listen at, `host:port`.
         on_bound: called with the address once the node listens.
         http_listeners: the sockets on which HTTP is served; none: HTTP is off.
@@ -76,6 +78,7 @@ class GatewayParts:
     """
 
     control: Callable[[], ControlApi]
+    copy_reader: Callable[[], CopyReader]
     bind: Callable[[], str]
     on_bound: Callable[[str], None]
     http_listeners: Sequence[socket.socket]
@@ -188,7 +191,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
         config.request_timeout_s,
         wiring.node.refs.front_door,
         node_id=config.node_id,
-        own=LocalReads(wiring.copy_reader, wiring.registry, environment.wall_ms),
+        own=LocalReads(gateway.copy_reader(), wiring.registry, environment.wall_ms),
         registry=wiring.registry,
     )
     # Where the own copy cannot answer, a read has to see the writes. The session of the client
@@ -242,7 +245,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
     )
     return RedisActor(
         services,
-        Transactions(services, wiring.registry, rng, may_fill=wiring.copy_reader.may_fill),
+        Transactions(services, wiring.registry, rng, may_fill=gateway.copy_reader().may_fill),
         client,
         gateway.resp_ports,
         registry=wiring.registry,

@@ -8,7 +8,7 @@ from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring, advertised
 from cluster.config import Config
 from cluster.core.failure_detector.members import SwimSettings
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.found import FoundJournal
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.ring.cluster_ids import ClusterIds, NodePlace
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember
@@ -35,7 +35,7 @@ DETECTOR_MESSAGES: Final = 1024
 
 def members_spec(
     wiring: Wiring,
-    journal: JournalLedger | None,
+    journal: FoundJournal | None,
     on_outdated: Callable[[BootId, str], None],
     look_up: LookUp | None,
     source: SeedSource | None,
@@ -54,7 +54,7 @@ def members_spec(
     """
     cluster_ids = () if journal is None else _saved_cluster_ids(wiring, journal)
     consensus = RingConsensus(
-        wiring.config.node_id, wiring.boot, None if journal is None else journal.vote_found
+        wiring.config.node_id, wiring.boot, None if journal is None else journal.vote
     )
     plan = _start_plan(wiring.config, consensus, journal)
     if plan.saved_ring is not None and "failure_detector" not in wiring.absent:
@@ -99,11 +99,11 @@ def _place(config: Config) -> NodePlace:
     return NodePlace(address, tuple(sorted(config.seeds)))
 
 
-def _saved_cluster_ids(wiring: Wiring, journal: JournalLedger) -> ClusterIds:
+def _saved_cluster_ids(wiring: Wiring, journal: FoundJournal) -> ClusterIds:
     """Return the cluster ids from the disk; a node that has moved forgets them, and logs that."""
     config = wiring.config
     has_moved = journal.start_at(config.node_id, _place(config))
-    ring = journal.ring_found
+    ring = journal.ring
     if has_moved and ring is not None and len(ring.everyone()) > 1:
         wiring.say(
             "info" if config.has_seeds else "warning",
@@ -114,11 +114,11 @@ def _saved_cluster_ids(wiring: Wiring, journal: JournalLedger) -> ClusterIds:
 
 
 def _start_plan(
-    config: Config, consensus: RingConsensus, journal: JournalLedger | None
+    config: Config, consensus: RingConsensus, journal: FoundJournal | None
 ) -> StartPlan:
     if journal is None:
         return plan_start(config.founding)
-    return plan_start(config.founding, journal.ring_found, consensus.ring_found, journal.founding)
+    return plan_start(config.founding, journal.ring, consensus.ring_found, journal.founding)
 
 
 def _ring_keeper(wiring: Wiring, plan: StartPlan, consensus: RingConsensus) -> RingKeeper:

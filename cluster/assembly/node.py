@@ -10,7 +10,7 @@ import random
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 import trio
 
@@ -28,15 +28,19 @@ from actors import (
 )
 from cluster.assembly.gateway_actors import GatewayParts, gateway_spec
 from cluster.assembly.membership_actors import detector_spec, members_spec
-from cluster.assembly.node_plugins import NodePlugins, plugins_of
 from cluster.assembly.repair_actors import repair_spec
-from cluster.assembly.replicator_actor import journal_spec, replicator_spec
-from cluster.assembly.wiring import Wiring, advertised, resp_advertised
+from cluster.assembly.replicator_actor import (
+    empty_table,
+    journal_spec,
+    make_replicator,
+    replicator_spec,
+)
+from cluster.assembly.wiring import NodePlugins, Wiring, advertised, plugins_of, resp_advertised
 from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.ledger import FlushAnswers, JournalLedger
 from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import BootId, fence_above, is_fence, new_boot_id
@@ -126,14 +130,23 @@ class Node:
         Raises:
             ConfigError: the options do not fit the journal, or the identities are invalid.
         """
-        if journal is not None and journal.ledger.loaded is not None:
-            config.check_held(journal.ledger.loaded.longest_value_bytes(config.value_max_bytes))
+        found = None if journal is None else journal.found
+        if found is not None and found.records is not None:
+            config.check_held(found.records.longest_value_bytes(config.value_max_bytes))
+        if found is not None and found.replay is not None:
+            above = max(above, found.replay.boot)
         rng = environment.random(f"node/{config.node_id}")
-        found = None if journal is None else journal.ledger.found
-        above = above if found is None else max(above, found.boot)
         self.boot: Final = new_boot_id(environment.wall_ms(), rng, above)
         self.identities: Final = identities or identities_of(config)
         self._plugins: Final = plugins or plugins_of(config)
+        trace = TraceLog(
+            config.node_id,
+            prefix=rng.getrandbits(TRACE_PREFIX_BITS),
+            capacity=TRACE_RECORDS,
+            boot_id=self.boot,
+            anchor_s=environment.wall_ms() / 1000 - environment.now(),
+        )
+        table = empty_table(config, found)
         self._wiring: Final = Wiring(
             config,
             environment,
@@ -142,7 +155,10 @@ class Node:
             emit_span,
             threads=threads,
             has_http=bool(http_listeners),
-            journal=None if journal is None else journal.ledger,
+            journal=found,
+            trace=trace,
+            find_actor=self._find_actor,
+            table=table,
             machine=machine,
         )
         self.journal: Final = journal
@@ -173,21 +189,16 @@ class Node:
         self.resp_addresses: Final = {kind: x.address for kind, x in self._resp_ports.items()}
         self._bind = config.bind
         self.system: Final = self._make_system(rng)
-        self._wiring.system = self.system
         if faults is not None:
             faults.table.on_hit = partial(mark, self.system.trace)
-        self._replicator: Final = self.system.cell("replicator")
+        self._replicator: Final = make_replicator(
+            self._wiring, table, found, self.serving.set, self._on_fenced
+        )
+        self._replicator_cell: Final = self.system.cell("replicator")
         self.control: Final = self._make_control()
 
     def _make_system(self, rng: random.Random) -> ActorSystem:
-        environment = self.environment
-        trace = TraceLog(
-            self.config.node_id,
-            prefix=rng.getrandbits(TRACE_PREFIX_BITS),
-            capacity=TRACE_RECORDS,
-            boot_id=self.boot,
-            anchor_s=environment.wall_ms() / 1000 - environment.now(),
-        )
+        trace = self._wiring.trace
         loop_lag = LoopLag(self.registry, trace)
 
         def on_timers(late_s: float) -> None:
@@ -203,6 +214,9 @@ class Node:
             on_slow=self._on_slow,
             on_timers=on_timers,
         )
+
+    def _find_actor(self, name: str) -> Ref[Any]:
+        return self.system.ref(name)
 
     def _make_control(self) -> ControlApi:
         return ControlApi(
@@ -252,9 +266,15 @@ class Node:
         return is_fence(self.outdated_by)
 
     @property
+    def ledger(self) -> JournalLedger | None:
+        """The replicator's account of the disk; None without one."""
+        answers = self._replicator.flush_answers
+        return None if answers is None else answers.ledger
+
+    @property
     def unsaved(self) -> str:
         """Why the disk lacks changes of a node that has ended; empty if it has all, or is none."""
-        if self.journal is None or self.journal.ledger.unsaved.is_empty:
+        if self.journal is None or self.ledger is None or self.ledger.unsaved.is_empty:
             return ""
         saved = self.journal.upkeep.saved
         behind_s = self.environment.now() - saved.at
@@ -326,13 +346,14 @@ class Node:
     def _tree(self) -> SupervisorSpec:
         """Return the tree. Its children start in this order, and stop in reverse."""
         wiring, journal = self._wiring, self.journal
-        ledger = None if journal is None else journal.ledger
+        found = None if journal is None else journal.found
         uses_dns = self._threads and self._plugins.transport is None
         look_up = addresses_of if uses_dns else None
         source = self._plugins.seed_source
         on_failure = partial(self._on_outdated, 0)
         gateway = GatewayParts(
             control=lambda: self.control,
+            copy_reader=lambda: self._replicator.copy_reader,
             bind=self._bind_address,
             on_bound=self._on_bound,
             http_listeners=self._http_listeners,
@@ -345,23 +366,23 @@ class Node:
         return SupervisorSpec(
             "",
             (
-                members_spec(wiring, ledger, self._on_outdated, look_up, source, self._own_address),
+                members_spec(wiring, found, self._on_outdated, look_up, source, self._own_address),
                 *(() if "failure_detector" in wiring.absent else (detector_spec(wiring),)),
                 *((journal_spec(wiring, journal, on_failure, self._inherit),) if journal else ()),
-                replicator_spec(wiring, ledger, self.serving.set, self._on_fenced),
+                replicator_spec(lambda: self._replicator.actor),
                 repair_spec(wiring),
-                gateway_spec(wiring, gateway, ledger.known_boots.as_rows() if ledger else ()),
+                gateway_spec(wiring, gateway, found.known_boots.as_rows() if found else ()),
             ),
             intensity=0,
         )
 
     # ------------------------------------------------------------------ what the tree tells
 
-    def _inherit(self) -> JournalLedger:
+    def _inherit(self) -> FlushAnswers:
         """Pass on the replicator's ledger. A message would be missing if that has crashed."""
-        assert self.journal is not None, "only the journal asks"
-        assert self._replicator.current is None, "it ends before the journal"
-        return self.journal.ledger
+        assert self._replicator.flush_answers is not None, "only the journal asks"
+        assert self._replicator_cell.current is None, "it ends before the journal"
+        return self._replicator.flush_answers
 
     def _bind_address(self) -> str:
         return self._bind

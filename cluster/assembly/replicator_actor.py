@@ -5,13 +5,18 @@ from typing import Final
 
 from actors import ChildSpec, MailboxSpec, Overflow, SupervisorSpec
 from cluster.assembly.wiring import Wiring
+from cluster.config import Config
 from cluster.config.requests import USUAL_FRAME_BYTES
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.found import FoundJournal
+from cluster.core.journal.ledger import FlushAnswers, JournalLedger
 from cluster.core.replicator.common.settings import Settings
+from cluster.core.storage.clock import HybridClock
+from cluster.core.storage.memory.limit import make_table
+from cluster.core.storage.table import RecordTable
 from cluster.redis.core.register_steps import KEY_COMMANDS
 from cluster.services.journal.journal import Journal, JournalOptions
 from cluster.services.journal.loading import LoadedJournal
-from cluster.services.replicator.building import build_replicator
+from cluster.services.replicator.building import BuiltReplicator, build_replicator
 from cluster.services.replicator.options import ReplicatorOptions
 from cluster.services.replicator.replicator import Replicator, weigh
 
@@ -34,14 +39,13 @@ def journal_spec(
     wiring: Wiring,
     journal: LoadedJournal,
     on_failure: Callable[[str], None],
-    inherit: Callable[[], JournalLedger],
+    inherit: Callable[[], FlushAnswers],
 ) -> SupervisorSpec:
     """Return the specification of the journal. It starts before the replicator and ends after.
 
     For the two functions, see `JournalOptions`.
     """
-    ledger, upkeep, config = journal.ledger, journal.upkeep, wiring.config
-    ledger.is_strict = not config.fsync_interval_s
+    found, upkeep, config = journal.found, journal.upkeep, wiring.config
     options = JournalOptions(
         cluster=config.cluster_name,
         partitions=config.virtual_nodes,
@@ -49,7 +53,7 @@ def journal_spec(
         files=journal.files,
         boots=wiring.journal_boots,
         ends_ms=wiring.journal_ends_ms,
-        is_damaged=ledger.found is not None and not ledger.found.is_whole,
+        is_damaged=found.replay is not None and not found.is_whole,
         inherit=inherit,
         on_failure=on_failure,
     )
@@ -59,20 +63,11 @@ def journal_spec(
     )
 
 
-def replicator_spec(
-    wiring: Wiring,
-    journal: JournalLedger | None,
-    on_serving: Callable[[], None],
-    on_fenced: Callable[[str, int], None],
-) -> ChildSpec:
-    """Return the specification of the replicator.
-
-    `on_serving` is called once, when a quorum is reachable for every key. For `on_fenced`, see
-    `ReplicatorOptions`.
-    """
+def replicator_spec(built: Callable[[], Replicator]) -> ChildSpec:
+    """Return the specification of the replicator, which is built once for a boot."""
     return ChildSpec(
         "replicator",
-        lambda: _replicator(wiring, journal, on_serving, on_fenced),
+        built,
         mailbox=MailboxSpec(
             capacity=REPLICATOR_BATCHES,
             overflow=Overflow.REJECT,
@@ -82,13 +77,29 @@ def replicator_spec(
     )
 
 
-def _replicator(
+def empty_table(config: Config, found: FoundJournal | None) -> RecordTable:
+    """Return the kind of table that the options and the disk of a node need."""
+    return make_table(
+        config.virtual_nodes,
+        config.memory_max_bytes,
+        evicts=config.eviction != "none",
+        saved_slots=0 if found is None else found.watermark_slots,
+    )
+
+
+def make_replicator(
     wiring: Wiring,
-    journal: JournalLedger | None,
+    table: RecordTable,
+    found: FoundJournal | None,
     on_serving: Callable[[], None],
     on_fenced: Callable[[str, int], None],
-) -> Replicator:
+) -> BuiltReplicator:
+    """Build the replicator, with the records that were found; see `ReplicatorOptions`."""
     config = wiring.config
+    clock = HybridClock(config.clock_offset_max_ms)
+    journal = None
+    if found is not None:
+        journal = JournalLedger(found, table, clock, is_strict=not config.fsync_interval_s)
     settings = Settings(
         node_id=config.node_id,
         boot=wiring.boot,
@@ -102,20 +113,21 @@ def _replicator(
         memory_max=config.memory_max_bytes,
         evicts=config.eviction != "none",
         clock_doubt=wiring.environment.why_unsure,
+        is_clock_learned=wiring.environment.is_learned,
     )
     return build_replicator(
         wiring.node,
         ReplicatorOptions(
             settings=settings,
             partitions=config.virtual_nodes,
-            clock_offset_max_ms=config.clock_offset_max_ms,
+            table=table,
+            clock=clock,
             tombstone_ttl_ms=config.tombstone_ttl_ms,
             tombstone_max_bytes=config.tombstone_max_bytes,
             on_serving=on_serving,
             on_fenced=on_fenced,
             sync_interval_ms=0 if config.no_anti_entropy else round(config.sync_interval_s * 1000),
             journal=journal,
-            copy_reader=wiring.copy_reader,
             machine=wiring.machine,
         ),
     )

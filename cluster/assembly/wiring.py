@@ -2,16 +2,18 @@
 
 from collections.abc import Callable, Mapping
 from functools import cached_property
-from typing import Final
+from typing import Any, Final
 
+import attrs
 from loguru import logger
 
-from actors import ActorSystem
+from actors import Ref, TraceLog
 from cluster.assembly.client_budget import ClientBudget
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.found import FoundJournal
 from cluster.core.storage.memory.sizing import MachineMemory
+from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import Registry
@@ -22,22 +24,40 @@ from cluster.gateway.access.access_control import AccessControl
 from cluster.gateway.access.buffer_limit import KeptBytes
 from cluster.gateway.access.identity_file import Identities
 from cluster.net.addresses import format_address, parse_address
+from cluster.parsing.plugin_classes import plugin_of
 from cluster.parsing.values import host_of, is_wildcard
+from cluster.plugins import SeedSource, StreamTransport
 from cluster.redis.core.ordered.budget import BudgetAccess
 from cluster.services.inboxes import NodeRefs
 from cluster.services.node_clock import NodeClock
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.copy_reader import CopyReader
 from cluster.services.spans import Spans
 from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import LocalNode
 
 
-class Wiring:
-    """Shared by all functions that make actors of one node."""
+@attrs.frozen
+class NodePlugins:
+    """The objects of `--transport` and `--seed-source`, for all boots; None without that flag."""
 
-    system: ActorSystem
-    """The actor system; set before any actor is made."""
+    transport: StreamTransport | None
+    seed_source: SeedSource | None
+
+
+def plugins_of(config: Config) -> NodePlugins:
+    """Make the plug-ins of a node. Raises `ConfigError`."""
+    return NodePlugins(
+        plugin_of(StreamTransport, "--transport", config.transport),
+        plugin_of(SeedSource, "--seed-source", config.seed_source),
+    )
+
+
+class Wiring:
+    """Shared by all functions that make actors of one node.
+
+    `find_actor` returns the ref of a name; it is first called when the tree is complete. The budget
+    for clients goes by the size of `table`.
+    """
 
     def __init__(
         self,
@@ -47,9 +67,12 @@ class Wiring:
         identities: Identities,
         emit_span: Callable[[EndedSpan], None] | None = None,
         *,
+        trace: TraceLog,
+        find_actor: Callable[[str], Ref[Any]],
+        table: RecordTable,
         threads: bool,
         has_http: bool,
-        journal: JournalLedger | None = None,
+        journal: FoundJournal | None = None,
         machine: MachineMemory | None = None,
     ) -> None:
         self.config: Final = config
@@ -58,12 +81,13 @@ class Wiring:
         self._has_http: Final = has_http
         self.registry: Final = Registry()
         self.events: Final = EventLog()
-        found = None if journal is None else journal.found
+        found = None if journal is None else journal.replay
         self._has_journal: Final = journal is not None
         self.journal_boots: Final = () if found is None else tuple(found.boots)
         self.has_saved_ring: Final = found is not None and bool(found.ring)
         self.journal_ends_ms: Final = () if found is None else tuple(found.ends_ms)
-        self.copy_reader: Final = CopyReader()
+        self.trace: Final = trace
+        self._find_actor: Final = find_actor
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)
         self.log: Final = logger.bind(node=config.node_id)
         self._lines: Final = LogThrottle(all_matter=True)
@@ -76,7 +100,11 @@ class Wiring:
         )
         self.machine: Final = machine
         budget = self._budget = ClientBudget(
-            config, machine, environment.now, self.copy_reader.held_bytes, lambda: kept.used_bytes
+            config,
+            machine,
+            environment.now,
+            held_bytes=lambda: table.held_bytes + table.aside_bytes,
+            kept_bytes=lambda: kept.used_bytes,
         )
         kept: KeptBytes = KeptBytes(config.value_max_bytes, budget.size_bytes, environment.buggify)
         kept.add_metrics(self.registry)
@@ -92,9 +120,9 @@ class Wiring:
             boot=self.boot,
             environment=self.environment,
             registry=self.registry,
-            refs=NodeRefs.found_by(self.system.ref, self.absent),
-            new_id=self.system.trace.new_id,
-            trace=self.system.trace,
+            refs=NodeRefs.found_by(self._find_actor, self.absent),
+            new_id=self.trace.new_id,
+            trace=self.trace,
             log=self.say,
             happened=self.happened,
             spans=self._spans,

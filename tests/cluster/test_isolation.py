@@ -145,7 +145,7 @@ class Slotted:
 async def test_planted_sharing_is_found(hide):
     async with ports(1, data_dir="disk") as (cluster, _):
         node = cluster["n1"].node
-        unsaved = node.journal.ledger.unsaved
+        unsaved = node.ledger.unsaved
         node.system.cell("journal").current._behaviour.planted = hide(unsaved)
         (found,) = shared(node, is_allowed)
         assert found.thing is unsaved

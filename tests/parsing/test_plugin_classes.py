@@ -5,7 +5,7 @@ import threading
 import pytest
 from loguru import logger
 
-from cluster.assembly.node_plugins import plugins_of
+from cluster.assembly.wiring import plugins_of
 from cluster.config import load
 from cluster.errors import ConfigError
 from cluster.parsing import plugin_classes

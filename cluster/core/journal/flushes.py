@@ -9,12 +9,15 @@ wanted or due. So changes for which a reply waits reach an idle journal in one m
 
 import enum
 from collections.abc import Sequence
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import attrs
 
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.storage.unsaved import Portion
+
+NO_CEILING: Final = 0
+"""Lower than all ceilings, so that it raises none."""
 
 
 @attrs.frozen(kw_only=True)
@@ -122,6 +125,6 @@ class ChangesSaved:
     flush: int = 0
     at: float = 0.0
     state: SavedState = attrs.field(factory=SavedState)
-    ceiling: int = 0
+    ceiling: int = NO_CEILING
     failure: str = ""
     disk_s: float = attrs.field(default=0.0, eq=False)

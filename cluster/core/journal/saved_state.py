@@ -6,13 +6,16 @@ docs/protocol/full-stop.md says what they are for.
 """
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 import attrs
 
 from cluster.core.messages.copies import CopyState
 from cluster.core.ring.cluster_ids import SavedClusterIds
 from cluster.core.values import BootId, NodeId
+
+NOT_SAVED: Final = -1
+"""`SavedState.boots` before the first flush of a boot."""
 
 
 @attrs.frozen
@@ -75,7 +78,7 @@ class SavedState:
     ring: Sequence[Any] = ()
     copies: SavedCopies = attrs.field(factory=SavedCopies)
     vote: Sequence[Any] = ()
-    boots: int = -1
+    boots: int = NOT_SAVED
     fences: tuple[tuple[NodeId, BootId], ...] = ()
     cluster_ids: SavedClusterIds = attrs.field(factory=SavedClusterIds)
     founding: tuple[tuple[NodeId, BootId], ...] = ()

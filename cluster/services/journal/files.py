@@ -11,13 +11,14 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
+
+import trio
 
 from cluster.core.journal.frames import Stored
 from cluster.errors import ConfigError
 from cluster.services.journal.paged_file import PagedFile
 from cluster.services.journal.syncing import sync_directory, sync_file
-from cluster.services.journal.threads import in_thread
 from cluster.unix import IS_UNIX
 
 if IS_UNIX:
@@ -234,3 +235,25 @@ def _opened(path: str, how: int) -> Iterator[int]:
         yield file
     finally:
         os.close(file)
+
+
+async def in_thread(work: Callable[[], T]) -> T:
+    """Run a blocking call in one of trio's worker threads. A cancel abandons the thread.
+
+    Replies wait for this in each flush. `trio.to_thread.run_sync` would also rename the thread
+    twice, and take a pass of the event loop for a limit on threads that the journal does not need.
+    """
+    await trio.lowlevel.checkpoint_if_cancelled()
+    token = trio.lowlevel.current_trio_token()
+    outcomes: list[Any] = []
+    done = trio.Event()
+
+    def deliver(outcome: Any) -> None:
+        outcomes.append(outcome)
+        with contextlib.suppress(trio.RunFinishedError):  # the thread was abandoned
+            token.run_sync_soon(done.set)
+
+    trio.lowlevel.start_thread_soon(work, deliver)
+    await done.wait()
+    result: T = outcomes[0].unwrap()
+    return result

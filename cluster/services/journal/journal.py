@@ -34,7 +34,7 @@ from cluster.core.journal.flushes import (
     VoidJournal,
 )
 from cluster.core.journal.frames import START, framed
-from cluster.core.journal.ledger import CEILING_MS, JournalLedger
+from cluster.core.journal.ledger import CEILING_MS, FlushAnswers
 from cluster.core.journal.replay import Moment, SegmentHead
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.journal.upkeep import Upkeep
@@ -87,7 +87,7 @@ class JournalOptions:
         boots: the earlier boots in which the journal was used.
         ends_ms: until when it was written in each of these.
         is_damaged: whether a part of it could not be loaded.
-        inherit: returns the ledger of the replicator, once that has ended.
+        inherit: returns what answers for the replicator, once that has ended.
     """
 
     cluster: str
@@ -98,7 +98,7 @@ class JournalOptions:
     boots: tuple[int, ...]
     ends_ms: tuple[int, ...]
     is_damaged: bool
-    inherit: Callable[[], JournalLedger]
+    inherit: Callable[[], FlushAnswers]
 
 
 _Context: TypeAlias = Context[ToJournal]
@@ -111,7 +111,7 @@ class Journal(Behaviour[ToJournal]):
         """Start before the replicator, and stop after it, so that its last writes are saved."""
         self._node: Final = node
         self._upkeep: Final = upkeep
-        self._inherited: JournalLedger | None = None
+        self._inherited: FlushAnswers | None = None
         self._question: JournalQuestion | None = None
         self._answer: ChangesToSave | None = None
         self._answered = trio.Event()
@@ -225,10 +225,10 @@ class Journal(Behaviour[ToJournal]):
 
     async def stopping(self, ctx: _Context) -> None:
         """Save the rest. The replicator has ended, so its ledger answers in its place."""
-        ledger = self._options.inherit()
-        if ledger.is_open:
-            self._inherited = ledger
-            ledger.note_saved(self._upkeep.saved)
+        answers = self._options.inherit()
+        if answers.is_open:
+            self._inherited = answers
+            answers.ledger.note_saved(self._upkeep.saved)
             self._answered.set()
             self._stop_began.set()
             await self._flushes_ended.wait()
@@ -251,7 +251,7 @@ class Journal(Behaviour[ToJournal]):
         before = self._upkeep.saved
         saved = self._upkeep.saved = attrs.evolve(before, disk_s=self._files.disk_s, **changes)
         if self._inherited is not None:
-            self._inherited.note_saved(saved)
+            self._inherited.ledger.note_saved(saved)
             return
         self._node.refs.replicator.tell_control(saved)
         if (before.state.vote, before.failure) != (saved.state.vote, saved.failure):

@@ -9,6 +9,7 @@ import attrs
 import trio
 
 from cluster.core.journal.flushes import ChangesSaved
+from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.frames import (
     JournalFrame,
     NewerFormatError,
@@ -17,13 +18,11 @@ from cluster.core.journal.frames import (
     frames_in,
     is_start_damaged,
 )
-from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.loaded_limit import LoadedLimit
 from cluster.core.journal.replay import InvalidEntryError, Replay, SegmentHead
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.table import RecordTable
-from cluster.core.storage.unsaved import Unsaved
 from cluster.errors import ConfigError
 from cluster.services.journal.contents import head_of, states_of
 from cluster.services.journal.files import VOID, JournalFiles, old_ending
@@ -37,12 +36,12 @@ class LoadedJournal:
     """The journal of a node that is about to start.
 
     Attributes:
-        ledger: what was found, for the replicator.
+        found: its contents.
         upkeep: the state of the segments, for the journal.
         files: the segments.
     """
 
-    ledger: JournalLedger
+    found: FoundJournal
     upkeep: Upkeep
     files: JournalFiles
 
@@ -85,11 +84,11 @@ async def load_journal(
         OSError: the disk fails.
     """
     sizes = await files.sizes()
-    ledger, upkeep = JournalLedger(Unsaved(partitions)), Upkeep(dict(sorted(sizes)))
+    upkeep = Upkeep(dict(sorted(sizes)))
     upkeep.set_aside_bytes = await files.set_aside_bytes()
     upkeep.has_void_journal = bool(await files.set_aside_bytes(VOID))
     if not sizes:
-        return LoadedJournal(ledger, upkeep, files)
+        return LoadedJournal(FoundJournal(), upkeep, files)
     limit = LoadedLimit(partitions, evicts_above, uncounted_bytes_max) if evicts_above else None
     numbers = [number for number, _ in sizes]
     check = partial(_check, cluster=cluster, node_id=node_id, partitions=partitions)
@@ -102,16 +101,14 @@ async def load_journal(
     # disk: a power cut must not undo it.
     if upkeep.last in upkeep.sizes:
         await files.sync(upkeep.last)
-    ledger.found = replay
-    ledger.found_bytes = sum(size_bytes for _, size_bytes in sizes)
-    ledger.saved = upkeep.saved = ChangesSaved(ceiling=replay.ceiling)
-    _check_ring(ledger.ring_found, replication_factor)
+    upkeep.saved = ChangesSaved(ceiling=replay.ceiling)
+    _check_ring(RingSpec.from_wire(replay.ring) if replay.ring else None, replication_factor)
     _note_gaps(upkeep, replay, damaged, warn)
-    ledger.loaded = RecordTable(partitions)
-    for _ in replay.restore_into(ledger.loaded):
+    records = RecordTable(partitions)
+    for _ in replay.restore_into(records):
         await trio.lowlevel.checkpoint()
-    ledger.known_boots.restore(replay.known_boots)
-    return LoadedJournal(ledger, upkeep, files)
+    found = FoundJournal(replay, records, sum(size_bytes for _, size_bytes in sizes))
+    return LoadedJournal(found, upkeep, files)
 
 
 async def _replay_all(
@@ -174,7 +171,7 @@ async def set_journal_aside(journal: LoadedJournal) -> None:
     Raises:
         OSError: the disk fails.
     """
-    found = journal.ledger.found
+    found = journal.found.replay
     boot = 0 if found is None else found.boot
     for number, _ in await journal.files.sizes():
         await journal.files.set_aside(number, old_ending(boot))

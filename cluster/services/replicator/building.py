@@ -1,13 +1,15 @@
 """Makes the parts of a replicator, and connects them. No part refers back to the actor."""
 
-from cluster.core.journal.ledger import JournalLedger
+import attrs
+
+from cluster.core.journal.ledger import FlushAnswers, JournalLedger
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.replicator.dispatch import Dispatcher
 from cluster.core.replicator.requests.coordinator import Coordinator
-from cluster.core.storage.clock import HybridClock
-from cluster.core.storage.memory.limit import make_memory_limit, make_table
+from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.copy_reader import CopyReader
 from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
@@ -31,7 +33,22 @@ from cluster.services.replicator.replicator import Replicator, ReplicatorParts
 from cluster.services.replicator.request_spans import RequestSpans
 
 
-def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicator:
+@attrs.frozen
+class BuiltReplicator:
+    """The replicator of a boot, and the two ways to its state that need no message.
+
+    Attributes:
+        actor: the behaviour. It is never restarted.
+        copy_reader: for the Redis port.
+        flush_answers: for the journal, once the replicator has ended; None without a disk.
+    """
+
+    actor: Replicator
+    copy_reader: CopyReader
+    flush_answers: FlushAnswers | None
+
+
+def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltReplicator:
     """Return a replicator, with the records that the journal has found, if there is one."""
     ledger = options.journal
     coordinator = _build_coordinator(node, options)
@@ -48,7 +65,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     memory = MemoryManager(node, coordinator, copies.table, copies.memory_limit, decisions)
     digests = DigestAnswers(node, coordinator, mail, voting, options)
     popular = PopularityReports(node, copies.table, coordinator.routes, mail)
-    timers = ReplicatorTimers(node, coordinator, memory, popular, recovering)
+    timers = ReplicatorTimers(node, coordinator, memory, popular, dispatcher.recovery.clock_trust)
 
     # These parts send the output, and measure it.
     pushes = Pushes(
@@ -76,12 +93,14 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     )
 
     # These parts serve the journal, clients, peers and other actors.
-    journal = None
+    journal = flush_answers = None
     if ledger is not None:
         assert held is not None, "a node with a disk holds replies"
         assert node.refs.journal is not None, "and has the actor that writes to it"
+        assert dispatcher.recovery.disk is not None, "and recovers from it"
+        flush_answers = FlushAnswers(ledger, dispatcher.recovery.disk)
         journal = JournalExchange(
-            ledger,
+            flush_answers,
             node.refs.journal,
             held,
             time,
@@ -106,7 +125,6 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
     queries = RecordQueries(
         coordinator, dispatcher.replica, digests, dispatcher.recovery.counters, voting
     )
-    options.copy_reader.attach(coordinator, metrics, ledger)
 
     parts = ReplicatorParts(
         clients=clients,
@@ -128,32 +146,24 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> Replicato
         metrics=metrics,
         journal=journal,
     )
-    return Replicator(node, coordinator, parts)
+    actor = Replicator(node, coordinator, parts)
+    return BuiltReplicator(actor, CopyReader(coordinator, metrics, ledger), flush_answers)
 
 
 def _build_coordinator(node: NodeContext, options: ReplicatorOptions) -> Coordinator:
     """Return a coordinator whose table, clock and known boots continue those on the disk."""
     ledger = options.journal
     settings = buggified(options.settings, node.environment)
-    clock = HybridClock(options.clock_offset_max_ms)
-    table = make_table(
-        options.partitions,
-        settings.memory_max,
-        evicts=settings.evicts,
-        saved_slots=0 if ledger is None else ledger.watermark_slots,
-    )
-    if ledger is not None:
-        ledger.attach(table, clock)
     memory_limit = make_memory_limit(
-        table,
+        options.table,
         settings.memory_max,
         evicts=settings.evicts,
         uncounted_bytes_max=options.tombstone_max_bytes,
     )
     return Coordinator(
         settings,
-        clock,
-        table,
+        options.clock,
+        options.table,
         node.new_id,
         memory_limit,
         known_boots=None if ledger is None else ledger.known_boots,

@@ -1,10 +1,12 @@
 """Lets the Redis port look at the replicator's records without a message.
 
 A request costs ten times as much as the lookup. The replicator never waits in a handler, so other
-tasks never see half of a change. Nothing here changes a record.
+tasks never see half of a change. Nothing here changes a record. But a read counts in the metrics,
+and in the popularity by which the node evicts.
 """
 
 from collections.abc import Sequence
+from typing import Final
 
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replicator.requests.coordinator import Coordinator
@@ -14,25 +16,14 @@ from cluster.services.replicator.metrics import ReplicatorMetrics
 
 
 class CopyReader:
-    """Reads the copies of this node. The replicator calls `attach` before a port is opened."""
+    """Reads the copies of this node."""
 
-    _is_attached = False
-
-    def attach(
+    def __init__(
         self, coordinator: Coordinator, metrics: ReplicatorMetrics, journal: JournalLedger | None
     ) -> None:
-        """Read the table of this replicator from now on."""
-        self._coordinator = coordinator
-        self._metrics = metrics
-        self._is_attached = True
-        self._strict = journal if journal is not None and journal.is_strict else None
-
-    def held_bytes(self) -> int:
-        """Return the memory of the records, as it counts for a limit, and of those set aside."""
-        if not self._is_attached:
-            return 0
-        table = self._coordinator.copies.table
-        return table.held_bytes + table.aside_bytes
+        self._coordinator: Final = coordinator
+        self._metrics: Final = metrics
+        self._strict: Final = journal if journal is not None and journal.is_strict else None
 
     def may_fill(self) -> bool:
         """Whether this node refuses writes when its memory is full."""

@@ -17,7 +17,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from actors import Context, Ref
-from cluster.core.journal.ledger import CEILING_MS, JournalLedger
+from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.messages.transfer import TransferRead, WarmBits
 from cluster.core.owners.availability import partitions_without_quorum
@@ -25,7 +25,6 @@ from cluster.core.replicator.dispatch import Dispatcher
 from cluster.core.replicator.recovery.loaded_copies import MAJORITY_WAIT_S
 from cluster.core.replicator.recovery.recovery import PullVerdict
 from cluster.core.ring.ring import RingView
-from cluster.core.values import COUNTER_BITS
 from cluster.services.decisions import Decision, DecisionSums, SumsDue, record_decision
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.rebalancer import (
@@ -146,12 +145,6 @@ class CopyRecovery:
         """Whether the wait for the other owners has begun."""
         self._saved = SavedState()
         """The state of the journal that peers and ring keeper were told of."""
-        self._to_save: object = None
-        """The state for which the journal was last asked to save now."""
-        if journal is not None and not journal.is_strict:
-            # A disk that lags behind the replies needs a ceiling; the journal asks here for it.
-            journal.next_ceiling = self._next_ceiling
-            coordinator.copies.ceiling = journal.saved.ceiling
         self._view: RingView | None = None
         self._keeper: Final = node.refs.ring_keeper
         self._progress: Final[dict[str, TargetProgress]] = {}
@@ -204,36 +197,12 @@ class CopyRecovery:
 
     # ------------------------------------------------------------------ the disk
 
-    @property
-    def is_clock_trusted(self) -> bool:
-        """Whether values may expire for good, and the ceiling may rise, by the wall clock.
-
-        The clock of a machine that has just started may be wrong. It is compared with those of the
-        other members when they connect, which is before copies are pulled from them.
-        """
-        if self._journal is None:
-            return True  # nothing outlives this boot
-        if self._environment.is_learned():
-            return True  # the clock has been compared with those of other members
-        if self._view is None or self._environment.why_unsure():
-            return False
-        is_alone = len(self._view.members) == 1
-        has_pulled_all = not self.voting.recovering_bits
-        return is_alone or has_pulled_all
-
-    def _next_ceiling(self) -> int:
-        """Return the ceiling to save now; 0 while the clock is not trusted."""
-        if not self.is_clock_trusted:
-            return 0
-        clock = self._coordinator.clock
-        return clock.read(self._environment.wall_ms()) + (CEILING_MS << COUNTER_BITS)
-
     def on_saved(self) -> None:
         """Use the saved ceiling, and report the states of copies if the disk has new ones."""
         journal = self._journal
         assert journal is not None, "else nothing is saved"
-        if self._coordinator.copies.ceiling is not None:
-            self._coordinator.copies.ceiling = journal.saved.ceiling
+        assert self.recovery.disk is not None, "it has the same journal"
+        self.recovery.disk.use_saved_ceiling()
         if journal.saved.state != self._saved:
             self._saved = journal.saved.state
             self.recovery.on_saved()
@@ -241,30 +210,13 @@ class CopyRecovery:
             self._on_change()
 
     def _save_soon(self) -> None:
-        """Have the next flush begin at once if a state that peers wait for has changed."""
-        journal = self._journal
-        disk = self.recovery.disk
-        if journal is None or disk is None:
-            return
-        are_all_recovered = not self.voting.recovering_bits
-        are_all_synced = not self.voting.unsynced
-        state = (  # only compared with the last one
-            journal.ring,
-            journal.known_boots.changes,
-            self.recovery.attempt,
-            disk.unsaved_votes,
-            are_all_recovered,
-            are_all_synced,
-            disk.copies.saved().supersedes(),
-        )
-        if state != self._to_save:
-            self._to_save = state
-            journal.has_urgent_state = True
+        if self.recovery.disk is not None:
+            self.recovery.disk.save_awaited_state(self.recovery.attempt)
 
     def end_wait_for_owners(self) -> None:
         """Note that the other owners have had their time to start."""
         assert self.recovery.disk is not None, "only a node with a disk waits"
-        self.recovery.disk.copies.has_waited = True
+        self.recovery.disk.copies.end_wait()
 
     def _log_fences(self, ctx: Context[RecoveryTimer]) -> None:
         """Report the absent owners that a majority has just fenced: it goes on without them."""
@@ -454,7 +406,7 @@ class CopyRecovery:
         copies_before = self.voting.copies
         verdict = self.recovery.try_complete(pulled)
         if self._journal is not None and self.voting.copies != copies_before:
-            self._journal.complete_at = ctx.now()  # it counts as behind until it has saved them
+            self._journal.note_completed(ctx.now())
         self._record_verdict(ctx, verdict)
         answer = PartitionsJudged(
             whole=tuple(verdict.whole),

@@ -120,7 +120,7 @@ class HeldReplies:
     def hold_all(self, answers: AnswersByNode, replies: RepliesBySession, now: float) -> bool:
         """Have all changes saved, and hold these replies until then. Returns whether any wait."""
         flush = self._ledger.next_saved
-        self.save(flush)
+        self._ledger.await_flush(flush)
         return bool(answers or replies) and self.hold(flush, answers, replies, now)
 
     def hold(
@@ -129,20 +129,11 @@ class HeldReplies:
         """Hold replies if a flush is not on the disk yet. Returns whether they are held."""
         if flush <= self._ledger.saved.flush:
             return False
-        self.save(flush)
+        self._ledger.await_flush(flush)
         while self._held and now - self._held[0].at > HELD_MAX_S:
             self._held.popleft()  # its requests have timed out
         self._held.append(ReplyBatch(flush, now, answers, replies, self._ledger.saved.disk_s))
         return True
-
-    def save(self, flush: int) -> None:
-        """Have a flush begin after this batch of mail, or as soon as the journal is ready.
-
-        This is done when requests leave, too, so that all owners of a key save at the same time.
-        """
-        ledger = self._ledger
-        if flush > max(ledger.awaited_flush, ledger.saved.flush):
-            ledger.awaited_flush = flush
 
     def release(self, flush: int) -> list[ReplyBatch]:
         """Take the replies that waited for this flush or an earlier one."""
@@ -213,7 +204,7 @@ class ReservedReplies:
         ledger = self._ledger
         for messages in output.sends.values():
             for message in filter(_needs_disk, messages):
-                self._held.save(ledger.flush_of(message.keys))
+                ledger.await_flush(ledger.flush_of(message.keys))
         for done in output.finished:
             if reserved_prefix(done.keys[0]) == PREFIX:
                 self._flush = max(self._flush, ledger.flush_of(done.keys))

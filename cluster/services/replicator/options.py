@@ -7,9 +7,10 @@ import attrs
 
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replicator.common.settings import Settings
+from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.sizing import MachineMemory
+from cluster.core.storage.table import RecordTable
 from cluster.environment import Environment
-from cluster.services.replicator.copy_reader import CopyReader
 
 BUGGIFIED_RESEND_S: Final = 0.001
 BUGGIFIED_BYTES_MAX: Final = 256
@@ -24,7 +25,8 @@ class ReplicatorOptions:
     Attributes:
         settings: settings of the node, for its coordinator.
         partitions: number of partitions of the ring.
-        clock_offset_max_ms: how far two clocks may differ.
+        table: its records, with those that the journal had.
+        clock: makes its stamps.
         tombstone_ttl_ms: least age at which a tombstone may be purged.
         tombstone_max_bytes: memory of markers that does not count for a memory limit.
         on_serving: called once, when a quorum is reachable for every key.
@@ -32,20 +34,19 @@ class ReplicatorOptions:
             start again in a later boot.
         journal: what was on this node's disk, and what has to be saved there; None: there is none.
         sync_interval_ms: the interval of this node's comparisons of copies; 0: it begins none.
-        copy_reader: gets access to the records.
         machine: the memory of the process; None: the node shares one, or is simulated.
     """
 
     settings: Settings
     partitions: int
-    clock_offset_max_ms: int
+    table: RecordTable
+    clock: HybridClock
     tombstone_ttl_ms: int
     on_serving: Callable[[], None]
     on_fenced: Callable[[str, int], None] = lambda *_: None
     tombstone_max_bytes: int = 0
     sync_interval_ms: int = 0
     journal: JournalLedger | None = None
-    copy_reader: CopyReader = attrs.field(factory=CopyReader)
     machine: MachineMemory | None = None
 
 

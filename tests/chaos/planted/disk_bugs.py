@@ -37,7 +37,7 @@ def no_ceiling() -> Iterator[None]:
     load = DiskRecovery.load
 
     def without(recovery):
-        recovery._ledger.found.ceiling = 0
+        recovery._ledger.found.replay.ceiling = 0
         load(recovery)
 
     with patch.object(DiskRecovery, "load", without):

@@ -149,7 +149,7 @@ async def test_a_journal_stays_small_and_its_oldest_segments_go_first():
                     await cache.set_many(dict.fromkeys(KEYS, f"{lap:0100}"), consistency=ALL)
                     await trio.sleep(0.5)
                 disk = cluster.disks["n1"]
-                live = cluster["n1"].node.journal.ledger.table.statistics().bytes
+                live = cluster["n1"].node.ledger.table.statistics().bytes
                 assert sum(size for _, size in await disk.sizes()) < 2.5 * live + 40_000
                 assert len(disk.deleted) > 10
                 assert disk.deleted == sorted(disk.deleted)

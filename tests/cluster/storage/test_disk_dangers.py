@@ -261,7 +261,7 @@ async def test_a_node_that_starts_with_its_clock_ahead_expires_nothing_by_it(hol
                 fault.stop()
             await cluster.serving()
             await trio.sleep(6)
-            held = cluster["n1"].node.journal.ledger.table.statistics()
+            held = cluster["n1"].node.ledger.table.statistics()
             assert (held.expiring, held.gone) == ((len(KEYS), 1) if holds else (0, len(KEYS) + 1))
 
 
@@ -275,7 +275,7 @@ async def test_acceptors_that_forgot_their_promises_refuse_earlier_ballots(holds
         async with cluster.client() as cache:
             await cache.set(KEYS[0], "old", consistency=Consistency.LINEARIZABLE)
         await trio.sleep(SAVED_S)
-        before = cluster["n1"].node.journal.ledger.clock.last
+        before = cluster["n1"].node.ledger.clock.last
         late = make(ballot(before + 1, cluster["n1"].node.boot), b"\x02late")
         rule = patch.object(CopyJudge, "_refuse_earlier_ballots", lambda *_: None)
         with nullcontext() if holds else rule:
@@ -287,7 +287,7 @@ async def test_acceptors_that_forgot_their_promises_refuse_earlier_ballots(holds
         replicator = cluster["n2"].node.system.ref("replicator")
         replicator.tell(PeerBatch("n1", boot, header, [accept], 100))
         await trio.sleep(0.1)
-        held = cluster["n2"].node.journal.ledger.table.get(key)
+        held = cluster["n2"].node.ledger.table.get(key)
         assert (held != late) is holds
 
 

@@ -28,7 +28,7 @@ def small_portions(monkeypatch):
 
 
 async def on_disk(cluster, config):
-    """Return the ledger that n1 would load after a power cut now."""
+    """Return what n1 would load after a power cut now."""
     loaded = await load_journal(
         cluster.copy_of_disk("n1"),
         cluster=config.cluster_name,
@@ -37,7 +37,7 @@ async def on_disk(cluster, config):
         replication_factor=config.replication_factor,
         warn=pytest.fail,
     )
-    return loaded.ledger
+    return loaded.found
 
 
 def crashing(actor, kind, number=1):
@@ -76,7 +76,7 @@ async def test_a_write_is_acknowledged_once_a_crashed_journal_has_saved_it(lost)
         async with cluster.client() as cache:
             with crashing(Journal, ChangesToSave, lost):
                 await cache.set_many(VALUES)
-            assert len((await on_disk(cluster, node.config)).loaded) == len(VALUES)
+            assert len((await on_disk(cluster, node.config)).records) == len(VALUES)
         assert node.system.cell("journal").crashes == 1
 
 
@@ -91,7 +91,7 @@ async def test_a_direct_read_begins_the_flush_that_it_waits_for():
         await trio.sleep(1)
         began_at, direct = trio.current_time(), cache.statistics().direct
         for _ in range(3):
-            node.journal.ledger.unsaved.note([b"swept"])
+            node.ledger.unsaved.note([b"swept"])
             assert await cache.get("key", consistency="ALL") == "value"
             assert not node.unsaved
         assert cache.statistics().direct == direct + 3
@@ -113,7 +113,7 @@ async def test_a_disk_that_is_replaced_after_a_full_segment_gets_everything(monk
         await trio.sleep(0.1)  # well before the next flush is due
         cluster.disks["n1"].lose()
         await trio.sleep(10)
-        assert len((await on_disk(cluster, node.config)).loaded) == 1
+        assert len((await on_disk(cluster, node.config)).records) == 1
 
 
 @pytest.mark.parametrize("actor", ["journal", "replicator"])
@@ -124,7 +124,7 @@ async def test_a_full_mailbox_holds_up_no_flush(actor):
         await cache.set_many(VALUES)
         node.system.squeeze(actor)
         await trio.sleep(1)
-        assert len((await on_disk(cluster, node.config)).loaded) == len(VALUES)
+        assert len((await on_disk(cluster, node.config)).records) == len(VALUES)
 
 
 @pytest.mark.parametrize("frozen", ["journal", "replicator"])
@@ -144,8 +144,8 @@ async def test_the_rest_is_saved_though_the_replicator_answers_no_more(frozen, c
             cluster.bury("n1")
         else:
             await cluster.stop("n1")
-        ledger = await on_disk(cluster, life.node.config)
-        assert (len(ledger.loaded), ledger.found.is_closed) == (len(VALUES), True)
+        found = await on_disk(cluster, life.node.config)
+        assert (len(found.records), found.replay.is_closed) == (len(VALUES), True)
         assert not life.node.unsaved
 
 
@@ -205,4 +205,4 @@ async def test_a_shutdown_continues_the_flush_under_way(monkeypatch):
         await has_begun.wait()
         await cluster.stop("n1")
         assert sum(sizes) < 33_000_000
-        assert len((await on_disk(cluster, config)).loaded) == 320
+        assert len((await on_disk(cluster, config)).records) == 320

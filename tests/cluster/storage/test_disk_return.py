@@ -141,7 +141,7 @@ async def test_a_journal_stays_whole_through_many_boots_with_a_full_disk():
             cluster.kill("n1")
             await start(cluster, "n1")
             await trio.sleep(0.5)
-            assert cluster["n1"].node.journal.ledger.found.is_whole
+            assert cluster["n1"].node.journal.found.replay.is_whole
         mend()
         await trio.sleep(5)
         cut(cluster)

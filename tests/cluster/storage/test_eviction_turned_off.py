@@ -59,7 +59,7 @@ async def let_n3_return(cluster, options):
 
 
 def has_watermarks(cluster, name):
-    table = cluster[name].node.journal.ledger.table
+    table = cluster[name].node.ledger.table
     return any(map(table.watermarks_of, range(table.partitions)))
 
 

@@ -344,7 +344,7 @@ async def test_a_superseded_copy_keeps_them():
             cluster.kill(name)
         await start(cluster, "n1", "n2")
         await cluster.start("n3", seeds=NAMES, **DISKS)
-        table = cluster["n3"].node.journal.ledger.table
+        table = cluster["n3"].node.ledger.table
         while not cluster["n3"].node.serving.is_set():
             assert all(table.get_many(PAGES))
             await trio.sleep(0.001)

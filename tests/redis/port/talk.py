@@ -15,7 +15,6 @@ from cluster.redis.port import actor
 from cluster.redis.port.connection.executor import RespConnection
 from cluster.redis.port.records.local_requests import LocalRequests
 from cluster.redis.port.records.own_copy import LocalReads
-from cluster.services.replicator.copy_reader import CopyReader
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 VALUE_MAX = 1 << 20
@@ -117,7 +116,7 @@ class Talker:
         return decoded(data)
 
 
-class NoCopies(CopyReader):
+class NoCopies:
     """The copies of a node that owns no key."""
 
     def peek(self, _):

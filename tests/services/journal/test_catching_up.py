@@ -24,7 +24,7 @@ async def test_a_journal_that_was_frozen_saves_overdue_changes_at_once():
         await trio.sleep(2 * INTERVAL_S)
         node.system.resume("journal")
         await trio.sleep(1)
-        assert len((await on_disk(cluster, node.config)).loaded) == 1
+        assert len((await on_disk(cluster, node.config)).records) == 1
 
 
 async def wait_until_flush_is_near(node):

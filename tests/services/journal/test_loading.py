@@ -8,6 +8,7 @@ import pytest
 
 from cluster.core.journal import loaded_limit
 from cluster.core.journal.frames import START, framed
+from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import FLUSH_FRAMES_MAX, Moment, Replay, SegmentHead
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as r
@@ -69,7 +70,7 @@ async def written(*segments):
 
 
 def records(journal):
-    held = map(journal.ledger.loaded.partition, range(journal.ledger.loaded.partitions))
+    held = map(journal.found.records.partition, range(journal.found.records.partitions))
     return {key: record for records in held for key, record in records.items()}
 
 
@@ -88,20 +89,20 @@ async def test_files_of_format_1_open_for_ever():
     """The first release with a journal has written these files. Never replace them."""
     files = await written(*(path.read_bytes() for path in sorted(FORMAT_1.iterdir())))
     journal, told = await load(files)
-    found = journal.ledger.found
+    found = journal.found.replay
     assert told == []
     assert (found.boots, found.clock, found.wall_ms) == (
         [BOOT, BOOT + (1 << 20)],
         9 << 16,
         1_700_000_000_000,
     )
-    assert journal.ledger.known_boots.as_rows() == (
+    assert journal.found.known_boots.as_rows() == (
         ("n2", BOOT + 1, 0, BOOT + 2, 1_699_999_999_000),
     )
     assert (found.is_closed, found.is_whole) == (True, True)
-    assert [each.id for each in journal.ledger.ring_found.members] == ["n1"]
+    assert [each.id for each in journal.found.ring.members] == ["n1"]
     table, clock = EvictingTable(Popularity(64), PARTITIONS), HybridClock()
-    journal.ledger.attach(table, clock)
+    journal.found.restore(table, clock)
     held = {key: table.get(key) for key in (b"a", b"b", b"c", b"d", b"e")}
     assert held == {
         b"a": LATER,
@@ -120,7 +121,7 @@ async def test_files_of_format_1_open_for_ever():
 async def test_an_empty_directory_is_a_new_node(tmp_path):
     directory = Directory(str(tmp_path / "new" / "one"))
     journal, told = await load(directory)
-    assert (journal.ledger.found, journal.ledger.ring_found, journal.upkeep.last, told) == (
+    assert (journal.found.replay, journal.found.ring, journal.upkeep.last, told) == (
         None,
         None,
         0,
@@ -135,7 +136,7 @@ async def test_records_saved_before_damage_to_the_journal_are_not_loaded():
     files.damage(1, len(first) - 200)
     journal, told = await load(files)
     assert records(journal) == {b"e": VALUE}
-    assert not journal.ledger.found.is_whole
+    assert not journal.found.replay.is_whole
     assert journal.upkeep.aside == {1: "damaged"}
     assert "segment 1 of the journal is damaged or missing" in told[0]
 
@@ -169,7 +170,7 @@ async def test_a_boot_that_has_saved_nothing_yet_may_have_lost_something():
     first, second = example()
     closed, _ = await load(await written(first, second))
     journal, _ = await load(await written(first, second, segment(head(3, len(second)))))
-    assert (closed.ledger.found.is_closed, journal.ledger.found.is_closed) == (True, False)
+    assert (closed.found.replay.is_closed, journal.found.replay.is_closed) == (True, False)
     assert records(journal) == records(closed)
 
 
@@ -307,9 +308,9 @@ async def restarted(*portions):
         evicts_above=LIMIT,
     )
     table = make_table(PARTITIONS, LIMIT, evicts=True)
-    journal.ledger.attach(table, HybridClock(500))
-    journal.ledger.evict_trimmed(0.0)
-    return table, journal.ledger
+    ledger = JournalLedger(journal.found, table, HybridClock(500))
+    ledger.evict_trimmed(0.0)
+    return table, ledger
 
 
 def states(pairs):

@@ -1,8 +1,10 @@
 from actors import TraceLog
 from cluster.core.journal.flushes import BeginTurn, ChangesSaved
+from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import ReplicaWriteReply
-from cluster.core.storage.unsaved import Unsaved
+from cluster.core.storage.clock import HybridClock
+from cluster.core.storage.table import RecordTable
 from cluster.services.replicator.held_replies import HELD_MAX_S, HeldReplies
 
 
@@ -10,7 +12,7 @@ class Journal:
     """A journal that saves when the test says so."""
 
     def __init__(self):
-        self.ledger = JournalLedger(Unsaved(256))
+        self.ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock())
 
     @property
     def is_answered_now(self):

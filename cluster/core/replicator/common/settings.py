@@ -30,6 +30,7 @@ class Settings:
         read_repair: whether owners that a read finds behind are repaired in the background.
         repair_keys: most keys in one batch of such repairs.
         clock_doubt: says why this node should not use its clock yet; empty: it may.
+        is_clock_learned: says whether its time rests on the clock of another member, too.
         commands: executes the commands of Redis; None: they are refused.
     """
 
@@ -49,4 +50,5 @@ class Settings:
     memory_max: int = 0
     evicts: bool = True
     clock_doubt: Callable[[], str] = lambda: ""
+    is_clock_learned: Callable[[], bool] = lambda: False
     commands: KeyCommands | None = None

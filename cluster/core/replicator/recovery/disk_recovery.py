@@ -9,13 +9,14 @@ the rules.
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from cluster.core.journal.flushes import VoidJournal
+from cluster.core.journal.flushes import NO_CEILING, VoidJournal
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
-from cluster.core.journal.saved_state import SavedCopies
+from cluster.core.journal.saved_state import NOT_SAVED, SavedCopies
 from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, DiskReport
 from cluster.core.messages.transfer import bitmap_of
 from cluster.core.owners.local_copies import bitmap
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
+from cluster.core.replicator.recovery.clock_trust import ClockTrust
 from cluster.core.replicator.recovery.loaded_copies import LoadedCopies
 from cluster.core.replicator.recovery.majority import (
     MustWait,
@@ -53,7 +54,11 @@ class DiskRecovery:
     """
 
     def __init__(
-        self, ledger: JournalLedger, voting: VotingCopies, coordinator: Coordinator
+        self,
+        ledger: JournalLedger,
+        voting: VotingCopies,
+        coordinator: Coordinator,
+        trust: ClockTrust,
     ) -> None:
         self._settings: Final = coordinator.settings
         self._time: Final = coordinator.time
@@ -82,20 +87,58 @@ class DiskRecovery:
         """By peer: whether its last announcement names a possible loss."""
         self._may_have_lost = False
         """Whether any owner has reported a possible loss since this node last became void."""
-        ledger.copies = self.copies.saved
-        ledger.void_journal = self._void_journal
+        self._trust: Final = trust
+        self._awaited_state: object = None
+        """The state for which the journal was last asked to save at once."""
+        self.use_saved_ceiling()
+
+    # ------------------------------------------------------------------ what the journal saves
+
+    def saved_copies(self) -> SavedCopies:
+        """Return the states of the copies."""
+        return self.copies.saved()
+
+    def next_ceiling(self, wall_ms: int) -> int:
+        """Return the ceiling to save now. Only a disk that lags behind the replies needs one."""
+        if self._ledger.is_strict or not self._trust.is_trusted:
+            return NO_CEILING
+        return self._clock.read(wall_ms) + (CEILING_MS << COUNTER_BITS)
+
+    def use_saved_ceiling(self) -> None:
+        """Let the tokens of locks rise up to the ceiling that is on the disk."""
+        if not self._ledger.is_strict:
+            self._copies.ceiling = self._ledger.saved.ceiling
+
+    def save_awaited_state(self, attempt: int) -> None:
+        """Have the next flush begin at once if a state that peers wait for has changed."""
+        are_all_recovered = not self._voting.recovering_bits
+        are_all_synced = not self._voting.unsynced
+        state = (  # only compared with the last one
+            self._ledger.ring,
+            self._ledger.known_boots.changes,
+            attempt,
+            self._unsaved_votes,
+            are_all_recovered,
+            are_all_synced,
+            self.copies.saved().supersedes(),
+        )
+        if state != self._awaited_state:
+            self._awaited_state = state
+            self._ledger.save_state_soon()
 
     # ------------------------------------------------------------------ start and ring
 
     def load(self) -> None:
         """Take over the states of the copies from the journal, once its ring was entered."""
-        found, boots = self._ledger.found, self._routes.known_boots
+        found, boots = self._ledger.found.replay, self._routes.known_boots
         assert found is not None, "it has named the ring"
         saved = SavedCopies()
-        if found.is_whole and found.state:
-            saved = SavedCopies.from_row(found.state[0])
+        if self._ledger.found.copies:
+            saved = SavedCopies.from_row(self._ledger.found.copies)
         elif found.is_whole and found.is_closed:  # written by a release that saves no states
-            saved = SavedCopies(((CopyState(found.boot, True), self._voting.copies.current),))
+            saved = SavedCopies(
+                ((CopyState(found.boot, is_whole=True), self._voting.copies.current),)
+            )
         doubt_ms = saved.doubt_ms or (0 if found.is_closed else max(1, found.saved_ms))
         self.copies.load(saved, doubt_ms)
         self._ceiling = found.ceiling
@@ -119,12 +162,13 @@ class DiskRecovery:
             is_void = self._own in view.void
             self.note_dropped(dropped, sets_aside=not is_known and not is_void)
             if is_void and dropped:
-                self._ledger.void_flush = self._ledger.flush + 1
+                self._ledger.note_void()
                 self._may_have_lost = any(self._reports_loss.values())
         self.copies.enter_ring(view)
         self.copies.note_returning(self._voting.returning)
 
-    def _void_journal(self) -> VoidJournal:
+    def void_journal(self) -> VoidJournal:
+        """Return what becomes of the journal that the node had when it became void."""
         if self._may_have_lost:
             return VoidJournal.HAND_OVER
         view, voting = self._routes.view, self._voting
@@ -133,10 +177,7 @@ class DiskRecovery:
 
     def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
         """Tell the journal that copies are about to be dropped, and whether to keep its files."""
-        self._ledger.has_dropped |= bool(partitions)
-        self._ledger.trimmed.difference_update(partitions)
-        if sets_aside and any(map(self._copies.table.size_of, partitions)):
-            self._ledger.sets_aside = True
+        self._ledger.note_dropped(partitions, sets_aside=sets_aside)
 
     # ------------------------------------------------------------------ what others are told
 
@@ -201,7 +242,7 @@ class DiskRecovery:
             lost=bitmap_of(self._lost),
             lost_before=self._lost_before,
             is_saving=self.copies.saved().supersedes() != supersedes,
-            has_saved=saved.boots >= 0,
+            has_saved=saved.boots != NOT_SAVED,
             holds_up_change=bool(self.unsaved_for_target) and not self._voting.unsynced,
         )
 

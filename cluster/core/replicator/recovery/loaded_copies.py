@@ -94,7 +94,10 @@ class LoadedCopies:
             self._set(self._synced & ~self.whole, CopyState(self._synced_in, is_whole=True))
             for state, bits in list(self._states.items()):
                 if state.is_whole:  # synced in this boot, so these vote now
-                    self._set(bits & ~self.loaded, CopyState(self._boot, True, state.supersedes))
+                    self._set(
+                        bits & ~self.loaded,
+                        CopyState(self._boot, is_whole=True, supersedes=state.supersedes),
+                    )
         else:
             kept = 0
         self._synced, self._synced_in = 0, self._boot
@@ -153,6 +156,10 @@ class LoadedCopies:
             self.doubt_ms = 0
 
     # ------------------------------------------------------------------ other owners
+
+    def end_wait(self) -> None:
+        """Note that the other owners have had their time to start."""
+        self.has_waited = True
 
     def hear(self, node: NodeId, news: DiskNews) -> None:
         """Take the announcement of a peer."""

@@ -20,6 +20,7 @@ from cluster.core.owners.local_copies import bitmap
 from cluster.core.owners.memory_sizes import MemorySizes
 from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
 from cluster.core.replicator.recovery.announcer import Announcer
+from cluster.core.replicator.recovery.clock_trust import ClockTrust
 from cluster.core.replicator.recovery.copy_judge import CopyJudge, CopyVerdict
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
@@ -82,7 +83,12 @@ class Recovery:
         self.sizes: Final = MemorySizes(settings.node_id, settings.memory_max)
         self._is_undersized = False
         self.counters: Final = RecoveryCounters()
-        self.disk: Final = None if journal is None else DiskRecovery(journal, voting, coordinator)
+        self.clock_trust: Final = ClockTrust(voting, coordinator, has_disk=journal is not None)
+        self.disk: Final = (
+            None
+            if journal is None
+            else DiskRecovery(journal, voting, coordinator, self.clock_trust)
+        )
         self.receiver: Final = PageReceiver(coordinator, self.counters)
         self.judge: Final = CopyJudge(voting, coordinator, self.disk, self.counters)
         self.giver: Final = PageGiver(voting, coordinator, self.disk, self.counters)

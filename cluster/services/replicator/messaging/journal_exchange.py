@@ -14,7 +14,7 @@ from cluster.core.journal.flushes import (
     ChangesSaved,
     JournalQuestion,
 )
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.ledger import FlushAnswers
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.ring.ring import RingView
 from cluster.services.hops import flush_id
@@ -43,7 +43,7 @@ class JournalExchange:
 
     def __init__(
         self,
-        ledger: JournalLedger,
+        answers: FlushAnswers,
         journal: Ref[ToJournal],
         held: HeldReplies,
         time: BatchTime,
@@ -55,7 +55,7 @@ class JournalExchange:
         """Start without a question.
 
         Args:
-            ledger: knows what is saved, and what is not.
+            answers: has the ledger, and answers from it.
             journal: the actor that writes to the disk.
             held: the replies that wait for the disk.
             time: the clocks of the current batch of mail.
@@ -63,7 +63,8 @@ class JournalExchange:
             on_saved: called when the ledger has taken a report, before any reply leaves.
             send_released: sends replies whose wait is over; it also gets `ChangesSaved.disk_s`.
         """
-        self._ledger: Final = ledger
+        self._answers: Final = answers
+        self._ledger: Final = answers.ledger
         self._journal: Final = journal
         self._held: Final = held
         self._time: Final = time
@@ -79,20 +80,19 @@ class JournalExchange:
 
     def last_ring(self) -> RingChanged | None:
         """Return the ring that the disk has from an earlier boot; None if it has none."""
-        ring = self._ledger.ring_found
+        ring = self._ledger.found.ring
         if ring is None:
             return None
-        return RingChanged(RingView.of(ring), self._ledger.founding, confirmed=False)
+        return RingChanged(RingView.of(ring), self._ledger.found.founding, confirmed=False)
 
     @property
     def was_found_whole(self) -> bool:
         """Whether the disk had a journal of an earlier boot, and that was undamaged."""
-        found = self._ledger.found
-        return found is not None and found.is_whole
+        return self._ledger.found.is_whole
 
     def allow_flushes(self) -> None:
         """Note that the replicator has taken over all that was found, so that it may be saved."""
-        self._ledger.is_open = True
+        self._answers.open()
 
     # ------------------------------------------------------------------ flushes
 
@@ -110,7 +110,7 @@ class JournalExchange:
             self._timer.set_by(ctx, answer_at)
             return
         self._open_question = None
-        answer = self._ledger.answer(asked.question, self._time.now, self._time.wall_ms)
+        answer = self._answers.answer(asked.question, self._time.now, self._time.wall_ms)
         if answer.start is not None:
             self._flush = answer.start.flush
         if self._trace.hops and answer.portions:
@@ -127,7 +127,7 @@ class JournalExchange:
         self._on_saved()
         if self._ledger.is_strict:
             # The disk can work on the next changes while these replies leave.
-            self._held.save(self._ledger.next_saved)
+            self._ledger.await_flush(self._ledger.next_saved)
         for batch in self._held.release(report.flush):
             self._send_released(ctx, batch, report.disk_s)
 
@@ -135,8 +135,7 @@ class JournalExchange:
 
     def note_ring(self, message: RingChanged) -> None:
         """Have a ring and its founding saved with the next flush."""
-        self._ledger.ring = message.view.as_wire()
-        self._ledger.founding = message.founding
+        self._ledger.note_ring(message.view, message.founding)
 
     def note_cluster_ids(self, message: RootsChanged) -> None:
         """Have the cluster ids of this node saved with the next flush."""
@@ -144,5 +143,4 @@ class JournalExchange:
 
     def save_vote(self, vote: VoteCast) -> None:
         """Have a vote on the next ring saved at once, since the ring keeper waits for that."""
-        self._ledger.vote = vote.row
-        self._ledger.has_urgent_state = True
+        self._ledger.note_vote(vote.row)

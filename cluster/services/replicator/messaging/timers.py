@@ -5,10 +5,10 @@ from typing import Final
 import attrs
 
 from actors import Context
+from cluster.core.replicator.recovery.clock_trust import ClockTrust
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.messages.failure_detector import ProbeNow
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.replicator.memory_manager import Evict, MemoryManager
 from cluster.services.replicator.messaging.popularity_reports import PopularityReports, _Report
 from cluster.services.timer import Timer
@@ -44,13 +44,13 @@ class ReplicatorTimers:
         coordinator: Coordinator,
         memory: MemoryManager,
         popular: PopularityReports,
-        recovering: CopyRecovery,
+        clock: ClockTrust,
     ) -> None:
         self._node: Final = node
         self._coordinator: Final = coordinator
         self._memory: Final = memory
         self._popular: Final = popular
-        self._recovering: Final = recovering
+        self._clock: Final = clock
         self._time: Final = coordinator.time
         self._table: Final = coordinator.copies.table
         self._tick: Final = Timer(_Tick(), self._late_s)
@@ -83,7 +83,7 @@ class ReplicatorTimers:
     def sweep_expired(self, ctx: Context[_Expire]) -> None:
         """Remove some expired values, and plan the next slice, unless no record expires."""
         self._sweep.fired()
-        if not self._recovering.is_clock_trusted:
+        if not self._clock.is_trusted:
             # A clock that is ahead would remove values that are still valid.
             self._sweep.set_after(ctx, EXPIRE_INTERVAL_S)
             return

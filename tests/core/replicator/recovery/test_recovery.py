@@ -4,6 +4,7 @@ import itertools
 
 import pytest
 
+from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import Replay
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
@@ -23,7 +24,6 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.record import make
 from cluster.core.storage.table import RecordTable
-from cluster.core.storage.unsaved import Unsaved
 from cluster.core.values import COUNTER_BITS, partition_of
 from tests.core.replicator.replication.coordination import view_of
 
@@ -47,8 +47,8 @@ class World:
         self.coordinator.time.wall_ms = WALL_MS
         self.routes = self.coordinator.routes
         voting = VotingCopies("n1", PARTITIONS)
-        ledger = JournalLedger(Unsaved(PARTITIONS), found=Replay(PARTITIONS))
-        self.recovery = Recovery(voting, self.coordinator, ledger if has_disk else None)
+        ledger = JournalLedger(FoundJournal(Replay(PARTITIONS)), table, clock) if has_disk else None
+        self.recovery = Recovery(voting, self.coordinator, ledger)
         self.boot = boot_at(WALL_MS - 1000)
 
     def hear(self, bits=b"", boots=(), version=1):

@@ -26,7 +26,7 @@ async def is_own(cluster, link, line="GET k"):
 def miss_writes(cluster, monkeypatch):
     """Let the copy of n1 keep its records, whatever it acknowledges to others."""
     own, merge = (
-        cluster["n1"].node._wiring.copy_reader._coordinator.copies.table,
+        cluster["n1"].node._replicator.copy_reader._coordinator.copies.table,
         RecordTable._merge_many,
     )
     monkeypatch.setattr(
@@ -111,7 +111,7 @@ async def test_a_node_without_a_copy_that_votes_asks_a_quorum():
         await say(link, f"MSET {far} 1 {near} 2", "READONLY")
         assert [await say(link, f"GET {far}"), await say(link, f"GET {near}")] == ["1", "2"]
         assert (own_reads(cluster, "no_copy"), own_reads(cluster)) == (1, 1)
-        routes = cluster["n1"].node._wiring.copy_reader._coordinator.routes
+        routes = cluster["n1"].node._replicator.copy_reader._coordinator.routes
         routes.set_recovering("n1", (1 << len(routes.view.table.rows)) - 1)
         assert await say(link, f"GET {near}") == "2"
         assert own_reads(cluster, "no_copy") == 2
@@ -140,7 +140,7 @@ async def test_a_proposal_that_only_this_node_has_accepted_is_not_shown():
         cluster.network.faults.partition("n1", ["n2", "n3"])
         await other.send(["INCR", key])
         await trio.sleep(0.1)
-        record = cluster["n1"].node._wiring.copy_reader.peek(key.encode())
+        record = cluster["n1"].node._replicator.copy_reader.peek(key.encode())
         assert (is_ballot(record), record[-1]) == (True, 2)
         assert not await is_own(cluster, link, f"GET {key}")
 

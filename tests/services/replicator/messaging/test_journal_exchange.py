@@ -1,12 +1,13 @@
 from types import SimpleNamespace
 
 from actors import TraceLog
-from cluster.core.journal.flushes import BeginTurn, ChangesSaved
-from cluster.core.journal.ledger import JournalLedger
+from cluster.core.journal.flushes import BeginTurn, ChangesSaved, VoidJournal
+from cluster.core.journal.found import FoundJournal
+from cluster.core.journal.ledger import FlushAnswers, JournalLedger
+from cluster.core.journal.saved_state import SavedCopies
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
-from cluster.core.storage.unsaved import Unsaved
 from cluster.services.messages.ring_keeper import VoteCast
 from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
@@ -16,14 +17,18 @@ class Journal:
     """Plays the journal for an exchange, and notes all that the exchange does."""
 
     def __init__(self):
-        self.ledger = JournalLedger(Unsaved(256))
-        self.ledger.attach(RecordTable(256), HybridClock(500))
+        self.ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock())
+        copies = SimpleNamespace(
+            saved_copies=SavedCopies,
+            void_journal=lambda: VoidJournal.KEEP,
+            next_ceiling=lambda _: 77,
+        )
         self.held = HeldReplies(self.ledger)
         self.time = BatchTime()
         self.mail = []
         self.events = []
         self.exchange = JournalExchange(
-            self.ledger,
+            FlushAnswers(self.ledger, copies),
             self,
             self.held,
             self.time,
@@ -72,7 +77,6 @@ def test_a_question_is_kept_until_its_flush_is_due():
 
 def test_between_two_flushes_that_are_far_apart_the_answer_has_only_the_ceiling():
     journal = Journal()
-    journal.ledger.next_ceiling = lambda: 77
     journal.exchange.keep_question(context(), BeginTurn(due_at=9.0, answer_by=2.0))
     assert journal.end_batch(1.0) == 2.0
     journal.end_batch(2.0)

@@ -3,12 +3,12 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 from actors import TraceLog
+from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
-from cluster.core.storage.unsaved import Unsaved
 from cluster.services.messages.peers import PeerUp
 from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.mail import PeerMail, ReplyRoutes
@@ -50,7 +50,7 @@ def test_answers_and_requests_for_a_peer_share_a_frame():
 
 
 def test_only_the_answer_waits_for_a_strict_disk():
-    ledger = JournalLedger(Unsaved(256))
+    ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock())
     ledger.unsaved.note([b"a"])
     held = HeldReplies(ledger)
     outbox, frames = flush_request_and_answer(held)

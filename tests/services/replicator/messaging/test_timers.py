@@ -13,10 +13,10 @@ class World:
         time = SimpleNamespace(now=0.0, wall_ms=0)
         copies = SimpleNamespace(table=self)
         self.coordinator = SimpleNamespace(time=time, copies=copies, wake_at=None)
-        self.recovering = SimpleNamespace(is_clock_trusted=False)
+        self.clock = SimpleNamespace(is_trusted=False)
         node = SimpleNamespace(environment=SimpleNamespace(buggify=lambda _: False))
         memory = SimpleNamespace(evictor=None, expired=lambda _: None)
-        self.timers = ReplicatorTimers(node, self.coordinator, memory, None, self.recovering)
+        self.timers = ReplicatorTimers(node, self.coordinator, memory, None, self.clock)
 
     def set_timer(self, name, wait_s, message):
         self.waits.append(wait_s)
@@ -51,7 +51,7 @@ def test_sweeps_wait_for_a_trusted_clock_and_end_with_the_last_value():
     world.timers.arm(world)
     world.sweep()
     assert world.expiring == 2
-    world.recovering.is_clock_trusted = True
+    world.clock.is_trusted = True
     world.sweep()
     world.sweep()
     assert world.waits == [EXPIRE_INTERVAL_S, EXPIRE_INTERVAL_S, 0.0]

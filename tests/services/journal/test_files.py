@@ -4,7 +4,7 @@ import threading
 import pytest
 import trio
 
-from cluster.services.journal.threads import in_thread
+from cluster.services.journal.files import in_thread
 
 
 async def test_work_is_done_in_another_thread():

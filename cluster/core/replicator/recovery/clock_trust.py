@@ -1,0 +1,36 @@
+"""Decides when a node may do by its wall clock what cannot be undone.
+
+The clock of a machine that has just started may be wrong. If it is ahead, the node would remove
+valid values that it has loaded from its disk, and save a ceiling for which later boots have to
+wait. The clock is compared with those of the other members when they connect, which is before
+copies are pulled from them.
+"""
+
+from typing import Final
+
+from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.replicator.requests.coordinator import Coordinator
+
+
+class ClockTrust:
+    """The trust of one node in its wall clock."""
+
+    def __init__(self, voting: VotingCopies, coordinator: Coordinator, *, has_disk: bool) -> None:
+        self._voting: Final = voting
+        self._settings: Final = coordinator.settings
+        self._routes: Final = coordinator.routes
+        self._has_disk: Final = has_disk
+
+    @property
+    def is_trusted(self) -> bool:
+        """Whether values may expire for good, and the ceiling may rise."""
+        if not self._has_disk:
+            return True  # nothing outlives this boot
+        if self._settings.is_clock_learned():
+            return True
+        view = self._routes.view
+        if view is None or self._settings.clock_doubt():
+            return False
+        is_alone = len(view.members) == 1
+        has_pulled_all = not self._voting.recovering_bits
+        return is_alone or has_pulled_all
