@@ -173,6 +173,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
         client,
         *gateway.http_listeners,
         peers=wiring.node.refs.peers,
+        events=wiring.events,
         registry=wiring.registry,
         connections_max=gateway.budget.http,
         certificates=gateway.certificates,

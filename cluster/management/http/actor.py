@@ -13,6 +13,7 @@ import trio
 from starlette.applications import Starlette
 
 from actors import Behaviour, Context, Ref
+from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.metrics import Registry
 from cluster.gateway.own_client import HttpDataClient
 from cluster.management.http.server.server import BACKLOG, CONNECTIONS_MAX, HttpServer
@@ -46,6 +47,7 @@ class HttpActor(Behaviour[HttpMessage]):
         client: gives the application access to the data of the cluster.
         listeners: sockets to serve; they stay open when this actor stops.
         peers: the actor that publishes the members.
+        events: of the node; they end when it shuts down.
         registry: for metrics of connections.
         connections_max: most open connections; see `HttpServer`.
         certificates: TLS of the connections; None serves without TLS.
@@ -57,11 +59,12 @@ class HttpActor(Behaviour[HttpMessage]):
         client: HttpDataClient,
         *listeners: socket.socket,
         peers: Ref[Republish[PeerUp]],
+        events: EventLog,
         registry: Registry,
         connections_max: int = CONNECTIONS_MAX,
         certificates: Certificates | None = None,
     ) -> None:
-        self._app: Final = app
+        self._events: Final = events
         self._client: Final = client
         self._peers: Final = peers
         self._listeners: Final = listeners
@@ -90,7 +93,7 @@ class HttpActor(Behaviour[HttpMessage]):
     async def stopping(self, ctx: _Context) -> None:
         """Let requests finish, for a limited time."""
         del ctx
-        self._server.stop(keeps_ports=not self._app.state.events.over)
+        self._server.stop(keeps_ports=not self._events.over)
         await self._stopped.wait()
 
     async def _serve(self) -> None:

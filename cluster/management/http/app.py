@@ -214,9 +214,7 @@ def make_app(
         routes.append(Route(path, page, methods=[each.method]))
     routes += console_routes()
     # Starlette raises these itself for an unknown path or method.
-    app = Starlette(routes=routes, exception_handlers={HTTPException: _refused})
-    app.state.events = control.events
-    return app
+    return Starlette(routes=routes, exception_handlers={HTTPException: _refused})
 
 
 def time_limit(topic: str, timeout_s: float) -> float:

@@ -136,12 +136,10 @@ class RedisActor(Behaviour[ToRedisPort]):
         self._places: Final = places
         self._connections_max: Final = connections_max
         self._certificates: Final = certificates
-        self._open: Final[dict[int, RespStream | None]] = {}
-        """The connections, by number; None while one has a command to execute."""
+        self._open: Final = services.reports.connections
         self._answering: Final[dict[PipelineStream, None]] = {}
         """The connections that have not sent their last answer yet."""
-        self._clients: Final[dict[int, tuple[RespClient, RespStream]]] = {}
-        """By number: the clients, and their connections."""
+        self._clients: Final = services.reports.clients
         self._outcomes: Final[dict[int, str]] = {}
         """By number: why this node ends connections."""
         self._strangers: Final = SharedCapacity[_Stranger](
@@ -150,9 +148,6 @@ class RedisActor(Behaviour[ToRedisPort]):
         self._room: Final = PipelineRoom(services.request_max, services.access_control.kept)
         self._services: Final = services
         self._transactions: Final = transactions
-        services.reports.clients = lambda: len(self._open)
-        services.reports.listed = lambda: [client for client, _ in self._clients.values()]
-        services.reports.kill = self._kill
         self._activity: Final = services.reports.activity
         self._accepting: Final = trio.CancelScope()
         self._is_reading = True
@@ -374,25 +369,37 @@ class RedisActor(Behaviour[ToRedisPort]):
             return await accepted(tcp, own.current.http, own.plain)
         return None
 
+    def _take_place(
+        self, stranger: _Stranger, client: RespClient, principal: Principal
+    ) -> str | None:
+        """Give a client the place of its new principal; returns why there is none."""
+        self._places.leave(client.number)
+        refusal = self._places.take(client.number, principal)
+        if refusal is None:
+            self._strangers.leave(stranger)
+        elif client.principal is not None:
+            self._places.take(client.number, client.principal)  # it keeps the place that it had
+        return refusal
+
     async def _converse(self, kind: PortKind, stranger: _Stranger, stream: RespStream) -> None:
         number = stranger.number
 
-        def take_place(principal: Principal) -> str | None:
-            self._places.leave(number)
-            refusal = self._places.take(number, principal)
-            if refusal is None:
-                self._strangers.leave(stranger)
-            elif client.principal is not None:
-                self._places.take(number, client.principal)  # it keeps the place that it had
-            return refusal
+        def is_connected() -> bool:
+            return pipeline.is_open()
 
-        client = RespClient(
+        def subscriptions() -> tuple[int, int, int]:
+            return connection.subscriptions.counts()
+
+        client: RespClient = RespClient(
             self._services.access_control,
             number,
             stream.remote,
             stream.certificate_names,
-            take_place,
+            lambda principal: self._take_place(stranger, client, principal),
             kind,
+            subscriptions=subscriptions,
+            is_connected=is_connected,
+            kill=lambda: self._kill(client),
         )
         await client.enter(reads_own=self._services.reads_own)
         if not self._is_reading:  # the port has stopped before it read any command

@@ -28,6 +28,9 @@ class RespClient:
         take_place: called with the principal once the client has authenticated; returns why there
             is no room for its connection, or None.
         port: at which it has connected.
+        subscriptions: returns to how many channels, patterns and shard channels it listens.
+        is_connected: returns whether it has not closed its connection.
+        kill: closes its connection.
 
     Attributes:
         principal: who the client is; None while it has not authenticated.
@@ -39,8 +42,6 @@ class RespClient:
         is_leaving: whether the connection ends with the answers so far.
         connected_at: when it connected.
         entered_at: the same, or when it gave up its identity by RESET.
-        subscriptions: returns to how many channels, patterns and shard channels it listens.
-        is_connected: returns whether it has not closed its connection.
     """
 
     def __init__(
@@ -51,6 +52,10 @@ class RespClient:
         certificate_names: tuple[str, ...] = (),
         take_place: Callable[[Principal], str | None] = lambda _: None,
         port: PortKind = PortKind.ALL,
+        *,
+        subscriptions: Callable[[], tuple[int, int, int]] = lambda: (0, 0, 0),
+        is_connected: Callable[[], bool] = lambda: True,
+        kill: Callable[[], None] = lambda: None,
     ) -> None:
         self.port: Final = port
         self.number: Final = number
@@ -66,8 +71,9 @@ class RespClient:
         self.library: dict[bytes, bytes] = {}
         self.is_leaving = False
         self.entered_at = self.connected_at = trio.current_time()
-        self.subscriptions: Callable[[], tuple[int, int, int]] = lambda: (0, 0, 0)
-        self.is_connected: Callable[[], bool] = lambda: True
+        self.subscriptions: Final = subscriptions
+        self.is_connected: Final = is_connected
+        self.kill: Final = kill
         self._shown: tuple[bytes, bytes] | None = None
         """User and password that it has authenticated with."""
         self._asking: Final = trio.Lock()

@@ -213,7 +213,7 @@ async def _client(services: Services, client: RespClient, arguments: Sequence[by
 
 def _seen_by(services: Services, client: RespClient) -> list[RespClient]:
     """The clients of this node; without the scope `admin`, those of the same identity."""
-    clients = [*services.reports.listed()]
+    clients = [each for each, _ in services.reports.clients.values()]
     if client.principal is not None and client.principal.may((Scope.ADMIN,)):
         return clients
     return [each for each in clients if each.user == client.user] if client.user else [client]
@@ -254,7 +254,7 @@ def _client_kill(services: Services, client: RespClient, arguments: Sequence[byt
     for each in clients:
         each.is_leaving = True
         if each is not client:
-            services.reports.kill(each)
+            each.kill()
     return len(clients) if not is_address else OK if clients else Problem("ERR No such client")
 
 

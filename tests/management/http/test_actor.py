@@ -90,6 +90,7 @@ async def served(
                     client,
                     listener,
                     peers=node.system.ref("peers"),
+                    events=node.control.events,
                     registry=node.registry,
                 )
 

@@ -81,11 +81,11 @@ async def answer(
     Raises:
         Disconnected: the client has left.
     """
-    talk = _AsgiCalls(scope["method"], exchange)
     gone = given_up = False
     try:
         with http_connection.working() as working:
-            talk.on_start = partial(http_connection.let_answer, working)
+            on_start = partial(http_connection.let_answer, working)
+            talk = _AsgiCalls(scope["method"], exchange, on_start)
             await app(scope, talk.receive, talk.send)
         given_up = working.cancelled_caught
     except* Disconnected:
@@ -129,11 +129,11 @@ def percent_encoded(target: bytes) -> bytes:
 class _AsgiCalls:
     """The `receive` and `send` functions for an application."""
 
-    def __init__(self, method: str, exchange: HttpExchange) -> None:
+    def __init__(self, method: str, exchange: HttpExchange, on_start: Callable[[], None]) -> None:
         self._exchange: Final = exchange
         self._head_only = method == "HEAD"
         self._read = False
-        self.on_start: Callable[[], None] = lambda: None
+        self._on_start: Final = on_start
         self.discard_s = DISCARD_S
         """How long an answer waits for the rest of the body."""
         self.started = False
@@ -158,7 +158,7 @@ class _AsgiCalls:
             if self._exchange.unread:
                 await self._discard()
             await trio.lowlevel.checkpoint_if_cancelled()
-            self.on_start()
+            self._on_start()
             status: int = message["status"]
             self._head_only = self._head_only or status in BODILESS
             self.started = True

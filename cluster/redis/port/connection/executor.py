@@ -119,8 +119,6 @@ class RespConnection:
             kept=kept,
             bytes_max=services.request_max,
         )
-        client.subscriptions = self.subscriptions.counts
-        client.is_connected = stream.is_open
         self.ordered: Final = OrderedCommands(
             services.ordered,
             self.call,

@@ -111,7 +111,7 @@ class InfoCommand:
 
     async def _clients(self) -> _Fields:
         return {
-            "connected_clients": self._reports.clients(),
+            "connected_clients": len(self._reports.connections),
             "blocked_clients": total_of(self._node.registry, "ordered_blocked"),
             **self._setting("maxclients"),
         }

@@ -3,7 +3,7 @@
 Monitors show these answers, and programs decide by them. So what is not known is left out.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from cluster.config import Config
@@ -22,6 +22,7 @@ from cluster.redis.core.commands.syntax import described, wrong_subcommand
 from cluster.redis.core.commands.table import COMMANDS, SCRIPT, RedisCommand, kind_of, plan_of
 from cluster.redis.port.client import RespClient
 from cluster.redis.port.command_log import SLOWLOG_MAX, CommandLog
+from cluster.redis.port.port import RespStream
 from cluster.redis.port.records.store import RecordStore
 from cluster.redis.port.reports.activity import Activity
 from cluster.redis.port.reports.refusals import RefusalLog
@@ -71,9 +72,8 @@ class Reports:
         spreads: see `--resp-spread`.
 
     Attributes:
-        clients: returns how many clients are connected.
-        listed: returns these clients.
-        kill: closes the connection of one of them.
+        connections: the open ones, by number; None while one has a command to execute.
+        clients: by number, the clients and their connections. The port enters them in both.
         activity: counts their traffic.
         refusals: counts their refused commands.
     """
@@ -97,9 +97,8 @@ class Reports:
         self._spreads: Final = spreads
         self._masters: Final = set(PortKind if spreads else ())
         """The ports to which a sentinel may have sent clients."""
-        self.kill: Callable[[RespClient], None] = lambda _: None
-        self.clients: Callable[[], int] = lambda: 0
-        self.listed: Callable[[], Iterable[RespClient]] = tuple
+        self.connections: Final[dict[int, RespStream | None]] = {}
+        self.clients: Final[dict[int, tuple[RespClient, RespStream]]] = {}
         self.activity: Final = Activity(log.node)
         self.refusals: Final = RefusalLog(log.node)
 
