@@ -65,7 +65,7 @@ def front_door_of(life):
 
 
 async def addresses_told(cluster, name):
-    ring = front_door_of(cluster[name]).view.members
+    ring = front_door_of(cluster[name]).ring.view.members
     members = (await cluster.ask(name, "members"))["members"]
     told = [each.address for each in ring] + [each["address"] for each in members]
     return {each.removesuffix(f":{PORT}") for each in told}
