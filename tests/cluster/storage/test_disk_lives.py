@@ -151,9 +151,20 @@ class Disks:
         if name in self.copies:
             self.cluster.kill(name)
             self.cluster.disks[name] = self.copies.pop(name)
+            if self.rng.random() < 0.5:
+                await self.run_alone(name)
             await self.start(name)
         else:
             self.copies[name] = self.cluster.disks[name].after_crash(self.rng)
+
+    async def run_alone(self, name):
+        """Let a node write to its disk in a boot that no peer meets."""
+        apart = self.cluster.network.faults.partition(name, list(self.cluster.names))
+        await self.start(name)
+        await trio.sleep(5)
+        self.cluster.kill(name)
+        for fault in apart:
+            fault.stop()
 
     async def slow(self, name):
         await self.broken(name, self.rng.choice((0.1, 1.0, 8.0)), 0)
