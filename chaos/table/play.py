@@ -2,6 +2,7 @@
 
 1. The load begins, and the node falls ill.
 2. A client deletes so much that the markers press. Two minutes later the second event happens.
+   An early event happens before that deletion.
 3. If it leaves a fault at another node, both last for a while. Then the illness ends, and the other
    node is the sick one. Where the cell has a `limit`, an operator mends that node at once.
 4. Some keys are deleted, and the run goes on until all healthy nodes have purged their markers.
@@ -101,18 +102,14 @@ async def play_cell(case: Case, cell: TableCell, operator: Operator = mend_named
         await case.fall_ill()
         await world.sleep(UPSET_S)
         await load.outdate()
-        await load.delete_much("early")
-        await world.sleep(PRESSED_S - UPSET_S)
-        number = world.event("phase", cell.event.text, lasting=True)
-        await cell.event.happen(case, load)
-        world.event_over(number)
-        if case.repairs:
-            await world.sleep(BOTH_S)
-            await case.cure()
-        if cell.limit:
-            world.event("phase", f"{NOT_LOOKED_AT}service without {case.other}: {cell.limit}")
-            await world.sleep(UPSET_S)
-            await operator(case)
+        if cell.event.is_early:
+            await _play_event(case, cell, load, operator)
+            await world.sleep(RECOVERY_S)
+            await load.delete_much("early")
+        else:
+            await load.delete_much("early")
+            await world.sleep(PRESSED_S - UPSET_S)
+            await _play_event(case, cell, load, operator)
         await _demand_purges(case, load)
         await case.cure()
         await operator(case)
@@ -124,6 +121,26 @@ async def play_cell(case: Case, cell: TableCell, operator: Operator = mend_named
     load.check_locks()
     if is_whole:
         await world.settle(idle_s=0.0)
+
+
+async def _play_event(case: Case, cell: TableCell, load: ThinLoad, operator: Operator) -> None:
+    """Let the second event happen, and mend what the cluster cannot serve beside."""
+    world = case.world
+    number = world.event("phase", cell.event.text, lasting=True)
+    await cell.event.happen(case, load)
+    world.event_over(number)
+    if case.repairs:
+        await world.sleep(BOTH_S)
+        await case.cure()
+    if not cell.limit:
+        return
+    world.event("phase", f"{NOT_LOOKED_AT}service after the second event: {cell.limit}")
+    await world.sleep(UPSET_S)
+    if case.repairs:
+        await operator(case)
+    else:
+        await case.cure()
+        case.upset()
 
 
 async def _demand_purges(case: Case, load: ThinLoad) -> None:

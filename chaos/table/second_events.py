@@ -1,4 +1,4 @@
-"""The columns of the table: what else happens once a node has been sick for minutes.
+"""The columns of the table: what else happens while a node is sick.
 
 An event returns when it is over. If it leaves a fault at another node, it adds to `Case.repairs`.
 """
@@ -35,6 +35,7 @@ class SecondEvent:
         is_fatal: whether another node stays down.
         needs_disks: whether the nodes need disks for it, since they would lose everything.
         needs_spare_node: whether the cluster needs more nodes than replicas for it.
+        is_early: whether it happens before markers press, so that the sick node is not void.
     """
 
     name: str
@@ -43,6 +44,7 @@ class SecondEvent:
     is_fatal: bool = False
     needs_disks: bool = False
     needs_spare_node: bool = False
+    is_early: bool = False
 
 
 async def _nothing(_case: Case, _load: ThinLoad) -> None:
@@ -242,6 +244,20 @@ _ALL: Final = (
     SecondEvent("drain", "an operator drains another node, and starts it again", _drain_other),
     SecondEvent("end", "the illness ends", _end),
     SecondEvent("relapse", "the illness ends, and comes back", _relapse),
+    SecondEvent(
+        "early_full_stop",
+        "all nodes stop before markers press, and start one by one",
+        _stop_and_start,
+        needs_disks=True,
+        is_early=True,
+    ),
+    SecondEvent(
+        "early_power_cut",
+        "all nodes lose power before markers press, and start again",
+        _cut_power,
+        needs_disks=True,
+        is_early=True,
+    ),
 )
 
 SECOND_EVENTS: Final = {each.name: each for each in _ALL}

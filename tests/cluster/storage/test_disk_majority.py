@@ -343,3 +343,16 @@ async def test_another_replication_factor_than_that_of_the_journal_ends_the_star
         cluster.kill("n1")
         with pytest.raises(ConfigError, match="written with --replication-factor 3, not 2"):
             await start(cluster, "n1", replication_factor=2)
+
+
+@pytest.mark.slow
+@virtual(horizon_s=200)
+async def test_all_nodes_serve_after_a_clean_stop_although_one_link_is_broken():
+    async with with_disks() as cluster:
+        cluster.network.faults.partition("n1", ["n3"])
+        await write(cluster, OLD, level=QUORUM)
+        for name in NAMES:
+            await cluster.stop(name)
+        await back(cluster, *NAMES)
+        for name in NAMES:
+            assert await read(cluster, name) == OLD

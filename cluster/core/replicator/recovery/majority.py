@@ -87,21 +87,32 @@ def decide(
     }
     if sum(each.copy.is_whole or node in covered for node, each in present.items()) < needed:
         return MustWait()
-    boots, fences = dict[NodeId, BootId](), dict[NodeId, BootId]()
-    for node in absent:
-        rows = [row for each in present.values() for row in each.disk.absent if row[0] == node]
-        if len(rows) < len(present):
-            return MustWait()  # one of the present owners reaches it
-        boots[node], fences[node] = max(row[1] for row in rows), min(row[2] for row in rows)
-    voters = [node for node in absent if superseded.get(node, 0) <= boots[node]]
+    reports = {node: _reports_of_absence(present.values(), node) for node in absent}
+    if not all(reports.values()):
+        return MustWait()  # all reach that owner, so its pages will come
+    reached = {node for node in absent if len(reports[node]) < len(present)}
+    boots = {node: max(boot for boot, _ in reports[node]) for node in absent}
+    fences = {node: min(fence for _, fence in reports[node]) for node in absent}
+    voters = [node for node in absent if node in reached or superseded.get(node, 0) <= boots[node]]
     forgetful = sum(may_have_forgotten(each) for n, each in present.items() if n not in covered)
     if len(voters) + forgetful < needed:
         return MayVote()
+    if reached:
+        return MustWait()  # the writes of a node that is known to run are not given up
     if sum(not each.votes for each in present.values()) < needed:
         return MustWait()
     if unfenced := tuple((node, boots[node]) for node in voters if fences[node] <= boots[node]):
         return MustWait(unfenced)
     return MayVote(is_lossy=True, supersedes=tuple((node, fences[node]) for node in voters))
+
+
+def _reports_of_absence(
+    owners: Collection[PresentOwner], node: NodeId
+) -> list[tuple[BootId, BootId]]:
+    """Return the latest boot and the saved fence of a node, from each owner that misses it."""
+    return [
+        (boot, fence) for each in owners for name, boot, fence in each.disk.absent if name == node
+    ]
 
 
 def superseded_by(owners: Collection[PresentOwner]) -> dict[NodeId, BootId]:

@@ -536,6 +536,8 @@ class Script:
         rng, names, add = self.rng, self.names, self.add
         add(("split", rng.choice(("", "".join(side), "".join(side)))))
         add(*(("start", n, rng.randint(1, 3)) for n in names if n in side or rng.random() < 0.2))
+        if rng.random() < 0.3:
+            add(("cut", *rng.sample(names, 2)))
         for _ in range(rng.choice((1, 2, 3, 4, 4))):
             add(*recovery(rng.sample(side, len(side)), rng.randint(1, 3)))
             if rng.random() < 0.3:

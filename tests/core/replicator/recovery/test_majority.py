@@ -30,8 +30,16 @@ def test_an_empty_copy_does_not_count():
     assert without_c(owner(), owner(NO_COPY)) == MustWait()
 
 
-def test_an_owner_is_not_absent_while_another_one_reaches_it():
-    assert without_c(owner(), PresentOwner(False, WHOLE, DiskReport())) == MustWait()
+def test_an_owner_that_another_one_reaches_is_awaited_only_if_writes_may_be_lost():
+    reaches_c = PresentOwner(False, WHOLE, DiskReport())
+    assert without_c(owner(), reaches_c) == MayVote()
+    assert without_c(owner(doubt_ms=5), reaches_c) == MustWait()
+    assert without_c(owner(SUPERSEDES_C, doubt_ms=5, fence=11), reaches_c) == MustWait()
+
+
+def test_an_owner_that_all_reach_is_awaited():
+    reaches_c = PresentOwner(False, WHOLE, DiskReport())
+    assert without_c(reaches_c, reaches_c) == MustWait()
 
 
 def test_one_crash_beside_a_partition_waits():
