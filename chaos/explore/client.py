@@ -11,7 +11,7 @@ from chaos.explore.node import NodeHost
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.direct.cluster_clock import FALLS_MS_PER_S
 from cluster.client.machine.operation import BatchOperation, ReadOperation
-from cluster.client.values import has_value
+from cluster.core.storage.record import has_value
 from cluster.wire.handshake import PROTOCOL_VERSION, REQUEST_TAG_MAX, Welcome
 
 _PORT: Final = ":7000"

@@ -20,7 +20,7 @@ from contextlib import suppress
 from functools import cache, lru_cache
 from importlib import import_module
 from types import ModuleType
-from typing import Any, Final, Literal, TypeGuard, TypeVar
+from typing import Any, Final, Literal, TypeVar
 
 import msgpack
 
@@ -93,12 +93,12 @@ class PassOn:
         return data
 
 
-def encode_key(key: Key) -> bytes:
-    """Return a key as bytes.
+def encode_key(key: Key, prefix: bytes = b"") -> bytes:
+    """Return a key as the nodes know it: as bytes, behind the prefix of its client.
 
     Raises:
         InvalidKey: the key is neither `str` nor `bytes`, has no UTF-8 form, or is not 1 to 1,024
-            bytes long.
+            bytes long, with or without the prefix.
     """
     if type(key) is str:
         try:
@@ -108,12 +108,18 @@ def encode_key(key: Key) -> bytes:
     elif type(key) is bytes:
         data = key
     elif isinstance(key, str | bytes):
-        return encode_key(_text_of_key(key) if isinstance(key, str) else bytes(key))
+        return encode_key(_text_of_key(key) if isinstance(key, str) else bytes(key), prefix)
     else:
         raise InvalidKey(f"a key is str or bytes, not {type_name(key)}{_unawaited(key)}")
-    if 0 < len(data) <= KEY_BYTES_MAX:
-        return data
-    raise InvalidKey(f"a key has 1 to {KEY_BYTES_MAX} bytes, not {len(data)}")
+    if not 0 < len(data) <= KEY_BYTES_MAX:
+        raise InvalidKey(f"a key has 1 to {KEY_BYTES_MAX} bytes, not {len(data)}")
+    if prefix:
+        data = prefix + data
+        if len(data) > KEY_BYTES_MAX:
+            raise InvalidKey(
+                f"a key has at most {KEY_BYTES_MAX} bytes with the client's prefix, not {len(data)}"
+            )
+    return data
 
 
 def _text_of_key(key: str) -> str:
@@ -151,20 +157,6 @@ def encode_prefix(prefix: Key, name: str = "a prefix") -> bytes:
         return b"" if type(prefix) in (str, bytes) and not prefix else encode_key(prefix)
     except InvalidKey as error:
         raise InvalidKey(f"{name} is written like a key, or is empty: {error}") from None
-
-
-def prefixed_key(prefix: bytes, key: Key) -> bytes:
-    """Return a key as bytes, behind the prefix of its client.
-
-    Raises:
-        InvalidKey: the key is not valid, or the two are too long together.
-    """
-    data = prefix + encode_key(key)
-    if len(data) <= KEY_BYTES_MAX:
-        return data
-    raise InvalidKey(
-        f"a key has at most {KEY_BYTES_MAX} bytes with the client's prefix, not {len(data)}"
-    )
 
 
 def keys_of_batch(method: str, keys: Iterable[K]) -> list[K]:
@@ -431,11 +423,6 @@ def has_stamp(stamp: object) -> bytes:
 def record_of(body: bytes) -> bytes:
     """Return a record with this body and an empty stamp, to decode a body that is not stored."""
     return record.make(bytes(STAMP_BYTES), body)
-
-
-def has_value(data: bytes | None) -> TypeGuard[bytes]:
-    """Whether a record has a value: the key is not absent, deleted or expired."""
-    return data is not None and bool(data[record.FLAGS_AT] & record.ENCODING_MASK)
 
 
 def expires_at(data: bytes) -> float | None:

@@ -20,12 +20,18 @@ NodeId: TypeAlias = str
 BootId: TypeAlias = int
 """Id of one boot of a node: 48 bits of milliseconds above 16 random bits."""
 
+NO_BOOT: Final = 0
+"""Stands for an unknown boot; it is below every boot id."""
+
 JOURNAL_BOOTS_MAX: Final = 400
 """Boots that a journal names: the first one and the latest ones."""
 
 Stamp: TypeAlias = bytes
 """Order of a record among all writes: hybrid clock reading and boot id, 8 bytes big-endian each.
 Compared as bytes."""
+
+NO_STAMP: Final = b""
+"""Stands for a missing stamp; it is below every stamp and record."""
 
 KEY_BYTES_MAX: Final = 1024
 VALUE_BYTES_MAX: Final = 64 << 20

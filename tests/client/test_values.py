@@ -31,12 +31,12 @@ from cluster.client.values import (
     encode_key,
     encode_keys,
     expires_at,
-    has_value,
     keys_of_batch,
     pairs_of_batch,
     ttl_to_ms,
 )
 from cluster.core.storage import record as rec
+from cluster.core.storage.record import has_value
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
 from tests.client.kit.fakes import stamp_at

@@ -28,7 +28,8 @@ from cluster.client.methods.calls import Calls, cluster_time_s
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.retry_pauses import PASSING
-from cluster.client.values import Duration, has_value, seconds_of
+from cluster.client.values import Duration, seconds_of
+from cluster.core.storage.record import has_value
 from cluster.errors import BatchError, ClusterError, ConfigError, Effect, InvalidValue, NodeFailed
 
 OLD_VALUES_MAX: Final = 10_000

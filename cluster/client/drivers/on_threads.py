@@ -32,6 +32,7 @@ from cluster.client.drivers.plain_sockets import PlainSockets
 from cluster.client.machine.call_log import begin
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.operation import BatchOperation
+from cluster.client.machine.output import AT_ONCE
 from cluster.client.machine.statistics import Statistics
 from cluster.core.membership.home import Home
 from cluster.errors import Unavailable, WrongContext
@@ -389,7 +390,7 @@ class ThreadsDriver:
         """Handle pending events in a change of its own, unless there is a leader to do that."""
         self._begin_change()
         if self._threads.leader is None:
-            self._handle_events(self._sockets.wait(0.0))
+            self._handle_events(self._sockets.wait(AT_ONCE))
         self._end_change()
 
     def _check_while_idle(self) -> float:
@@ -435,7 +436,7 @@ class ThreadsDriver:
             is_alone = not self._runnable
             if threads.leader is None:
                 if self.now() - self._checked_at > CHECK_AFTER_S:
-                    self._handle_events(self._sockets.wait(0.0))
+                    self._handle_events(self._sockets.wait(AT_ONCE))
                 if self._connections.core.all_away:
                     self._wait_for_nodes(operation.deadline)
             # A signal handler cannot wait for its own thread, so it takes the lead from that.
@@ -461,7 +462,7 @@ class ThreadsDriver:
             if polls_until is None:
                 self._let_answered_run(caller)
             else:
-                events = self._sockets.wait(0.0 if operation.done else polls_until)
+                events = self._sockets.wait(AT_ONCE if operation.done else polls_until)
             with self._lock:
                 if self._ending is not None and self._ending is not _Ending.FORKED:
                     threads.start_over()  # fails what an interrupted `close` has left in flight

@@ -28,7 +28,7 @@ from cluster.client.machine.in_flight.slow_nodes import SlowNodes, refusing_unti
 from cluster.client.machine.links import ClientLink, Links, LinkState, NotAccepted
 from cluster.client.machine.node_time import NodeTime
 from cluster.client.machine.operation import BatchOperation
-from cluster.client.machine.output import Actions, Flush
+from cluster.client.machine.output import AT_ONCE, Actions, Flush
 from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.client.machine.silence import SilenceJudge
@@ -147,8 +147,7 @@ class ClientCore:
         """The direct path; None: it is not used, or not yet."""
         self._keys_before_direct = KEYS_BEFORE_DIRECT
         """Keys that are still requested through coordinators before the direct path is used."""
-        self.submit = self._operations.submit if direct is False else self._submit_before_direct
-        """Start an operation; it is returned in `Actions.completed`."""
+        self._may_go_direct: Final = direct is not False
         if direct:
             self._open_direct_path(always=True)
         self._connector.dial(now)
@@ -232,6 +231,18 @@ class ClientCore:
 
     # ---------------------------------------------------------------- operations
 
+    def submit(self, operation: BatchOperation) -> None:
+        """Start an operation; it is returned in `Actions.completed`.
+
+        Usually it takes the direct path. The first `KEYS_BEFORE_DIRECT` keys go to coordinators.
+        """
+        if self._direct is not None:
+            self._direct.submit(operation)
+            return
+        if self._may_go_direct:
+            self._count_towards_direct_path(len(operation.keys))
+        self._operations.submit(operation)
+
     def forget(self, operation: BatchOperation) -> None:
         """Drop an operation whose caller has left; it is not returned."""
         self._operations.forget(operation)
@@ -240,18 +251,14 @@ class ClientCore:
         """Complete every operation with an error that has the given reason."""
         self._operations.close(reason)
 
-    def _submit_before_direct(self, operation: BatchOperation) -> None:
-        """Send an operation to coordinators, and open the direct path after enough keys.
-
-        A short program thus saves the time to import the direct path.
-        """
+    def _count_towards_direct_path(self, key_count: int) -> None:
+        """Open the direct path after enough keys. A short program saves the time to import it."""
         if self._keys_before_direct > 0:
-            self._keys_before_direct -= len(operation.keys)
-        elif self._direct is None:  # a driver may keep this method for a whole batch of operations
-            self._open_direct_path(always=False)
-            self._routes_until = 0.0  # the next tick tells the direct path which nodes it can ask
-            self.actions.wake_by(self._routes_until)
-        self._operations.submit(operation)
+            self._keys_before_direct -= key_count
+            return
+        self._open_direct_path(always=False)
+        self._routes_until = AT_ONCE  # the next tick tells the direct path which nodes it can ask
+        self.actions.wake_by(self._routes_until)
 
     def _open_direct_path(self, *, always: bool) -> None:
         """Submit operations to the direct path from now on; `always`: even where it is slower."""
@@ -267,7 +274,6 @@ class ClientCore:
             self._handle_refusals,
             always=always,
         )
-        self.submit = self._direct.submit
 
     # ---------------------------------------------------------------- connections
 
@@ -576,7 +582,7 @@ class ClientCore:
         if self._direct is not None:
             if late := self._direct.tick(now):
                 self._avoid_late_owners(late, now)
-            self.actions.wake_by(self._direct.at)
+            self.actions.wake_by(self._direct.wake_at)
         operations_at = self._operations.tick(now)
         if self._operations.awaits_signs:
             self._operations.awaits_signs = False

@@ -1,12 +1,15 @@
 """The actions of the client core: plain data that a driver carries out."""
 
 from math import inf
-from typing import Any
+from typing import Any, Final
 
 import attrs
 
 from cluster.client.machine.operation import BatchOperation
 from cluster.wire.client_messages import FrameHeader
+
+AT_ONCE: Final = 0.0
+"""A time on the client's clock that has always passed."""
 
 
 @attrs.define(eq=False)

@@ -20,13 +20,13 @@ from cluster.client.values import (
     amount_of,
     body_of_amount,
     check_amount,
+    encode_key,
     has_stamp,
-    has_value,
     pairs_of_batch,
     ttl_to_ms,
 )
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
-from cluster.core.storage.record import stamp_of
+from cluster.core.storage.record import has_value, stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
 T = TypeVar("T")
@@ -62,7 +62,7 @@ class AtomicCache(DataCache):
             InvalidValue: the value or the ttl is not allowed.
             ValueTooLarge: the value is larger than the nodes allow.
         """
-        body = self._body(value)
+        body = self._encode_value(value)
         stamp, _ = await self._decide(key, AtomicKind.ADD, body=body, ttl=ttl, timeout=timeout)
         return Stamp(stamp) if stamp else None
 
@@ -104,7 +104,7 @@ class AtomicCache(DataCache):
             if condition:
                 raise InvalidValue("replace: give expected or expected_value, not both")
             condition = self._values.encode(expected_value)
-        body = self._body(value)
+        body = self._encode_value(value)
         stamp, _ = await self._decide(
             key, AtomicKind.REPLACE, body=body, condition=condition, ttl=ttl, timeout=timeout
         )
@@ -191,8 +191,10 @@ class AtomicCache(DataCache):
         change = AtomicKind.UPDATE if keep_ttl else AtomicKind.REPLACE
         with one_call(self._driver, "update"):
             while True:
-                reading = self._reading([self._key(key)], Consistency.LINEARIZABLE, timeout)
-                await self._run(reading, "update")
+                reading = self._read_operation(
+                    [encode_key(key, self._prefix)], Consistency.LINEARIZABLE, timeout
+                )
+                await self._runner.run(reading, "update")
                 if has_value(record := single(reading.outcomes)):
                     value = function(self._values.decode(record))
                     kind, condition = change, has_stamp(stamp_of(record))
@@ -203,7 +205,12 @@ class AtomicCache(DataCache):
                     value.close()
                     raise InvalidValue("update: its function is async: give a plain one")
                 stamp, _ = await self._decide(
-                    key, kind, body=self._body(value), condition=condition, ttl=ttl, timeout=timeout
+                    key,
+                    kind,
+                    body=self._encode_value(value),
+                    condition=condition,
+                    ttl=ttl,
+                    timeout=timeout,
                 )
                 if stamp:
                     return value
@@ -269,7 +276,7 @@ class AtomicCache(DataCache):
         timeout_s: Duration | None,
     ) -> tuple[dict[K, tuple[bytes, bytes | None]], dict[K, ClusterError]]:
         """Run one atomic operation on each of several keys; returns outcomes and errors by key."""
-        level, deadline = self._how(Consistency.LINEARIZABLE, timeout_s)
+        level, deadline = self._level_and_deadline(Consistency.LINEARIZABLE, timeout_s)
         operation = AtomicOperation(level, deadline, keys, kind, bodies, [], ttl_to_ms(ttl))
         outcomes = dict(
             zip(items, await self._run_unique(keys, operation, f"{kind.verb}_many"), strict=True)
@@ -283,7 +290,7 @@ class AtomicCache(DataCache):
 
     def _distinct(self, items: Mapping[K, Any]) -> list[bytes]:
         """Encode keys, and refuse duplicates: an atomic operation runs once per key."""
-        encoded = self._keys(items)
+        encoded = self._encode_keys(items)
         if len(set(encoded)) != len(encoded):
             raise InvalidKey("a key is there twice, as str and as bytes: give it once")
         return encoded

@@ -178,7 +178,7 @@ class Cache(AtomicCache):
         return value
 
     def _lease(self, key: bytes, ttl_s: float) -> Lease:
-        self._key(key)  # raises now if it is too long
+        encode_key(key, self._prefix)  # raises now if it is too long
         return Lease(self._decide, self._driver, key, ttl_s, self._timeout_s)
 
     def watch(
@@ -202,17 +202,17 @@ class Cache(AtomicCache):
         from cluster.client.methods.watching import KeyWatch  # noqa: PLC0415 - most programs do without
 
         async def read(deadline: float, known: bytes) -> ReadOperation:
-            operation = self._reading([encoded], Consistency.QUORUM, None)
+            operation = self._read_operation([encoded], Consistency.QUORUM, None)
             operation.deadline = min(operation.deadline, deadline)
             operation.known = known
-            await self._run(operation, "watch")
+            await self._runner.run(operation, "watch")
             return operation
 
         def failed(error: ClusterError) -> None:
             self._failed_watch_reads += 1
             warn("watch: a read has failed, and is repeated", error)
 
-        encoded = self._key(key)
+        encoded = encode_key(key, self._prefix)
         times = check_timeout(every, "every"), inf if timeout is None else check_timeout(timeout)
         return KeyWatch(self._driver, self._near, encoded, read, self._entry_of, failed, *times)
 
@@ -268,7 +268,7 @@ class Cache(AtomicCache):
             Unavailable: keys may be left, since too few nodes have answered or deletes have failed.
                 The keys that can be reached are deleted.
         """
-        level, _ = self._how(consistency, timeout)
+        level, _ = self._level_and_deadline(consistency, timeout)
         delete_many = partial(self.delete_many, consistency=level, timeout=timeout)
         with one_call(self._driver, "clear"):
             await self._listed(prefix, "", timeout, with_claims=True).delete(delete_many)
@@ -311,7 +311,7 @@ class Cache(AtomicCache):
         Raises:
             InvalidValue: the node does not know the topic or refuses an argument.
         """
-        _, deadline = self._how(None, timeout)
+        _, deadline = self._level_and_deadline(None, timeout)
         operation = ControlOperation(
             Consistency.ONE, deadline, [b"control"], topic, arguments, node
         )

@@ -4,8 +4,7 @@ This class and its subclasses turn arguments into operations, and outcomes into 
 The driver and the core do everything in between.
 """
 
-from collections.abc import Awaitable, Callable, Iterable
-from functools import partial
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
@@ -29,11 +28,10 @@ from cluster.client.values import (
     check_timeout,
     encode_key,
     encode_keys,
-    has_value,
-    prefixed_key,
     ttl_to_ms,
 )
 from cluster.core.messages.operations import AtomicKind
+from cluster.core.storage.record import has_value
 from cluster.core.telemetry.calls import Call
 from cluster.errors import BatchError, ClusterError, ValueTooLarge
 
@@ -53,24 +51,23 @@ class Calls:
     def __init__(
         self, driver: "Driver", settings: "CacheSettings", near: "NearCache | None"
     ) -> None:
-        self._prefix = prefix = settings.prefix
-        self._key: Callable[[Key], bytes] = partial(prefixed_key, prefix) if prefix else encode_key
-        """Turns a key of a caller into that of the cluster, which operations and the near cache
-        have.
-        """
+        self._prefix = settings.prefix
         self._driver = driver
         self._near = near
-        self._run: Callable[[BatchOperation, str], Awaitable[Any]] = (near or driver).run
+        self._runner: NearCache | Driver = near or driver
+        """Runs operations. A near cache passes them to the driver, and sees their outcomes."""
         self._consistency = settings.consistency
         self._read_consistency = settings.read_consistency
         self._timeout_s = settings.timeout_s
         self._values = ValueCodec(settings.serializer)
 
-    def _keys(self, keys: Iterable[Key]) -> list[bytes]:
-        """Do what `_key` does, for several keys."""
-        return list(map(self._key, keys)) if self._prefix else encode_keys(keys)
+    def _encode_keys(self, keys: Iterable[Key]) -> list[bytes]:
+        """Return keys as the nodes know them."""
+        if self._prefix:
+            return [encode_key(key, self._prefix) for key in keys]
+        return encode_keys(keys)
 
-    def _how(
+    def _level_and_deadline(
         self, consistency: ConsistencyOrName | None, timeout_s: Duration | None
     ) -> tuple[Consistency, float]:
         """Return the consistency level and the deadline of one call."""
@@ -103,7 +100,7 @@ class Calls:
             await self._driver.sleep(0)
         return near.get(key, fresh_s, decode)
 
-    def _reading(
+    def _read_operation(
         self, keys: list[bytes], consistency: ConsistencyOrName | None, timeout_s: Duration | None
     ) -> ReadOperation:
         level = self._read_consistency if consistency is None else check_level(consistency)
@@ -112,8 +109,10 @@ class Calls:
 
     async def _read_value(self, key: Key, timeout_s: float | None) -> bytes | None:
         """Return the record of a key at QUORUM; None if it has no value."""
-        reading = self._reading([self._key(key)], Consistency.QUORUM, timeout_s)
-        await self._run(reading, "get_entry")
+        reading = self._read_operation(
+            [encode_key(key, self._prefix)], Consistency.QUORUM, timeout_s
+        )
+        await self._runner.run(reading, "get_entry")
         record = single(reading.outcomes)
         return record if has_value(record) else None
 
@@ -126,7 +125,7 @@ class Calls:
             return []
         operation, too_large = self._without_too_large(operation)
         if operation.keys:
-            await self._run(operation, name)
+            await self._runner.run(operation, name)
         if len(operation.keys) == len(encoded):
             return operation.outcomes
         by_key = dict(zip(operation.keys, operation.outcomes, strict=True)) | too_large
@@ -158,19 +157,19 @@ class Calls:
         is_retry: bool = False,
     ) -> tuple[bytes, bytes | None]:
         """Run one atomic operation on one key; returns its outcome, see `AtomicOperation`."""
-        level, deadline = Consistency.LINEARIZABLE, self._how(None, timeout)[1]
+        level, deadline = self._level_and_deadline(Consistency.LINEARIZABLE, timeout)
         bodies = [body] if body else []
         conditions = [condition] if condition else []
         ttl_ms = 0 if ttl is None else ttl_to_ms(ttl)
         operation = AtomicOperation(
-            level, deadline, [self._key(key)], kind, bodies, conditions, ttl_ms
+            level, deadline, [encode_key(key, self._prefix)], kind, bodies, conditions, ttl_ms
         )
         operation.is_retry = is_retry
-        await self._run(operation, _VERBS[kind])
+        await self._runner.run(operation, _VERBS[kind])
         outcome: tuple[bytes, bytes | None] = single(operation.outcomes)
         return outcome
 
-    def _body(self, value: Any) -> bytes:
+    def _encode_value(self, value: Any) -> bytes:
         """Encode a value, and check its size."""
         return self._within_limit(self._values.encode(value))
 

@@ -20,15 +20,15 @@ from cluster.client.values import (
     Duration,
     K,
     Key,
+    encode_key,
     expires_at,
     has_stamp,
-    has_value,
     keys_of_batch,
     pairs_of_batch,
     ttl_to_ms,
 )
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, stamp_of
+from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, stamp_of
 from cluster.errors import ClusterError, InvalidValue
 
 TTL_S_MIN: Final = 0.001
@@ -54,13 +54,13 @@ class DataCache(Calls):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: the value cannot be decoded.
         """
-        encoded = self._key(key)
+        encoded = encode_key(key, self._prefix)
         if self._near is not None:
             held = await self._nearby(encoded, consistency, timeout)
             if held is not MISSED:
                 return default if held is ABSENT else held
-        operation = self._reading([encoded], consistency, timeout)
-        await self._run(operation, "get")
+        operation = self._read_operation([encoded], consistency, timeout)
+        await self._runner.run(operation, "get")
         record = single(operation.outcomes)
         return self._values.decode(record) if has_value(record) else default
 
@@ -79,8 +79,8 @@ class DataCache(Calls):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: the value cannot be decoded.
         """
-        operation = self._reading([self._key(key)], consistency, timeout)
-        await self._run(operation, "get_entry")
+        operation = self._read_operation([encode_key(key, self._prefix)], consistency, timeout)
+        await self._runner.run(operation, "get_entry")
         return self._entry_of(operation)
 
     def _entry_of(self, operation: ReadOperation) -> Entry | None:
@@ -109,8 +109,8 @@ class DataCache(Calls):
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
         """
-        operation = self._reading([self._key(key)], consistency, timeout)
-        await self._run(operation, "exists")
+        operation = self._read_operation([encode_key(key, self._prefix)], consistency, timeout)
+        await self._runner.run(operation, "exists")
         return has_value(single(operation.outcomes))
 
     async def ttl(
@@ -127,8 +127,8 @@ class DataCache(Calls):
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
         """
-        operation = self._reading([self._key(key)], consistency, timeout)
-        await self._run(operation, "ttl")
+        operation = self._read_operation([encode_key(key, self._prefix)], consistency, timeout)
+        await self._runner.run(operation, "ttl")
         record = single(operation.outcomes)
         if not has_value(record):
             return None
@@ -163,11 +163,11 @@ class DataCache(Calls):
             InvalidValue: the value or the ttl is not allowed.
             ValueTooLarge: the value is larger than the nodes allow.
         """
-        body = self._body(value)
-        level, deadline = self._how(consistency, timeout)
+        body = self._encode_value(value)
+        level, deadline = self._level_and_deadline(consistency, timeout)
         ttl_ms = 0 if ttl is None else ttl_to_ms(ttl)
-        operation = WriteOperation(level, deadline, [self._key(key)], [body], ttl_ms)
-        await self._run(operation, "set")
+        operation = WriteOperation(level, deadline, [encode_key(key, self._prefix)], [body], ttl_ms)
+        await self._runner.run(operation, "set")
         return Stamp(single(operation.outcomes))
 
     @overload
@@ -206,9 +206,9 @@ class DataCache(Calls):
             InvalidValue: `expected` is not a stamp, or `consistency` is given as well.
         """
         if expected is None:
-            level, deadline = self._how(consistency, timeout)
-            operation = DeleteOperation(level, deadline, [self._key(key)])
-            await self._run(operation, "delete")
+            level, deadline = self._level_and_deadline(consistency, timeout)
+            operation = DeleteOperation(level, deadline, [encode_key(key, self._prefix)])
+            await self._runner.run(operation, "delete")
             return Stamp(single(operation.outcomes))
         if consistency is not None:
             raise InvalidValue("delete with `expected` is always LINEARIZABLE: leave consistency")
@@ -235,9 +235,9 @@ class DataCache(Calls):
         """
         if ttl is None:
             raise InvalidValue("touch needs a ttl in seconds; expire takes None, for no end")
-        level, deadline = self._how(consistency, timeout)
-        operation = TouchOperation(level, deadline, [self._key(key)], ttl_to_ms(ttl))
-        await self._run(operation, "touch")
+        level, deadline = self._level_and_deadline(consistency, timeout)
+        operation = TouchOperation(level, deadline, [encode_key(key, self._prefix)], ttl_to_ms(ttl))
+        await self._runner.run(operation, "touch")
         return bool(single(operation.outcomes))
 
     async def expire(
@@ -264,9 +264,11 @@ class DataCache(Calls):
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: the ttl is not allowed.
         """
-        level, deadline = self._how(consistency, timeout)
-        operation = ExpireOperation(level, deadline, [self._key(key)], ttl_to_ms(ttl))
-        await self._run(operation, "expire")
+        level, deadline = self._level_and_deadline(consistency, timeout)
+        operation = ExpireOperation(
+            level, deadline, [encode_key(key, self._prefix)], ttl_to_ms(ttl)
+        )
+        await self._runner.run(operation, "expire")
         return bool(single(operation.outcomes))
 
     # ---------------------------------------------------------------- batches
@@ -285,7 +287,7 @@ class DataCache(Calls):
             BatchError: some keys could not be read.
         """
         asked = keys_of_batch("get_many", keys)
-        encoded = self._keys(asked)
+        encoded = self._encode_keys(asked)
         if self._near is None:
             found, errors = await self._read_many(asked, encoded, consistency, timeout)
         else:
@@ -300,7 +302,7 @@ class DataCache(Calls):
         timeout_s: Duration | None,
     ) -> tuple[dict[K, Any], dict[K, ClusterError]]:
         """Ask the nodes for several keys; returns the values and the errors."""
-        operation = self._reading(list(dict.fromkeys(encoded)), consistency, timeout_s)
+        operation = self._read_operation(list(dict.fromkeys(encoded)), consistency, timeout_s)
         outcomes = await self._run_unique(encoded, operation, "get_many")
         found: dict[K, Any] = {}
         errors: dict[K, ClusterError] = {}
@@ -370,11 +372,11 @@ class DataCache(Calls):
                 the nodes allow.
         """
         keys = list(pairs_of_batch("set_many", items))
-        encoded = self._keys(keys)
+        encoded = self._encode_keys(keys)
         unique = dict(zip(encoded, items.values(), strict=True))
         bodies = self._values.encode_all(unique.values())
         ttl_ms = ttl_to_ms(ttl)
-        level, deadline = self._how(consistency, timeout)
+        level, deadline = self._level_and_deadline(consistency, timeout)
         operation = WriteOperation(level, deadline, list(unique), bodies, ttl_ms)
         outcomes = await self._run_unique(encoded, operation, "set_many")
         return stamps_of("set_many", keys, outcomes)
@@ -394,8 +396,8 @@ class DataCache(Calls):
             BatchError: some keys could not be deleted.
         """
         asked = keys_of_batch("delete_many", keys)
-        encoded = self._keys(asked)
-        level, deadline = self._how(consistency, timeout)
+        encoded = self._encode_keys(asked)
+        level, deadline = self._level_and_deadline(consistency, timeout)
         operation = DeleteOperation(level, deadline, list(dict.fromkeys(encoded)))
         outcomes = await self._run_unique(encoded, operation, "delete_many")
         return stamps_of("delete_many", asked, outcomes)

@@ -22,8 +22,9 @@ from cluster.client.entry import Consistency
 from cluster.client.machine.links import FIRST_DIAL
 from cluster.client.machine.operation import ReadOperation
 from cluster.client.methods.retry_pauses import PASSING, Waiting
-from cluster.client.values import Key, encode_prefix, has_value
+from cluster.client.values import Key, encode_prefix
 from cluster.core.key_limits import LONG_PAGE_KEYS_MAX
+from cluster.core.storage.record import has_value
 from cluster.errors import (
     BatchError,
     ClusterError,

@@ -18,8 +18,9 @@ from cluster.client.machine.operation import ReadOperation
 from cluster.client.methods.calls import cluster_time_s, single
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.near.near_cache import NearCache
-from cluster.client.values import expires_at, has_value
+from cluster.client.values import expires_at
 from cluster.core.storage import record as rec
+from cluster.core.storage.record import has_value
 from cluster.errors import ClusterError, Timeout
 
 PAUSE_S: Final = 0.025

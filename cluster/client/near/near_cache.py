@@ -39,10 +39,9 @@ from cluster.client.machine.statistics import NearStatistics
 from cluster.client.near.options import Near
 from cluster.client.near.outcomes import ABSENT, KEPT_DECODED, MISSED
 from cluster.client.near.store import NOTHING, Asked, Ended, NearEntry, NearStore
-from cluster.client.values import has_value
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of
-from cluster.core.storage.record import expiry_of, make, tombstone
+from cluster.core.storage.record import expiry_of, has_value, make, tombstone
 from cluster.core.values import COUNTER_BITS, Level
 from cluster.errors import ClusterError, Effect, InvalidValue
 

@@ -27,10 +27,9 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.client.values import has_value
 from cluster.core.messages.following import CHANGE_BYTES, HASH_BYTES
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, is_lease
+from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, is_lease
 from cluster.core.values import hash_of, partition_shift
 
 ENTRY_BYTES: Final = 580

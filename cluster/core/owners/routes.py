@@ -62,7 +62,7 @@ class Route:
     """The quorums needed instead while these owners change, by the number of the level."""
     current_only: "Route | None" = None
     """While these owners change, the route to the current owners alone; None at other times."""
-    mixes: bool = False
+    is_stable: bool = False
     """Whether keys may share a round with those of other owners: all copies vote, and stay where
     they are. An owner says only once in an answer whether its copies vote."""
     unreachable: tuple[NodeId, ...] = ()
@@ -358,7 +358,7 @@ class Routes:
             serves=tuple(reachable >= each for each in needed),
             recovering=recovering,
             votes=votes,
-            mixes=votes and not recovering,
+            is_stable=votes and not recovering,
             unreachable=tuple(node for node in owners if node not in (self.node_id, *others)),
         )
 
@@ -385,7 +385,7 @@ class Routes:
             votes=votes,
             joints=(None, *joints),
             current_only=current_only,
-            mixes=False,
+            is_stable=False,
         )
 
     def _forget_boots(self) -> None:
@@ -397,23 +397,6 @@ class Routes:
         """Drop the routes that were computed."""
         self._cache.clear()
         self._by_owners.clear()
-
-
-def mixed(found: list[tuple[Route, Sequence[int]]]) -> list[tuple[Route, Sequence[int], bool]]:
-    """Put together the keys of a request that may share a round.
-
-    Args:
-        found: routes, each with the indices of its keys.
-
-    Returns:
-        The same, and whether the keys have different owners. Then the route is that of one of them.
-    """
-    mixing = [each for each in found if each[0].mixes] if len(found) > 1 else ()
-    if len(mixing) <= 1:
-        return [(route, indices, False) for route, indices in found]
-    together = sorted([index for _, indices in mixing for index in indices])
-    apart = [(route, indices, False) for route, indices in found if not route.mixes]
-    return [(mixing[0][0], together, True), *apart]
 
 
 def recovering_remark(nodes: Sequence[NodeId]) -> str:

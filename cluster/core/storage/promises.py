@@ -115,14 +115,11 @@ class Promises:
             As `RecordTable.apply_many`. A key has also lost if a ballot above both the new and the
             held record blocks it; then that ballot is returned.
         """
-        table, promised, given_up = self._table, self.open, self._table.retired_registers
-        if not (promised or given_up.count):
-            return table.apply_many(keys, records)
         if origin not in AWAITED:
-            lost = table.apply_many(keys, records)
+            lost = self._table.apply_many(keys, records)
             self.drop_overtaken(keys)
             return lost
-        return self._apply_unless_blocked(keys, records, promised)
+        return self._apply_unless_blocked(keys, records, self.open)
 
     def recount(self, keys: Sequence[bytes], records: Sequence[bytes]) -> list[tuple[int, Stamp]]:
         """Merge guesses that a chosen register has replaced; see `WriteKind.RECOUNT`.
@@ -143,10 +140,10 @@ class Promises:
     ) -> list[tuple[int, Stamp]]:
         """Merge the records that neither these promises nor retired registers block."""
         table = self._table
-        given_up = table.retired_registers
+        retired = table.retired_registers
         against: dict[int, Stamp] = {}
         for at, (key, record) in enumerate(zip(keys, records, strict=True)):
-            ballot = max(promised.get(key, NOTHING), given_up.of(key))
+            ballot = max(promised.get(key, NOTHING), retired.of(key))
             if ballot and ballot > max(record, table.get(key) or NOTHING):
                 against[at] = ballot
         if not against:

@@ -31,7 +31,7 @@ This module does not read clocks and does not look into values; the SDK encodes 
 
 import operator
 from collections.abc import Callable, Iterable, Sequence
-from typing import Final
+from typing import Final, TypeGuard
 
 from cluster.core.storage.clock import (
     STAMP_BYTES,
@@ -151,6 +151,11 @@ def body_of(record: bytes) -> bytes:
     if flags > ENCODING_MASK:
         return _BYTE[flags & ENCODING_MASK] + record[VALUE_AT[flags] :]
     return record[FLAGS_AT:]
+
+
+def has_value(record: bytes | None) -> TypeGuard[bytes]:
+    """Whether there is a record that is no tombstone or marker. This does not check its expiry."""
+    return record is not None and record[FLAGS_AT] & ENCODING_MASK != GONE
 
 
 def is_tombstone(record: bytes) -> bool:

@@ -277,7 +277,7 @@ class RecordTable:
         grows = 0
         markers = self.marker_bytes
         uncounted = min(markers, self.uncounted_bytes_max)
-        for key, record, held in zip(keys, records, RecordTable.get_many(self, keys), strict=True):
+        for key, record, held in zip(keys, records, self.peek_many(keys), strict=True):
             has_value = record[FLAGS_AT] & ENCODING_MASK
             if held is None:
                 size = _size_of(key, record)
@@ -296,13 +296,18 @@ class RecordTable:
         """The record held for the key, in any state; None if there is none."""
         return self._partitions[hash_of(key) >> self._shift].get(key)
 
-    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The result of `get` for each key, in the same order."""
+    def peek_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """The result of `get` for each key, in the same order. It counts as no use of the keys."""
         partitions, shift = self._partitions, self._shift
         return [partitions[hash_of(key) >> shift].get(key) for key in keys]
 
-    read_many = get_many
-    """The copies that an owner answers to a read; a table that evicts adds its watermarks."""
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """As `peek_many`, but a table that evicts counts a use of each key."""
+        return self.peek_many(keys)
+
+    def read_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """The records that an owner answers to a read; a table that evicts adds its watermarks."""
+        return self.peek_many(keys)
 
     def apply(self, key: bytes, record: bytes) -> Stamp | None:
         """Merges one record.
@@ -557,7 +562,7 @@ class RecordTable:
 
     def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, Stamp]]]:
         """What the journal saves of some keys: see `unsaved.Saved`."""
-        records = [record or b"" for record in RecordTable.get_many(self, keys)]
+        records = [record or b"" for record in self.peek_many(keys)]
         if not self.retired_registers.count:
             return records, []
         ballots = ((key, self.retired_registers.of(key)) for key in keys)

@@ -64,7 +64,8 @@ class DirectOutcomes:
                 self.hand_over([piece])
                 return
             if operation.known:
-                outcome = [with_known(outcome[0], operation.known)]
+                (record,) = outcome
+                outcome = [with_known(record, operation.known)]
             session.read(keys, outcome)
             operation.set_outcomes(indices, outcome)
         else:

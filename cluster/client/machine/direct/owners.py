@@ -9,10 +9,11 @@ from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
 from cluster.client.machine.direct.rounds import (
+    NOT_SENT,
     DirectReads,
     DirectRound,
     DirectWrites,
-    Slot,
+    RoundTraits,
     Way,
 )
 from cluster.client.machine.links import ClientLink
@@ -106,22 +107,22 @@ class OwnerChoice:
         self._turn += 1
         return indices[hash_of(b"%d" % self._turn) % len(indices)]
 
-    def new_round(self, slot: Slot, way: Way, first_key: bytes) -> DirectRound:
+    def new_round(self, traits: RoundTraits, way: Way, first_key: bytes) -> DirectRound:
         """Make an empty round, and choose which owners of its first key it asks."""
-        kind, level, _ = slot
+        kind, level, _ = traits
         owners, need, keys_max, readers = self._plans.get((way, level)) or self._plan(way, level)
         if kind is not ReadOperation:
-            return DirectWrites(need, owners, way, dict.fromkeys(way), slot, keys_max, len(way))
+            return DirectWrites(need, owners, way, dict.fromkeys(way), traits, keys_max, len(way))
         if level is Level.ONE and (link := self._router.one(first_key)) and link in way:
             # This owner coordinates the writes of the key, so it has them first.
-            return DirectReads(need, owners, way, {link: None}, slot, keys_max, need)
+            return DirectReads(need, owners, way, {link: None}, traits, keys_max, need)
         self._turn += 1
         asked = readers[self._turn % len(way)].copy()
-        return DirectReads(need, owners, way, asked, slot, keys_max, need)
+        return DirectReads(need, owners, way, asked, traits, keys_max, need)
 
     def widen(self, round_: DirectRound, way: Way) -> Sequence[ClientLink]:
         """Let a round ask enough owners of a further way; returns the owners that are new to it."""
-        assert not round_.request_id, "the owners of a round are fixed once it is sent"
+        assert round_.request_id == NOT_SENT, "the owners of a round are fixed once it is sent"
         round_.is_mixed = True
         return round_.widen(way, self._turn)
 

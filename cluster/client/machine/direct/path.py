@@ -36,6 +36,7 @@ from cluster.client.machine.direct.cluster_clock import ClusterClock, SessionSta
 from cluster.client.machine.direct.outcomes import DirectOutcomes
 from cluster.client.machine.direct.owners import OwnerChoice
 from cluster.client.machine.direct.rounds import (
+    NOT_SENT,
     AnswerFindings,
     DirectRound,
     Way,
@@ -68,7 +69,7 @@ from cluster.core.owners.calm import Calm
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replicator.replication.shares import TOGETHER_S
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
-from cluster.core.values import BootId, NodeId
+from cluster.core.values import NO_BOOT, BootId, NodeId
 
 _REPLIES: Final = frozenset((ReplicaWriteReply, ReplicaReadReply, Refused))
 """The types of messages that may answer a round."""
@@ -108,7 +109,7 @@ class DirectQuorums:
         *,
         always: bool,
     ) -> None:
-        self.at = inf
+        self.wake_at = inf
         """When `tick` must be called."""
         self.begun = 0
         """Operations that were started on the direct path."""
@@ -183,7 +184,7 @@ class DirectQuorums:
                 messages.append(each)
                 continue
             round_: DirectRound = each
-            if not round_.request_id:
+            if round_.request_id == NOT_SENT:
                 self._begin(round_, now)
             if round_.request_id in self._sent and link in round_.asked:
                 link.outstanding += 1
@@ -211,11 +212,11 @@ class DirectQuorums:
             operation.chain = round_.chain
         if round_.is_mixed:
             round_.spread(self._owners.owners_by_key(round_.column))
-            round_.alone_at = min(now + TOGETHER_S, round_.half_time_at)
-            self._wake_by(round_.alone_at)
+            round_.separate_at = min(now + TOGETHER_S, round_.half_time_at)
+            self._wake_by(round_.separate_at)
         self._sent[round_.request_id] = round_
-        round_.look_at = now + self._slow_nodes.late_after_s
-        self._wake_by(round_.look_at)
+        round_.overdue_at = now + self._slow_nodes.late_after_s
+        self._wake_by(round_.overdue_at)
 
     def unsendable(self, request_id: int) -> bool:
         """Handle a request that cannot be encoded; returns False if it is not from a round."""
@@ -266,10 +267,10 @@ class DirectQuorums:
             round_.refused[node] = FailureCode.INTERNAL
             return True
         if findings is not None:
-            if findings.apart:  # Values may only seem to have expired.
+            if findings.to_hand_over:  # Values may only seem to have expired.
                 self.clock.fall_back(round_.sent_at)
             self._apply(round_, findings, now)
-        if round_.is_alone and not round_.is_over:
+        if round_.settles_separately and not round_.is_over:
             self._apply(round_, round_.settle_some(self.clock, now), now)
         return findings is not None or not round_.waits_for or bool(round_.refused)
 
@@ -304,32 +305,28 @@ class DirectQuorums:
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
         """Note the boot of a node: answers of older ones do not count any more."""
-        known = self._boots.get(node, 0)
+        known = self._boots.get(node, NO_BOOT)
         if boot <= known:
             return
         self._boots[node] = boot
-        if not known:  # No answer of this node has been counted yet.
+        if known == NO_BOOT:  # No answer of this node has been counted yet.
             return
         for round_ in list(self._sent.values()):
             if round_.void(node, boot):
                 self._continue_by_coordinator(round_)
 
     def _apply(self, round_: DirectRound, findings: AnswerFindings, now: float) -> None:
-        """Complete, restamp or hand over keys of a round, as its answers demand.
-
-        Keys are `settled` if they have their outcome, are written `again` if their stamp was too
-        low, and are set `apart` if they need a coordinator.
-        """
+        """Complete, restamp or hand over keys of a round, as its answers demand."""
         for piece, outcome in findings.settled:
             self._outcomes.settle(piece, outcome, round_.asked_per_key)
-        for piece in findings.again:
+        for piece in findings.to_restamp:
             self._restamp(piece, findings.above, now)
         if findings.settled:
             if round_.waits_for and (round_.is_done or round_.is_over):
                 round_.stop_waiting()  # no caller waits for stragglers, so they are not late
             self._choice.note_success()
-        if findings.apart:
-            self._hand_over(round_, findings.apart)
+        if findings.to_hand_over:
+            self._hand_over(round_, findings.to_hand_over)
 
     def _restamp(self, piece: Piece, held: bytes, now: float) -> None:
         """Write keys again in a new round, above the stamp that an owner holds.
@@ -356,7 +353,7 @@ class DirectQuorums:
             self._close(round_)
         elif round_.is_done:
             self._wait_until(round_, now + DELIVERY_S)
-        elif round_.is_hopeless or not (round_.waits_for or round_.is_leaving):
+        elif round_.is_hopeless or not (round_.waits_for or round_.is_partly_unsent):
             self._cut_short(round_, now)
 
     def _cut_short(self, round_: DirectRound, now: float) -> None:
@@ -376,7 +373,7 @@ class DirectQuorums:
 
     def _continue_by_coordinator(self, round_: DirectRound) -> None:
         """Close a sent round: written keys get hints, and the others go to a coordinator."""
-        assert round_.request_id, "an unsent round is dissolved instead"
+        assert round_.request_id != NOT_SENT, "an unsent round is dissolved instead"
         if round_.is_done:
             self._request_hints(round_)
             return
@@ -387,7 +384,7 @@ class DirectQuorums:
         self._request_hints(round_)
         if len(round_.refused) == len(round_.asked) and not round_.is_doubtful:
             round_.untry()  # No owner has stored anything under its stamp.
-        self._hand_over(round_, round_.left())
+        self._hand_over(round_, round_.open_pieces())
 
     def _hand_over(self, round_: DirectRound, pieces: Iterable[Piece]) -> None:
         """Hand keys of a round over to a coordinator, after a pause if its owners are busy."""
@@ -398,8 +395,8 @@ class DirectQuorums:
 
     def _dissolve(self, round_: DirectRound) -> None:
         """Hand an unsent round over to a coordinator."""
-        assert not round_.request_id, "owners may have executed a round that was sent"
-        pieces = round_.left()
+        assert round_.request_id == NOT_SENT, "owners may have executed a round that was sent"
+        pieces = round_.open_pieces()
         round_.pieces = []  # Links still have the round in their queues, and skip it if empty.
         self._unsent.remove(round_)
         self._outcomes.hand_over(pieces)
@@ -417,31 +414,31 @@ class DirectQuorums:
 
     def tick(self, now: float) -> list[ClientLink]:
         """Handle rounds that take too long; returns the links to owners that missed a write."""
-        if now < self.at:
+        if now < self.wake_at:
             return []
-        self.at = inf
+        self.wake_at = inf
         stragglers: list[ClientLink] = []
         for round_ in list(self._sent.values()):
-            if round_.alone_at <= now:
+            if round_.separate_at <= now:
                 self._settle_separately(round_, now)
-            self._wake_by(round_.alone_at)
-            if round_.look_at <= now:
+            self._wake_by(round_.separate_at)
+            if round_.overdue_at <= now:
                 stragglers += self._handle_overdue(round_, now)
             else:
-                self._wake_by(round_.look_at)
+                self._wake_by(round_.overdue_at)
         return [link for link in dict.fromkeys(stragglers) if link.is_up]
 
     def _settle_separately(self, round_: DirectRound, now: float) -> None:
         """Let the keys of a mixed round complete without waiting for the owners of other keys."""
         assert round_.is_mixed, "keys with the same owners complete together"
-        round_.alone_at = inf
-        round_.is_alone = len(round_.pieces) > 1
+        round_.separate_at = inf
+        round_.settles_separately = len(round_.pieces) > 1
         self._apply(round_, round_.settle_some(self.clock, now), now)
 
     def _handle_overdue(self, round_: DirectRound, now: float) -> list[ClientLink]:
         """End a late round or give it more time; returns the owners that missed a done write."""
         late_after_s = self._slow_nodes.late_after_s
-        if now - round_.look_at > late_after_s and not round_.was_late:
+        if now - round_.overdue_at > late_after_s and not round_.was_late:
             # The tick itself is late, so this client was busy and may have unread answers.
             round_.was_late = True
             self._wait_until(round_, now + late_after_s)
@@ -456,13 +453,13 @@ class DirectQuorums:
 
     def _wait_until(self, round_: DirectRound, at: float) -> None:
         """Set the time at which a round is overdue."""
-        round_.look_at = at
+        round_.overdue_at = at
         self._wake_by(at)
 
     def _wake_by(self, at: float) -> None:
         """Have `tick` look at the rounds at this time at the latest."""
-        if at < self.at:
-            self.at = at
+        if at < self.wake_at:
+            self.wake_at = at
             self._operations.wake_by(at)
 
     # ---------------------------------------------------------------- nodes and ring
@@ -476,7 +473,7 @@ class DirectQuorums:
         waiting = link.direct
         link.direct = []
         for each in waiting:
-            if not isinstance(each, DirectMissed) and not each.request_id:
+            if not isinstance(each, DirectMissed) and each.request_id == NOT_SENT:
                 self._dissolve(each)
         for round_ in [each for each in self._sent.values() if link in each.asked]:
             round_.note_answer(link.node_id, "lost", now)

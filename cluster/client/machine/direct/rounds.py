@@ -40,13 +40,19 @@ from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.sealing import is_unsealed_register
 from cluster.core.telemetry.calls import Step
-from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, Stamp
+from cluster.core.values import COUNTER_BITS, NO_STAMP, BootId, Level, NodeId, Stamp
 
 _UNFIT: Final = "the answer does not fit the request"
 
+_ONLY_KEY: Final = (0,)
+"""The indices of an operation on one key."""
+
+NOT_SENT: Final = 0
+"""The request id of a round that keys can still join."""
+
 Way: TypeAlias = tuple[ClientLink, ...]
 """The links to all owners of a key."""
-Slot: TypeAlias = tuple[type[BatchOperation], Level, bool]
+RoundTraits: TypeAlias = tuple[type[BatchOperation], Level, bool]
 """What the operations of a round have in common: type, level, and whether they are restamped."""
 
 
@@ -56,15 +62,15 @@ class AnswerFindings:
 
     Attributes:
         settled: completed keys, with the stamp of the write or the records read.
-        again: keys to restamp, as an owner has a newer record.
+        to_restamp: keys to restamp, as an owner has a newer record.
         above: the highest stamp of those newer records.
-        apart: keys that a coordinator has to complete.
+        to_hand_over: keys that a coordinator has to complete.
     """
 
     settled: Sequence[tuple[Piece, Any]] = ()
-    again: Sequence[Piece] = ()
-    above: Stamp = b""
-    apart: Sequence[Piece] = ()
+    to_restamp: Sequence[Piece] = ()
+    above: Stamp = NO_STAMP
+    to_hand_over: Sequence[Piece] = ()
 
 
 @attrs.define(eq=False)
@@ -78,7 +84,7 @@ class DirectRound(ABC):
     """The owners of the first key, by id and as links."""
     asked: dict[ClientLink, None]
     """Links to the nodes that are asked; for writes all owners."""
-    slot: Slot
+    traits: RoundTraits
     keys_max: int
     """Most operations that may join."""
     asked_per_key: int
@@ -90,8 +96,7 @@ class DirectRound(ABC):
     keys: set[bytes] = attrs.field(factory=set)
     """The keys so far, while operations can join."""
     size_bytes: int = 0
-    request_id: int = 0
-    """0: it was not sent yet."""
+    request_id: int = NOT_SENT
     column: list[bytes] = attrs.field(init=False)
     """All keys in the order of the pieces, after `end_joining`."""
     deadline: float = -inf
@@ -102,11 +107,11 @@ class DirectRound(ABC):
     sent_at: float = 0.0
     overload: Refused | None = None
     """The refusal of an owner that has too much to do, if too few others can take its place."""
-    look_at: float = inf
+    overdue_at: float = inf
     """When the round counts as too slow."""
-    alone_at: float = inf
+    separate_at: float = inf
     """When the operations of a mixed round stop waiting for each other."""
-    is_alone: bool = False
+    settles_separately: bool = False
     """Whether that time has come, and it has several operations."""
     was_late: bool = False
     """Whether it got more time, because this client had been too busy to read answers."""
@@ -128,7 +133,7 @@ class DirectRound(ABC):
         return len(self.owners) - self.need
 
     @property
-    def is_leaving(self) -> bool:
+    def is_partly_unsent(self) -> bool:
         """Whether it still has to be sent to an owner, behind larger messages."""
         return any(self in link.direct for link in self.asked)
 
@@ -152,7 +157,7 @@ class DirectRound(ABC):
 
     def join(self, operation: BatchOperation, size_bytes: int) -> None:
         """Add an operation on one key."""
-        self.pieces.append((operation, (0,)))
+        self.pieces.append((operation, _ONLY_KEY))
         self.keys.add(operation.keys[0])
         self.size_bytes += size_bytes
 
@@ -178,7 +183,8 @@ class DirectRound(ABC):
             turn: decides which ones are asked if not all are needed.
         """
         new = [link for link in way if link not in self.asked]
-        wanted = len(new) - len(way) + self.asked_per_key
+        asked_already = len(way) - len(new)
+        wanted = self.asked_per_key - asked_already
         if wanted <= 0:
             return ()
         start = turn % len(new)
@@ -265,9 +271,9 @@ class DirectRound(ABC):
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Remove the answer of a boot older than this; returns whether it had counted."""
 
-    def left(self) -> list[Piece]:
+    def open_pieces(self) -> list[Piece]:
         """Return the pieces that have no outcome yet and wait for this round."""
-        return [piece for piece in self.pieces if not piece[0].done]
+        return [(operation, indices) for operation, indices in self.pieces if not operation.done]
 
     def untry(self) -> None:  # noqa: B027 - reads need nothing undone
         """Forget the stamp of a write that no owner has stored."""
@@ -281,9 +287,10 @@ class DirectRound(ABC):
 class DirectWrites(DirectRound):
     """A round that writes records to all owners."""
 
-    count: WriteRound = attrs.field(init=False)
-    _last: DirectWrite | None = attrs.field(init=False, default=None)
-    _above: Stamp = attrs.field(init=False, default=b"")
+    tally: WriteRound = attrs.field(init=False)
+    """Has the records, and counts the answers as a coordinator does."""
+    _last_message: DirectWrite | None = attrs.field(init=False, default=None)
+    _above: Stamp = attrs.field(init=False, default=NO_STAMP)
     """The highest stamp that an owner holds instead of a record."""
 
     def begin(self, request_id: int, new_stamp: Callable[[float], Stamp]) -> None:
@@ -295,122 +302,125 @@ class DirectWrites(DirectRound):
             records += _records_of(operation, indices, at)
             operation.try_with(at, indices)
         # A second stamp follows the refusals of a majority, and is above their records.
-        kind = WriteKind.FINAL if self.slot[2] else WriteKind.GUESS
-        self.count = WriteRound(
+        _, _, is_restamped = self.traits
+        kind = WriteKind.FINAL if is_restamped else WriteKind.GUESS
+        self.tally = WriteRound(
             request_id, self.owners, self.need, kind, keys=self.column, records=records
         )
 
     def spread(self, owners: Sequence[Owners]) -> None:
         """Give each node the keys that it owns."""
-        self.count.spread(owners)
-        self.asked = {link: None for link in self.asked if link.node_id in self.count.owners}
+        self.tally.spread(owners)
+        self.asked = {link: None for link in self.asked if link.node_id in self.tally.owners}
 
     @property
     def is_done(self) -> bool:
         """Whether every caller has its outcome, so that only stragglers are missing."""
-        return self.count.done
+        return self.tally.done
 
     @property
     def is_over(self) -> bool:
         """Whether there is no answer left to wait for."""
-        return self.count.is_over
+        return self.tally.is_over
 
     def message(self, link: ClientLink) -> DirectWrite:
         """Return the request for an owner.
 
         Owners with the same keys that reported the same boots get one object, encoded once.
         """
-        count, last, heard = self.count, self._last, link.boots_heard
-        if last is None or last.heard != heard or count.shares is not None:
-            keys, records = (
-                count.share(link.node_id, count.keys),
-                count.share(link.node_id, count.records),
-            )
-            last = self._last = DirectWrite(self.request_id, self.deadline, keys, records, heard)
-        return last
+        last = self._last_message
+        tally = self.tally
+        if last is not None and last.heard == link.boots_heard and tally.shares is None:
+            return last
+        keys = tally.share(link.node_id, tally.keys)
+        records = tally.share(link.node_id, tally.records)
+        self._last_message = DirectWrite(
+            self.request_id, self.deadline, keys, records, link.boots_heard
+        )
+        return self._last_message
 
     def take(
         self, node: NodeId, reply: Any, _clock: ClusterClock, _now: float
     ) -> AnswerFindings | None:
         """Count an acknowledgement."""
-        count = self.count
+        tally = self.tally
         if type(reply) is not ReplicaWriteReply:
             raise ValueError(_UNFIT)
-        refused, was_done = ACK, count.done
+        refused, was_done = ACK, tally.done
         if reply.higher:
-            higher = count.blocked(node, reply.higher)
+            higher = tally.blocked(node, reply.higher)
             if higher is None:
                 raise ValueError(_UNFIT)
             refused = Refusals(higher, reply.forgotten)
             self._above = max(self._above, *refused.higher.values())
-        leaving = count.take(QuorumAnswer(node, reply.boot, reply.warming, refused))
-        if count.done == was_done and not leaving:
+        leaving = tally.take(QuorumAnswer(node, reply.boot, reply.warming, refused))
+        if tally.done == was_done and not leaving:
             return None
         findings = AnswerFindings()
         if leaving:
-            findings.again = self.among(leaving.get(WriteVerdict.RESTAMP, ()))
-            findings.apart = self.among(leaving.get(WriteVerdict.REGISTER, ()))
+            findings.to_restamp = self.among(leaving.get(WriteVerdict.RESTAMP, ()))
+            findings.to_hand_over = self.among(leaving.get(WriteVerdict.REGISTER, ()))
             findings.above = self._above
-        if count.done:
-            stamp = rec.stamp_of(count.records[0])
-            done = self.without(count.moved, len(count.keys))
+        if tally.done:
+            stamp = rec.stamp_of(tally.records[0])
+            done = self.without(tally.moved, len(tally.keys))
             findings.settled = [(piece, stamp) for piece in done]
         return findings
 
     def written(self) -> list[tuple[Piece, Stamp]]:
         """Return the keys of an open round that have enough acknowledgements."""
-        count = self.count
-        if count.done:
+        tally = self.tally
+        if tally.done:
             return []
-        count.complete_some()
-        stamp = rec.stamp_of(count.records[0])
-        return [(piece, stamp) for piece in self.among(sorted(count.completed))]
+        tally.complete_some()
+        stamp = rec.stamp_of(tally.records[0])
+        return [(piece, stamp) for piece in self.among(sorted(tally.completed))]
 
     def cut_short(self, _clock: ClusterClock, _now: float) -> AnswerFindings | None:
         """Stop waiting for the keys that lack acknowledgements."""
-        count = self.count
-        if count.shares is None:
+        tally = self.tally
+        if tally.shares is None:
             return None
         settled = self.written()
-        waiting = sorted(count.complete_some())
-        count.move(waiting)
+        waiting = sorted(tally.complete_some())
+        tally.move(waiting)
         refusing = {node for node, code in self.refused.items() if code != FailureCode.INTERNAL}
-        unstored = dict.fromkeys(at for at in waiting if refusing.issuperset(count.owners_at(at)))
-        apart = self.among(unstored)
-        for operation, indices in apart:
+        unstored = dict.fromkeys(at for at in waiting if refusing.issuperset(tally.owners_at(at)))
+        to_hand_over = self.among(unstored)
+        for operation, indices in to_hand_over:
             operation.untry(indices)
-        apart += self.among([at for at in waiting if at not in unstored])
-        return AnswerFindings(settled, apart=apart)
+        to_hand_over += self.among([at for at in waiting if at not in unstored])
+        return AnswerFindings(settled, to_hand_over=to_hand_over)
 
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Remove the acknowledgement of an older boot."""
-        return self.count.void(node, boot)
+        return self.tally.void(node, boot)
 
-    def left(self) -> list[Piece]:
+    def open_pieces(self) -> list[Piece]:
         """Return the pieces that wait for this round; see `DirectRound`."""
-        if not self.request_id:
-            return DirectRound.left(self)
-        if self.count.done:
+        if self.request_id == NOT_SENT:
+            return DirectRound.open_pieces(self)
+        if self.tally.done:
             return []
-        pieces = self.without(self.count.moved | self.count.completed, len(self.count.keys))
-        return [piece for piece in pieces if not piece[0].done]
+        pieces = self.without(self.tally.moved | self.tally.completed, len(self.tally.keys))
+        return [(operation, indices) for operation, indices in pieces if not operation.done]
 
     def untry(self) -> None:
         """Forget the stamp of a write that no owner has stored."""
-        for operation, indices in self.left():
+        for operation, indices in self.open_pieces():
             operation.untry(indices)
 
     def missed(self) -> tuple[list[ClientLink], dict[ClientLink, list[bytes]]]:
         """Return which owners can keep hints for which others; see `DirectRound`."""
-        count = self.count
-        having = [each for each in self.asked if each.node_id in count.answers]
+        tally = self.tally
+        having = [each for each in self.asked if each.node_id in tally.answers]
         behind = [each for each in self.asked if each not in having]
-        missed = {at for each in behind for at in count.done_at(each.node_id)}
+        missed = {at for each in behind for at in tally.done_at(each.node_id)}
         keys_by_keeper = {}
         for keeper in having:
-            kept = sorted(missed.intersection(count.positions_of(keeper.node_id)))
+            kept = sorted(missed.intersection(tally.positions_of(keeper.node_id)))
             if kept and keeper.is_up:
-                keys_by_keeper[keeper] = [count.keys[at] for at in kept]
+                keys_by_keeper[keeper] = [tally.keys[at] for at in kept]
                 missed.difference_update(kept)
         return behind, keys_by_keeper
 
@@ -422,7 +432,7 @@ class DirectReads(DirectRound):
     answers: dict[NodeId, ReplicaReadReply] = attrs.field(init=False, factory=dict)
     _known: dict[bytes, Stamp] = attrs.field(init=False)
     """By key, the stamps of values that the callers have."""
-    _last: DirectRead | None = attrs.field(init=False, default=None)
+    _last_message: DirectRead | None = attrs.field(init=False, default=None)
     _mixed: MixedRead | None = attrs.field(init=False, default=None)
     _is_cut_short: bool = attrs.field(init=False, default=False)
 
@@ -459,15 +469,18 @@ class DirectReads(DirectRound):
 
         Owners with the same keys that reported the same boots get one object, encoded once.
         """
-        last, mixed, heard = self._last, self._mixed, link.boots_heard
-        if last is None or last.heard != heard or mixed is not None:
-            keys = self.column if mixed is None else rows(self.column, mixed.asked[link.node_id])
-            known = [self._known.get(key, b"") for key in keys] if self._known else []
-            is_at_one = self.slot[1] is Level.ONE
-            last = self._last = DirectRead(
-                self.request_id, self.deadline, keys, heard, known, is_at_one
-            )
-        return last
+        last = self._last_message
+        mixed = self._mixed
+        if last is not None and last.heard == link.boots_heard and mixed is None:
+            return last
+        keys = self.column if mixed is None else rows(self.column, mixed.asked[link.node_id])
+        known = [self._known.get(key, NO_STAMP) for key in keys] if self._known else []
+        _, level, _ = self.traits
+        is_at_one = level is Level.ONE
+        self._last_message = DirectRead(
+            self.request_id, self.deadline, keys, link.boots_heard, known, is_at_one
+        )
+        return self._last_message
 
     def take(
         self, node: NodeId, reply: Any, clock: ClusterClock, now: float
@@ -484,11 +497,11 @@ class DirectReads(DirectRound):
             return None
         if mixed is not None:
             return self.cut_short(clock, now)
-        apart: set[int] = set()
+        to_hand_over: set[int] = set()
         for each in answers.values():
             if each.records != reply.records or each.promised or each.left_out:
-                apart.update(_in_doubt(each, reply))
-        return self._findings(reply.records, apart, clock.wall_ms(now))
+                to_hand_over.update(_in_doubt(each, reply))
+        return self._findings(reply.records, to_hand_over, clock.wall_ms(now))
 
     def settle_some(self, clock: ClusterClock, now: float) -> AnswerFindings:
         """Settle the keys on which enough owners agree so far."""
@@ -513,20 +526,20 @@ class DirectReads(DirectRound):
         return self._findings(mixed.found, mixed.unsettled(), clock.wall_ms(now))
 
     def _findings(
-        self, newest: list[bytes | None], apart: set[int], wall_ms: int
+        self, newest: list[bytes | None], to_hand_over: set[int], wall_ms: int
     ) -> AnswerFindings:
-        """Settle the keys on whose record the owners agree; the others are `apart`."""
+        """Settle the keys on whose record the owners agree; the others need a coordinator."""
         seen = newest.copy()
         for at in rec.unusual_among(newest, wall_ms):
             if _seems_expired(newest[at], wall_ms):
-                apart.add(at)
+                to_hand_over.add(at)
             seen[at] = _seen(newest[at], wall_ms)
-        if not apart and len(self.pieces) == 1:
+        if not to_hand_over and len(self.pieces) == 1:
             return AnswerFindings([(self.pieces[0], seen)])
-        seen = [record for at, record in enumerate(seen) if at not in apart]
+        seen = [record for at, record in enumerate(seen) if at not in to_hand_over]
         shown = [seen] if len(self.pieces) == 1 else [[record] for record in seen]
-        settled = list(zip(self.without(apart, len(newest)), shown, strict=False))
-        return AnswerFindings(settled, apart=self.among(sorted(apart)))
+        settled = list(zip(self.without(to_hand_over, len(newest)), shown, strict=False))
+        return AnswerFindings(settled, to_hand_over=self.among(sorted(to_hand_over)))
 
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Remove the answer of an older boot."""

@@ -10,7 +10,7 @@ from typing import Final
 from cluster.client.machine.direct.owners import OwnerChoice
 from cluster.client.machine.direct.rounds import (
     DirectRound,
-    Slot,
+    RoundTraits,
     Way,
     body_bytes,
 )
@@ -29,7 +29,7 @@ class UnsentRounds:
         self._owners: Final = owners
         self._requests: Final = requests
         self._rounds: dict[DirectRound, None] = {}
-        self._joinable: dict[Slot, DirectRound] = {}
+        self._joinable: dict[RoundTraits, DirectRound] = {}
         """Those of them that further single keys can join."""
 
     def in_order(self) -> list[DirectRound]:
@@ -38,11 +38,12 @@ class UnsentRounds:
 
     def add(self, operation: BatchOperation, indices: Sequence[int], ways: Sequence[Way]) -> None:
         """Put keys with these ways into a round: a batch gets its own, single keys share one."""
-        slot = (type(operation), operation.level, indices[0] in operation.tried)
+        is_restamped = indices[0] in operation.tried
+        traits = (type(operation), operation.level, is_restamped)
         if len(operation.keys) > 1:
-            round_ = self._add_batch(operation, indices, slot, ways[0])
+            round_ = self._add_batch(operation, indices, traits, ways[0])
         else:
-            round_ = self._add_single(operation, slot, ways[0])
+            round_ = self._add_single(operation, traits, ways[0])
         for way in ways:
             if way is not round_.way:
                 self._queue(round_, self._owners.widen(round_, way))
@@ -50,30 +51,30 @@ class UnsentRounds:
     def remove(self, round_: DirectRound) -> None:
         """Remove a round that is sent or handed over, so that no operation joins it any more."""
         self._rounds.pop(round_, None)
-        if self._joinable.get(round_.slot) is round_:
-            del self._joinable[round_.slot]
+        if self._joinable.get(round_.traits) is round_:
+            del self._joinable[round_.traits]
 
     def _add_batch(
-        self, operation: BatchOperation, indices: Sequence[int], slot: Slot, way: Way
+        self, operation: BatchOperation, indices: Sequence[int], traits: RoundTraits, way: Way
     ) -> DirectRound:
         """Start a round for keys of a batch; `way` is that of the first of them."""
         key = operation.keys[indices[0]]
         if operation.level is Level.ONE:
             key = operation.keys[self._owners.draw_index(indices)]
-            way = self._owners.ways_of([key])[0]
-        round_ = self._owners.new_round(slot, way, key)
+            (way,) = self._owners.ways_of([key])
+        round_ = self._owners.new_round(traits, way, key)
         self._queue(round_, round_.asked)
         round_.pieces.append((operation, indices))
         return round_
 
-    def _add_single(self, operation: BatchOperation, slot: Slot, way: Way) -> DirectRound:
-        """Let a single key join the round of its slot, or a new one if it does not fit in."""
+    def _add_single(self, operation: BatchOperation, traits: RoundTraits, way: Way) -> DirectRound:
+        """Let a single key join the round with its traits, or a new one if it does not fit in."""
         key = operation.keys[0]
         size_bytes = len(key) + body_bytes(operation)
-        round_ = self._joinable.get(slot)
+        round_ = self._joinable.get(traits)
         if round_ is None or not round_.fits(key, size_bytes, way[0].bundle_bytes_max):
-            round_ = self._owners.new_round(slot, way, key)
-            self._joinable[slot] = round_
+            round_ = self._owners.new_round(traits, way, key)
+            self._joinable[traits] = round_
             self._queue(round_, round_.asked)
         round_.join(operation, size_bytes)
         return round_

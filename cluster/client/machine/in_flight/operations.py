@@ -37,7 +37,7 @@ from cluster.client.machine.in_flight.retries import KeyRetries
 from cluster.client.machine.in_flight.slow_nodes import SlowNodes
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import OPEN, BatchOperation, ControlOperation, NodePart
-from cluster.client.machine.output import Actions
+from cluster.client.machine.output import AT_ONCE, Actions
 from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import FailureCode, Refused
@@ -117,7 +117,7 @@ class OperationsInFlight:
             self._router.coordinators.share(keys)
         if (self.fail_fast.is_alert or operation.is_retry) and not self._links.all_away:
             self._unchecked.append(operation)
-            self.wake_by(0.0)  # The check needs the time, which only `tick` gets.
+            self.wake_by(AT_ONCE)  # The check needs the time, which only `tick` gets.
             return
         if len(keys) == 1 and type(operation) is not ControlOperation:
             link = self._router.one(keys[0], operation.level)

@@ -40,8 +40,8 @@ from cluster.client.methods.loading.stored_values import StoredValue, StoredValu
 from cluster.client.methods.loading.unkept_notes import Unkept, leave_note, read_note
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.near.outcomes import MISSED
-from cluster.client.values import expires_at, has_value, record_of
-from cluster.core.storage.record import LOADING_SUFFIX, body_of
+from cluster.client.values import expires_at, record_of
+from cluster.core.storage.record import LOADING_SUFFIX, body_of, has_value
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Contended, StoreFull
 

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster.client.methods.retry_pauses import PAUSE_FIRST_S
-from cluster.client.values import Key, has_stamp, has_value
+from cluster.client.values import Key, has_stamp
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.storage.claims import token_of
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.storage.record import absent, stamp_of
+from cluster.core.storage.record import absent, has_value, stamp_of
 from cluster.errors import ClusterError, InvalidValue
 
 if TYPE_CHECKING:

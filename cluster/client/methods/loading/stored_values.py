@@ -14,7 +14,8 @@ from cluster.client.methods.loading.load_request import Loading
 from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.near.outcomes import ABSENT, KEPT_DECODED, MISSED
-from cluster.client.values import expires_at, has_value
+from cluster.client.values import expires_at
+from cluster.core.storage.record import has_value
 from cluster.core.values import VALUE_BYTES_MAX
 from cluster.errors import ClusterError, InvalidValue, Timeout, ValueTooLarge
 

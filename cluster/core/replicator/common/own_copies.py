@@ -5,7 +5,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.messages.operations import NonVoting
+from cluster.core.messages.operations import NonVoting, Origin
 from cluster.core.owners.routes import Route, Routes
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.reserved_keys import PREFIX
@@ -14,6 +14,7 @@ from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import is_lease, value_stamp_of
 from cluster.core.storage.table import RecordTable
+from cluster.core.values import Stamp
 
 KeepReplaced: TypeAlias = Callable[[bytes, bytes, bytes], None]
 """Takes a key, its ordinary record, and the record of a register that is about to replace that."""
@@ -49,10 +50,32 @@ class OwnCopies:
         """Whether this node makes room by evicting records."""
         return self.memory_limit is not None and self.memory_limit.evicts
 
+    def write(
+        self, keys: Sequence[bytes], records: Sequence[bytes], origin: int, *, is_recount: bool
+    ) -> list[tuple[int, Stamp]]:
+        """Merge the records of a write into the table: every set and delete ends here.
+
+        Args:
+            keys: the keys that are written.
+            records: one for each key.
+            origin: why they are written, an `Origin`.
+            is_recount: see `WriteKind.RECOUNT`.
+
+        Returns:
+            For each record that has lost, its index and the higher stamp or promised ballot.
+        """
+        if origin != Origin.CLIENT:  # a register among these may replace an ordinary write
+            self.check_replaced(keys, records)
+        if is_recount:
+            return self.promises.recount(keys, records)
+        if self.promises.open or self.table.retired_registers.count:  # Paxos may block a key
+            return self.promises.apply(keys, records, origin)
+        return self.table.apply_many(keys, records)
+
     def route_for(self, key: bytes, route: Route) -> Route:
         """The route of a key, without the vote of the local copy if that abstains."""
         if self.is_disk_stuck and key.startswith(PREFIX):
-            return attrs.evolve(route, votes=False, mixes=False)
+            return attrs.evolve(route, votes=False, is_stable=False)
         return route
 
     def votes_on(self, key: bytes) -> bool:
@@ -84,7 +107,7 @@ class OwnCopies:
         """Report the ordinary records that registers among these are about to replace here."""
         if not records or not is_ballot(max(records)):
             return
-        copies = RecordTable.get_many(self.table, keys)
+        copies = self.table.peek_many(keys)
         for key, record, held in zip(keys, records, copies, strict=True):
             if held is not None and is_ballot(record) and not is_ballot(held):
                 self._keep_replaced(key, held, record)

@@ -168,7 +168,7 @@ class Acceptor:
         against: list[tuple[int, Stamp]] = []
         skipped: set[int] = set()
         are_unpromised = self._are_unpromised(keys)
-        held_records = RecordTable.get_many(self._table, keys)
+        held_records = self._table.peek_many(keys)
         for at, (key, record, held) in enumerate(zip(keys, records, held_records, strict=True)):
             # Usually nothing is promised but the successor of the held record, and the new record
             # is not below that. Only the other records need the full check.

@@ -120,7 +120,7 @@ class StepOutcomes:
         reach(Rare.GUESS_RECOUNTED)
         records = {step.index: guess}
         self._agenda.append(
-            WriteAgain(step.request, records, WriteKind.RECOUNT, Origin.CLIENT, mixes=False)
+            WriteAgain(step.request, records, WriteKind.RECOUNT, Origin.CLIENT, may_mix=False)
         )
         self._open_steps.close(step)
 

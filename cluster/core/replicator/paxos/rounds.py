@@ -176,11 +176,11 @@ class PaxosRounds(RoundHandler[PaxosRound]):
 
     # ------------------------------------------------------------------ asking
 
-    def ask(self, proposal: Proposal, *, mixes: bool = True) -> None:
+    def ask(self, proposal: Proposal, *, may_mix: bool = True) -> None:
         """Add a proposal to a round, which is sent with the next `flush`.
 
         Records without a value are kept in rounds of their own: a full owner accepts them, and
-        refuses all others. Without `mixes`, all keys of the round have the same owners.
+        refuses all others. Without `may_mix`, all keys of the round have the same owners.
         """
         owners = proposal.owners
         record = proposal.record
@@ -195,16 +195,23 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         else:  # a look is thrifty, a prepare is not
             is_thrifty = not proposal.ballot
         route = self._routes.of_key(proposal.key)
-        mixes = mixes and route.mixes and joint is None and route.owners == owners
-        # Proposals share a round if their slots are equal.
-        slot = ANY_OWNERS if mixes else owners, joint, accepts, frees_memory, is_thrifty, reserved
+        may_mix = may_mix and route.is_stable and joint is None and route.owners == owners
+        # Proposals share a round if their traits are equal.
+        traits = (
+            ANY_OWNERS if may_mix else owners,
+            joint,
+            accepts,
+            frees_memory,
+            is_thrifty,
+            reserved,
+        )
         size = len(proposal.key) + len(record)
-        round_ = self._rounds.gathering(PaxosRound, slot, size)
+        round_ = self._rounds.gathering(PaxosRound, traits, size)
         if round_ is None:
             round_ = PaxosRound(
                 self._rounds.new_id(), owners, accepts, is_thrifty, deadline=0.0, joint=joint
             )
-            self._rounds.gather(slot, round_)
+            self._rounds.gather(traits, round_)
         round_.is_mixed |= owners != round_.owners
         round_.join(proposal, size)
 

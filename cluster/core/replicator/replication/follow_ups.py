@@ -84,7 +84,7 @@ class WriteAgain:
     records: Mapping[int, bytes]
     kind: WriteKind
     origin: int
-    mixes: bool
+    may_mix: bool
     """Whether keys with different owners may share a round."""
 
 

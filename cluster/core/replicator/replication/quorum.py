@@ -43,7 +43,12 @@ from cluster.core.replicator.replication.shares import Owners, Shares
 from cluster.core.replicator.replication.verdict import Said, WriteKind, WriteVerdict, verdict
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot, is_final
 from cluster.core.storage.memory.watermarks import is_watermark
-from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, are_plain, stamp_of, version
+from cluster.core.storage.record import (
+    are_plain,
+    has_value,
+    stamp_of,
+    version,
+)
 from cluster.core.values import BootId, Level, NodeId, Stamp, quorum
 
 if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it
@@ -580,7 +585,7 @@ class ReadRound(RequestRound):
                 return
         if not newest or self.need < self.write_quorum:
             return  # the key is absent, or the level is ONE: nothing is written back
-        if is_watermark(newest) and any(map(_has_value, copies.values())):  # evicted at one owner
+        if is_watermark(newest) and any(map(has_value, copies.values())):  # evicted at one owner
             outcome.evicted[position] = newest
         counted = self.left_out.counted(holders, newest) if self.left_out else holders
         if not self._is_at_quorum(counted):
@@ -592,10 +597,6 @@ class ReadRound(RequestRound):
 
 def _version_of(copy: bytes | None) -> bytes:
     return version(copy) if copy else b""
-
-
-def _has_value(copy: bytes | None) -> bool:
-    return copy is not None and bool(copy[FLAGS_AT] & ENCODING_MASK)
 
 
 def locate(round_: WriteRound | ReadRound, position: int) -> tuple["RequestPart", int]:

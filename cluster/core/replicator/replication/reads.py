@@ -20,7 +20,7 @@ import attrs
 from cluster.core.messages.operations import FailureCode, ReplicaReadReply
 from cluster.core.owners.peer_latency import Turns
 from cluster.core.owners.release_0_2 import OldPeers
-from cluster.core.owners.routes import Route, mixed
+from cluster.core.owners.routes import Route
 from cluster.core.owners.tally import counts
 from cluster.core.replicator.common.output import NodeReply, Output
 from cluster.core.replicator.common.request import PendingRequest, RequestPart, RequestStage
@@ -35,7 +35,12 @@ from cluster.core.replicator.replication.follow_ups import (
 from cluster.core.replicator.replication.hedging import Hedging
 from cluster.core.replicator.replication.mixed_reads import MixedReads
 from cluster.core.replicator.replication.quorum import ReadOutcome, ReadRound, locate
-from cluster.core.replicator.replication.rounds import ANY_OWNERS, RequestHandler, why_late
+from cluster.core.replicator.replication.rounds import (
+    ANY_OWNERS,
+    RequestHandler,
+    combine_routes,
+    why_late,
+)
 from cluster.core.replicator.replication.write_back import write_backs
 from cluster.core.reserved_keys import reserved_prefix
 from cluster.core.storage.memory.evicting_table import EvictingTable
@@ -56,36 +61,39 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     # ------------------------------------------------------------------ requests
 
     def submit(
-        self, request: PendingRequest, groups: Mapping[int, Sequence[int]], *, mixes: bool = True
+        self, request: PendingRequest, groups: Mapping[int, Sequence[int]], *, may_mix: bool = True
     ) -> None:
         """Put the keys of a request into rounds that are sent with the next `flush`.
 
         Args:
             request: gets one part per round; keys of groups with too few reachable owners fail.
             groups: indices of the request's keys by group of partitions.
-            mixes: whether keys with different owners may share a round.
+            may_mix: whether keys with different owners may share a round.
         """
         if not request.records:  # else some of its keys were read in another way
             request.records = [None] * len(request.keys)
-        found = self._admitted(request, groups)
-        # Each lot is a route, the indices of its keys, and whether these have different owners.
-        lots = mixed(found) if mixes else [(*each, False) for each in found]
+        routed = self._admitted(request, groups)
+        bytes_max = self._settings.round_bytes_max
+        for route, indices, is_mixed in combine_routes(routed, may_mix=may_mix):
+            for piece, size_bytes in pieces(indices, request.keys, None, bytes_max):
+                round_ = self._round_for(request, route, size_bytes, may_mix=may_mix)
+                if is_mixed or route.owners != round_.owners:
+                    round_.is_mixed = True
+                round_.join(request, piece, size_bytes)
+
+    def _round_for(
+        self, request: PendingRequest, route: Route, size_bytes: int, *, may_mix: bool
+    ) -> ReadRound:
+        """Return an unsent round of similar reads that has room for more keys, or a new one."""
+        takes_any_owners = may_mix and route.is_stable
+        owners = ANY_OWNERS if takes_any_owners else (route.owners, route.recovering, route.votes)
+        quorums = route.needed[request.level], route.joints[request.level]
         stamps_only = request.stage is RequestStage.ASKING_FIRST
-        alike = reserved_prefix(request.keys[0]), stamps_only, request.refusers
-        for route, indices, is_mixed in lots:
-            # Requests share a round if their slots are equal.
-            owners = (
-                ANY_OWNERS
-                if mixes and route.mixes
-                else (route.owners, route.recovering, route.votes)
-            )
-            slot = owners, route.needed[request.level], route.joints[request.level], alike
-            for some, size in pieces(indices, request.keys, None, self._settings.round_bytes_max):
-                round_ = self._rounds.gathering(ReadRound, slot, size)
-                if round_ is None:
-                    round_ = self._rounds.gather(slot, self._new_round(route, request))
-                round_.is_mixed |= is_mixed or route.owners != round_.owners
-                round_.join(request, some, size)
+        traits = owners, quorums, reserved_prefix(request.keys[0]), stamps_only, request.refusers
+        round_ = self._rounds.gathering(ReadRound, traits, size_bytes)
+        if round_ is None:
+            round_ = self._rounds.gather(traits, self._new_round(route, request))
+        return round_
 
     def _admitted(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]]
@@ -114,7 +122,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             route.owners,
             need,
             route.quorum,
-            request.stage is RequestStage.ASKING_FIRST,
+            stamps_only=request.stage is RequestStage.ASKING_FIRST,
             joint=joint,
         )
         for node in route.recovering:
@@ -126,11 +134,11 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         """Read one key of a request that is under way already; see `ReadAgain`."""
         request.refusers = refusers
         group = next(iter(self._routes.groups_of([request.keys[index]])))
-        self.submit(request, {group: (index,)}, mixes=not refusers)
+        self.submit(request, {group: (index,)}, may_mix=not refusers)
 
     def read_apart(self, request: PendingRequest, indices: Sequence[int]) -> None:
         """Read keys of a request in rounds of their own owners."""
-        self.submit(request, self._routes.groups_among(request.keys, indices), mixes=False)
+        self.submit(request, self._routes.groups_among(request.keys, indices), may_mix=False)
 
     def start(self, round_: ReadRound) -> None:
         """Read the local copies, and ask as many other owners as are needed."""

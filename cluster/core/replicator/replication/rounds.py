@@ -8,8 +8,8 @@ handler.
 
 A round is one entry in one dict, its timer one entry in one heap. Nothing else exists per request.
 
-Requests share a round if they have the same *slot*: a key that each handler makes of all that they
-must have in common, such as the owners and the number of answers needed.
+Requests share a round if they have the same *traits*, such as the owners and the number of answers
+needed. Each handler lists the traits that matter for its rounds.
 """
 
 import heapq
@@ -26,7 +26,7 @@ from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import FailureCode
 from cluster.core.owners.calm import Calm
 from cluster.core.owners.peer_latency import PeerLatency
-from cluster.core.owners.routes import Routes, names_of, void_remark
+from cluster.core.owners.routes import Route, Routes, names_of, void_remark
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import NodeReply, Output
@@ -59,7 +59,10 @@ RESTART_SLICE: Final = 100
 one round for each of tens of thousands of requests."""
 
 ANY_OWNERS: Final = "any"
-"""Stands for the owners in the slot of a round that takes keys of any owners."""
+"""Stands for the owners in the traits of a round that takes keys of any owners."""
+
+_SAME_OWNERS: Final = False
+_MIXED_OWNERS: Final = True
 
 RoundT = TypeVar("RoundT", bound=Round)
 RequestRoundT = TypeVar("RequestRoundT", bound=RequestRound)
@@ -105,18 +108,18 @@ class Rounds:
 
     # ------------------------------------------------------------------ gathering
 
-    def gathering(self, kind: type[RoundT], slot: Hashable, more_bytes: int) -> RoundT | None:
-        """The gathering round of this slot, if it has room for this many more bytes; else None."""
+    def gathering(self, kind: type[RoundT], traits: Hashable, more_bytes: int) -> RoundT | None:
+        """The gathering round with these traits; None if none has room for so many more bytes."""
         # The key implies the kind; isinstance() with an abstract class would take longest here.
-        round_ = cast("RoundT | None", self._gathering.get((kind, slot)))
+        round_ = cast("RoundT | None", self._gathering.get((kind, traits)))
         if round_ is None or len(round_.keys) >= ROUND_KEYS_MAX:
             return None
         fits = round_.size_bytes + more_bytes <= self._settings.round_bytes_max
         return round_ if fits else None
 
-    def gather(self, slot: Hashable, round_: RoundT) -> RoundT:
+    def gather(self, traits: Hashable, round_: RoundT) -> RoundT:
         """Add a new round, which takes requests until the next `flush`."""
-        self._gathering[type(round_), slot] = round_
+        self._gathering[type(round_), traits] = round_
         self.gathered.append(round_)
         return round_
 
@@ -298,6 +301,28 @@ class Rounds:
                 self._counters.answers_void += 1
                 if self._routes.is_reachable(node):
                     self.ask_again(round_, (node,))
+
+
+def combine_routes(
+    routed: list[tuple[Route, Sequence[int]]], *, may_mix: bool
+) -> list[tuple[Route, Sequence[int], bool]]:
+    """Put together the keys of a request that may share a round: those with stable routes.
+
+    Args:
+        routed: routes, each with the indices of its keys.
+        may_mix: whether keys with different owners may share a round at all.
+
+    Returns:
+        The same, and whether the keys have different owners. Then the route is that of one of them.
+    """
+    if len(routed) == 1 or not may_mix:
+        return [(route, indices, _SAME_OWNERS) for route, indices in routed]
+    stable = [route for route, _ in routed if route.is_stable]
+    if len(stable) <= 1:
+        return [(route, indices, _SAME_OWNERS) for route, indices in routed]
+    together = sorted([at for route, indices in routed if route.is_stable for at in indices])
+    others = [(route, indices, _SAME_OWNERS) for route, indices in routed if not route.is_stable]
+    return [(stable[0], together, _MIXED_OWNERS), *others]
 
 
 def _travel_s(round_: Round) -> float:

@@ -30,7 +30,7 @@ import attrs
 from cluster.core.messages.operations import EarlyWriteReply, FailureCode, Origin, ReplicaWriteReply
 from cluster.core.owners.quickest import QuickestOwners
 from cluster.core.owners.release_0_2 import OldPeers
-from cluster.core.owners.routes import Route, mixed
+from cluster.core.owners.routes import Route
 from cluster.core.owners.tally import QuorumAnswer, counts
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replicator.common.output import HELD_S, NodeReply, Output
@@ -59,6 +59,7 @@ from cluster.core.replicator.replication.room_elsewhere import RoomElsewhere
 from cluster.core.replicator.replication.rounds import (
     ANY_OWNERS,
     RequestHandler,
+    combine_routes,
     unanswered,
     why_late,
 )
@@ -74,7 +75,6 @@ from cluster.core.storage.clock import (
     stamp,
 )
 from cluster.core.storage.record import stamp_of
-from cluster.core.storage.table import RecordTable
 from cluster.core.values import BootId, NodeId, Stamp
 
 _FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
@@ -110,8 +110,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         kind: WriteKind = WriteKind.GUESS,
         origin: int = Origin.CLIENT,
         *,
-        begun: bool = False,
-        mixes: bool = True,
+        is_admitted: bool = False,
+        may_mix: bool = True,
     ) -> None:
         """Put records of a request into rounds that are sent with the next `flush`.
 
@@ -122,44 +122,55 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             records: by index of the key.
             kind: of the records.
             origin: an `Origin`.
-            begun: whether some owner may have taken the records before, so that no key can be
-                refused any more.
-            mixes: whether keys with different owners may share a round.
+            is_admitted: whether it is too late to refuse a key, as when an owner may have it.
+            may_mix: whether keys with different owners may share a round.
 
-        A set fails if too few owners have room for it. A delete may be accepted where a set is
-        refused, so the two never share a round.
+        A set fails if too few owners have room for it.
         """
-        deletes = self._copies.memory_limit is not None and request.op == DELETE
-        request.size_bytes = request.size_bytes or sum(map(len, filter(None, records)))
-        found = self._admitted(request, groups, records, begun=begun)
-        # Each lot is a route, the indices of its keys, and whether these have different owners.
-        lots = mixed(found) if mixes else [(*each, False) for each in found]
-        alike = kind, deletes, origin, reserved_prefix(request.keys[0])
-        for route, indices, is_mixed in lots:
-            need = route.needed[request.level]
-            joint = route.joints[request.level]
-            # Requests share a round if their slots are equal.
-            owners = ANY_OWNERS if mixes and route.mixes else (route.owners, route.recovering)
-            slot = owners, need, joint, alike
-            for some, size in pieces(
-                indices, request.keys, records, self._settings.round_bytes_max
-            ):
-                round_ = self._rounds.gathering(WriteRound, slot, size)
-                if round_ is None:
-                    round_ = WriteRound(
-                        self._rounds.new_id(),
-                        route.owners,
-                        need,
-                        kind,
-                        origin,
-                        tells_missed=True,
-                        joint=joint,
-                    )
-                    self._rounds.gather(slot, round_)
-                round_.is_mixed |= is_mixed or route.owners != round_.owners
-                round_.join(request, some, size)
-                some_of = records if len(some) == len(records) else [records[at] for at in some]
-                round_.records += some_of  # type: ignore[arg-type]  # none of these is None
+        if not request.size_bytes:
+            request.size_bytes = sum(map(len, filter(None, records)))
+        routed = self._admitted(request, groups, records, is_admitted=is_admitted)
+        bytes_max = self._settings.round_bytes_max
+        for route, indices, is_mixed in combine_routes(routed, may_mix=may_mix):
+            for piece, size_bytes in pieces(indices, request.keys, records, bytes_max):
+                round_ = self._round_for(request, route, kind, origin, size_bytes, may_mix=may_mix)
+                if is_mixed or route.owners != round_.owners:
+                    round_.is_mixed = True
+                round_.join(request, piece, size_bytes)
+                joining = records if len(piece) == len(records) else [records[at] for at in piece]
+                round_.records += joining  # type: ignore[arg-type]  # none of these is None
+
+    def _round_for(
+        self,
+        request: PendingRequest,
+        route: Route,
+        kind: WriteKind,
+        origin: int,
+        size_bytes: int,
+        *,
+        may_mix: bool,
+    ) -> WriteRound:
+        """Return an unsent round of similar writes that has room for more keys, or a new one."""
+        owners = ANY_OWNERS if may_mix and route.is_stable else (route.owners, route.recovering)
+        acks_needed = route.needed[request.level]
+        joint_quorum = route.joints[request.level]  # None unless the owners are changing
+        # A full owner accepts deletes and refuses sets, so the two do not share a round.
+        frees_memory = self._copies.memory_limit is not None and request.op == DELETE
+        prefix = reserved_prefix(request.keys[0])
+        traits = owners, acks_needed, joint_quorum, kind, origin, frees_memory, prefix
+        round_ = self._rounds.gathering(WriteRound, traits, size_bytes)
+        if round_ is None:
+            round_ = WriteRound(
+                self._rounds.new_id(),
+                route.owners,
+                acks_needed,
+                kind,
+                origin,
+                tells_missed=True,
+                joint=joint_quorum,
+            )
+            self._rounds.gather(traits, round_)
+        return round_
 
     def admit_to_ask(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]]
@@ -171,7 +182,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """
         if not self._copies.evicts:
             return groups
-        found = self._admitted(request, groups, request.unsent, begun=False)
+        found = self._admitted(request, groups, request.unsent, is_admitted=False)
         admitted = sorted(index for _, indices in found for index in indices)
         return self._routes.groups_among(request.keys, admitted) if admitted else {}
 
@@ -181,7 +192,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         The clock has observed the answers, and observes the local copies here. So its next stamp is
         above every complete write, and is final.
         """
-        copies = RecordTable.get_many(self._copies.table, [request.keys[at] for at in indices])
+        copies = self._copies.table.peek_many([request.keys[at] for at in indices])
         held = list(filter(None, copies))
         unsent = {index: request.unsent[index] for index in indices}
         if held and self._is_skewed(held):  # no stamp of this clock is sure to be above the copies
@@ -191,7 +202,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             kind = WriteKind.FINAL
             records = self._stamped(request, unsent, final_stamp)
         # A node that evicts has admitted the keys before they asked.
-        self.submit_some(request, records, kind, Origin.CLIENT, begun=self._copies.evicts)
+        self.submit_some(request, records, kind, Origin.CLIENT, is_admitted=self._copies.evicts)
 
     def restamp(self, request: PendingRequest, records: Mapping[int, bytes]) -> None:
         """Write records of a request, by index, under a new and final stamp."""
@@ -216,13 +227,13 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         kind: WriteKind,
         origin: int,
         *,
-        begun: bool = True,
-        mixes: bool = True,
+        is_admitted: bool = True,
+        may_mix: bool = True,
     ) -> None:
         """Put some records of a request, by index, into rounds; `submit` explains the arguments."""
         groups = self._routes.groups_among(request.keys, sorted(records))
         column = list(map(records.get, range(len(request.keys))))
-        self.submit(request, groups, column, kind, origin, begun=begun, mixes=mixes)
+        self.submit(request, groups, column, kind, origin, is_admitted=is_admitted, may_mix=may_mix)
 
     def _admitted(
         self,
@@ -230,7 +241,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         groups: Mapping[int, Sequence[int]],
         records: Sequence[bytes | None],
         *,
-        begun: bool,
+        is_admitted: bool,
     ) -> list[tuple[Route, Sequence[int]]]:
         """Fail the keys that cannot be written now; returns the others with their routes."""
         found: list[tuple[Route, Sequence[int]]] = []
@@ -238,7 +249,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             route = self._routes.route(group)
             if self._copies.is_disk_stuck:  # then local copies of reserved keys have no vote
                 route = self._copies.route_for(request.keys[0], route)
-            if begun:  # it may have taken effect, so it cannot fail with "nothing was done"
+            if is_admitted:  # it may have taken effect, so "nothing was done" would be wrong
                 found.append((route, indices))
             elif not route.serves[request.level]:
                 fail_as_unavailable(request, indices, route)
@@ -362,14 +373,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             round_.refused[own] = FailureCode.FULL  # the other owners may be enough
             self._rounds.calm.note_refusal(own, self._time.now)
             return None
-        if origin != Origin.CLIENT:  # a register among these may replace an ordinary write
-            self._copies.check_replaced(keys, records)
+        is_recount = round_.kind is WriteKind.RECOUNT
+        higher = self._copies.write(keys, records, origin, is_recount=is_recount)
         refused = ACK
-        # This is the local write: `promises` stores each record unless a Paxos promise blocks it.
-        if round_.kind is WriteKind.RECOUNT:
-            higher = self._copies.promises.recount(keys, records)
-        else:
-            higher = self._copies.promises.apply(keys, records, origin)
         if higher:
             # A record that this copy held before a newer one replaced it counts as acked.
             higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
@@ -501,7 +507,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if refusing and round_.shares is not None:
             reach(Rare.SHARE_REFUSED)
             apart = [at for at in sorted(waiting) if not refusing.isdisjoint(round_.owners_at(at))]
-            self._move_to_new_rounds(round_, apart, mixes=False)
+            self._move_to_new_rounds(round_, apart, may_mix=False)
             round_.move(apart)
             waiting.difference_update(apart)
         if not waiting:
@@ -591,7 +597,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._agenda.append(GoOnAsRegister(part.request, index, record, tried))
 
     def _move_to_new_rounds(
-        self, round_: WriteRound, positions: Iterable[int], *, mixes: bool = True
+        self, round_: WriteRound, positions: Iterable[int], *, may_mix: bool = True
     ) -> None:
         """Put keys into new rounds, under the same stamps. A write-back is read again instead."""
         by_kind: dict[WriteKind, list[int]] = {}
@@ -600,7 +606,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self._read_again(round_, by_kind.pop(WriteKind.READ, ()))
         for kind, some in by_kind.items():
             for request, records in self._note_tried(round_, some).items():
-                self._agenda.append(WriteAgain(request, records, kind, round_.origin, mixes))
+                self._agenda.append(WriteAgain(request, records, kind, round_.origin, may_mix))
 
     def _note_tried(
         self, round_: WriteRound, positions: Iterable[int]

@@ -42,8 +42,12 @@ from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.storage.record import ENCODING_MASK, EXPIRY_BYTES, FLAGS_AT, HEADER_BYTES
-from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
+from cluster.core.storage.record import (
+    EXPIRY_BYTES,
+    HEADER_BYTES,
+    has_value,
+)
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import Level
 
 COUNT_MAX: Final = 2_000
@@ -248,16 +252,17 @@ class Backlog:
 
     def _growth(self, request: Write | Atomic) -> int:
         """By how many bytes a write makes the local copies larger."""
-        grows = 0
-        head = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
-        increments = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
-        held = RecordTable.get_many(self._copies.table, request.keys)
-        do_markers_count = self._copies.table.counted_marker_bytes > 0
-        for key, body, before in zip(request.keys, request.bodies, held, strict=False):
-            if before is None or not (before[FLAGS_AT] & ENCODING_MASK or do_markers_count):
-                # The key is absent, or has a marker without a value that the limit does not count.
-                if self._routes.of_key(key).local:
-                    grows += RECORD_OVERHEAD_BYTES + len(key) + head + len(body)
-            elif not increments:  # an existing counter grows by a few bytes at most
-                grows += head + len(body) - len(before)
-        return grows
+        table = self._copies.table
+        head_bytes = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
+        is_increment = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
+        do_markers_count = table.counted_marker_bytes > 0
+        held_records = table.peek_many(request.keys)
+        growth = 0
+        for key, body, held in zip(request.keys, request.bodies, held_records, strict=False):
+            record_bytes = head_bytes + len(body)
+            if held is not None and (has_value(held) or do_markers_count):  # it takes room already
+                if not is_increment:  # an existing counter grows by a few bytes at most
+                    growth += record_bytes - len(held)
+            elif self._routes.of_key(key).local:
+                growth += RECORD_OVERHEAD_BYTES + len(key) + record_bytes
+        return growth

@@ -306,18 +306,18 @@ class Coordinator:
         followed.
         """
         routes = map(self.routes.route, groups)
-        return reading > self._taken_over and all(each.local and each.mixes for each in routes)
+        return reading > self._taken_over and all(each.local and each.is_stable for each in routes)
 
     def _must_ask(self, group: int, pending: PendingRequest) -> bool:
         """Whether a write has to ask the owners of a group for their stamps instead of guessing.
 
         It has to if an owner is unreachable, recovers, is being replaced or has lately refused
-        messages. A route `mixes` only if no owner recovers or is being replaced.
+        messages.
         """
         route = self.routes.route(group)
         if self.copies.is_disk_stuck:  # then local copies of reserved keys have no vote
             route = self.copies.route_for(pending.keys[0], route)
-        if not route.mixes or route.reachable < len(route.owners):
+        if not route.is_stable or route.reachable < len(route.owners):
             return route.serves[pending.level]  # with too few owners it fails without asking
         if self._rounds.calm.holds_among(route.owners, self.time.now):
             return False
@@ -344,7 +344,7 @@ class Coordinator:
         latest_ms = self.time.wall_ms + 2 * self.clock.offset_max_ms
         written_ms = min(hlc_of(pending.stamp) >> COUNTER_BITS, latest_ms)
         records = _records_of(request, pending.stamp, written_ms)
-        self._parts.writes.submit(pending, groups, records, begun=True)
+        self._parts.writes.submit(pending, groups, records, is_admitted=True)
 
     def _repeat(self, session: SessionReplies, request: ClientRequest) -> bool:
         """Answer a retry with the outcome of the first attempt.
@@ -540,7 +540,7 @@ class Coordinator:
             case EndProposal(proposal):
                 parts.proposer.end(proposal)
             case AskApart(proposal):
-                parts.paxos_rounds.ask(proposal, mixes=False)
+                parts.paxos_rounds.ask(proposal, may_mix=False)
             case QueueSteps(steps):
                 parts.intake.queue(steps)
             case GoOnAsRegister(request, index, record, tried):
@@ -557,8 +557,8 @@ class Coordinator:
                 parts.writes.write_final(request, indices)
             case Restamp(request, records):
                 parts.writes.restamp(request, records)
-            case WriteAgain(request, records, kind, origin, mixes):
-                parts.writes.submit_some(request, records, kind, origin, mixes=mixes)
+            case WriteAgain(request, records, kind, origin, may_mix):
+                parts.writes.submit_some(request, records, kind, origin, may_mix=may_mix)
             case PushRecords():
                 parts.writes.push(follow_up)
             case PushLeavingOut(push, left_out):

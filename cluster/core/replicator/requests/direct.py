@@ -102,7 +102,7 @@ class DirectOwner:
         """
         counters = self._counters
         replica = self._replica
-        refused = replica.refusal(same_ring=same_ring) or self._bad_keys(message.keys)
+        refused = replica.refusal(same_ring=same_ring) or self._refusal_of_keys(message.keys)
         reply: ReplicaReply | None
         if isinstance(message, DirectWrite):
             counters.direct_writes += 1
@@ -132,7 +132,7 @@ class DirectOwner:
         if message.deadline <= self._time.now:
             replica.counters.replica_expired += 1
             return None
-        refused = refused or self._bad_records(session_id, keys, records)
+        refused = refused or self._refusal_of_records(session_id, keys, records)
         if not refused and (replica.is_write_refused(keys) or self._routes.any_recovering(keys)):
             refused = FailureCode.WARMING
         if refused:
@@ -145,7 +145,7 @@ class DirectOwner:
         They are then repaired as if this node had coordinated the write. Coordinators that own no
         copy ask for this, too. Returns the records.
         """
-        if not same_ring or self._bad_keys(message.keys):
+        if not same_ring or self._refusal_of_keys(message.keys):
             return []
         records = self._copies.table.get_many(message.keys)
         for key, record in zip(message.keys, records, strict=True):
@@ -158,7 +158,7 @@ class DirectOwner:
 
     # ------------------------------------------------------------------ what is refused
 
-    def _bad_keys(self, keys: Sequence[bytes]) -> int:
+    def _refusal_of_keys(self, keys: Sequence[bytes]) -> int:
         """The `FailureCode` for invalid keys of a client, or 0."""
         if len(keys) == 1:  # the same as `_are_valid`, but quicker
             are_valid = 0 < len(keys[0]) <= KEY_BYTES_MAX and not keys[0].startswith(PREFIX)
@@ -172,7 +172,9 @@ class DirectOwner:
                 return FailureCode.NOT_OWNER
         return 0
 
-    def _bad_records(self, session_id: int, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
+    def _refusal_of_records(
+        self, session_id: int, keys: Sequence[bytes], records: Sequence[bytes]
+    ) -> int:
         """The `FailureCode` for records of a client that may not be merged, or 0."""
         if len(records) != len(keys):
             return FailureCode.INVALID

@@ -67,7 +67,7 @@ class PaxosReplica:
         keys, records = message.keys, message.records
         refused = (
             replica.refusal(same_ring=same_ring)
-            or replica.bad(keys, records, Origin.CLIENT)
+            or replica.refusal_of_records(keys, records, Origin.CLIENT)
             or replica.no_room(keys, records, Origin.CLIENT)
         )
         if refused:
@@ -85,7 +85,7 @@ class PaxosReplica:
         """Answer a prepare or a look, unless this owner has to refuse it."""
         replica = self._replica
         ballots = [ballot for ballot in message.ballots if ballot]
-        refused = replica.refusal(same_ring=same_ring) or replica.bad_ballots(ballots)
+        refused = replica.refusal(same_ring=same_ring) or replica.refusal_of_ballots(ballots)
         non_voting = replica.non_voting_in(message.keys)
         if not refused and non_voting and not replica.answers(message.keys):
             replica.counters.replica_refused_warming += 1

@@ -120,7 +120,7 @@ class Pusher:
             stage=RequestStage.MAINTAINING,
         )
         by_index = dict(enumerate(records))
-        self._writes.submit_some(request, by_index, WriteKind.COPY, Origin.REPAIR, mixes=False)
+        self._writes.submit_some(request, by_index, WriteKind.COPY, Origin.REPAIR, may_mix=False)
         assert request.open_parts > 0, "existing records are sent, however few owners are reached"
         return request
 

@@ -41,7 +41,6 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import NoRoomError
 from cluster.core.storage.promises import AWAITED
 from cluster.core.storage.record import InvalidRecordError, check_many, tombstone, version
-from cluster.core.storage.table import RecordTable
 from cluster.core.values import (
     COUNTER_BITS,
     ITEM_BYTES,
@@ -146,7 +145,9 @@ class Replica:
             counters.replica_expired += 1
             return None
         keys, records = message.keys, message.records
-        refused = self.refusal(same_ring=same_ring) or self.bad(keys, records, message.origin)
+        refused = self.refusal(same_ring=same_ring) or self.refusal_of_records(
+            keys, records, message.origin
+        )
         if not refused and self.is_write_refused(keys):
             return None
         fresh: Sequence[int] = ()
@@ -209,13 +210,7 @@ class Replica:
     ) -> ReplicaWriteReply:
         """Merge records that have passed the checks, and make the reply."""
         counters = self.counters
-        if origin != Origin.CLIENT:  # a register among these may replace an ordinary write
-            self._copies.check_replaced(keys, records)
-        # `promises` writes to the table, except where a Paxos promise blocks the record.
-        if is_recount:
-            higher = self._copies.promises.recount(keys, records)
-        else:
-            higher = self._copies.promises.apply(keys, records, origin)
+        higher = self._copies.write(keys, records, origin, is_recount=is_recount)
         if higher and origin != Origin.CLIENT and isinstance(self._copies.table, EvictingTable):
             # The sender still has values that were evicted here, so it gets their markers.
             self._copies.table.queue_markers(keys, records, higher)
@@ -352,7 +347,7 @@ class Replica:
 
         The result has the form of `_differing`.
         """
-        copies = zip(keys, RecordTable.get_many(self._copies.table, keys), strict=True)
+        copies = zip(keys, self._copies.table.peek_many(keys), strict=True)
         held = [record for key, copy in copies if (record := copy or self._eviction_marker(key))]
         if not held:
             return len(keys), [], []
@@ -419,7 +414,7 @@ class Replica:
         self.counters.replica_refused_not_owner += 1
         return FailureCode.NOT_OWNER
 
-    def bad(
+    def refusal_of_records(
         self,
         keys: Sequence[bytes],
         records: Sequence[bytes],
@@ -455,7 +450,7 @@ class Replica:
             return FailureCode.TOO_OLD
         return 0
 
-    def bad_ballots(self, ballots: Sequence[bytes]) -> int:
+    def refusal_of_ballots(self, ballots: Sequence[bytes]) -> int:
         """The `FailureCode` for invalid ballots of another node, or 0."""
         if not all(len(each) == STAMP_BYTES and is_ballot(each) for each in ballots):
             self.counters.replica_refused_invalid += 1

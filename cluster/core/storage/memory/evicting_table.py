@@ -21,8 +21,9 @@ OVERRULED_MAX: Final = 1_000
 class EvictingTable(RecordTable):
     """The record table of a node that evicts.
 
-    `get_many` and `apply_many` count a use of each key; `get` does not. For missing keys the table
-    knows the clock reading up to which they were evicted (`watermarks`), and refuses older records.
+    `get_many` and `apply_many` count a use of each key; `get` and `peek_many` do not. For missing
+    keys the table knows the clock reading up to which they were evicted (`watermarks`), and refuses
+    older records.
     """
 
     __slots__ = ("evictions", "popularity", "queued_markers", "watermarks")
@@ -52,7 +53,7 @@ class EvictingTable(RecordTable):
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the record of each key, or None, and count a use of each key."""
         self.popularity.note(keys)
-        return super().get_many(keys)
+        return self.peek_many(keys)
 
     def read_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """As `get_many`, but a missing key has the eviction marker that its watermark implies."""
@@ -79,7 +80,7 @@ class EvictingTable(RecordTable):
         self, keys: Sequence[bytes], records: Sequence[bytes]
     ) -> list[tuple[int, bytes]]:
         lost: dict[int, bytes] = {}
-        held = RecordTable.get_many(self, keys)
+        held = self.peek_many(keys)
         for at, (key, record, before) in enumerate(zip(keys, records, held, strict=True)):
             if before is None and record[:STAMP_BYTES] <= self.watermarks.highest:
                 mark = self.watermarks.marker_for(key)[:STAMP_BYTES]

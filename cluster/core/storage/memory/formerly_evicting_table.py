@@ -54,4 +54,4 @@ class FormerlyEvictingTable(EvictingTable):
         markers = [marker for marker, _ in self.queued_markers.values()]
         self.queued_markers.clear()
         if keys:
-            RecordTable.apply_many(self, keys, markers)
+            RecordTable.apply_many(self, keys, markers)  # the override would refuse them

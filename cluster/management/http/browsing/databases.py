@@ -12,9 +12,10 @@ import trio
 
 from cluster.client import Consistency
 from cluster.client.machine.operation import ReadOperation
-from cluster.client.values import encode_key, has_value
+from cluster.client.values import encode_key
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES as ORDERED
+from cluster.core.storage.record import has_value
 from cluster.errors import ClusterError
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import text_or_b64
