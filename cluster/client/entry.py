@@ -11,7 +11,7 @@ from typing import Any, Final, Self
 
 import attrs
 
-from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of
+from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, wall_ms_of
 from cluster.core.values import COUNTER_BITS, Consistency
 from cluster.errors import InvalidValue
 
@@ -54,7 +54,7 @@ class Stamp(bytes):
     @property
     def wall_ms(self) -> int:
         """When the record was stamped, in milliseconds since the epoch by that node's clock."""
-        return hlc_of(self) >> COUNTER_BITS
+        return wall_ms_of(self)
 
     @property
     def counter(self) -> int:

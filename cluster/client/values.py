@@ -24,9 +24,10 @@ from typing import Any, Final, Literal, TypeVar
 
 import msgpack
 
+from cluster.core.messages.operations import STAMP_FOLLOWS
 from cluster.core.storage import record
 from cluster.core.storage.clock import STAMP_BYTES
-from cluster.core.values import KEY_BYTES_MAX, Consistency
+from cluster.core.values import KEY_BYTES_MAX, MS_PER_S, Consistency
 from cluster.errors import InvalidKey, InvalidValue, ProtocolError
 from cluster.plugins import Serializer
 
@@ -48,7 +49,6 @@ TIMEOUT_S_MAX: Final = 86_400.0
 AMOUNT_LIMIT: Final = 1 << 63
 """Counters and amounts are integers from minus this number up to one below it."""
 
-_MS: Final = 1000
 _BYTES: Final = bytes((record.BYTES,))
 _STR: Final = bytes((record.STR,))
 _MSGPACK: Final = bytes((record.MSGPACK,))
@@ -57,7 +57,6 @@ _BASES: Final = (str, bytes, int, float, list, dict, set, frozenset)
 """Types that are stored, but whose subclasses are not."""
 _ONLY_BYTES: Final = frozenset((bytes,))
 _ONLY_STR: Final = frozenset((str,))
-_STAMP_FOLLOWS: Final = b"\0"
 _SHOWN_CHARS: Final = 80
 _KEY_TYPES_REMEMBERED: Final = 256
 _SKIMMED_BYTES_MIN: Final = 16 * 1024
@@ -249,7 +248,7 @@ def ttl_to_ms(ttl: Duration | None, name: str = "a ttl") -> int:
     if ttl is None:
         return 0
     if (type(ttl) is int or type(ttl) is float) and 0 < ttl <= TTL_S_MAX:
-        return max(1, round(ttl * _MS))
+        return max(1, round(ttl * MS_PER_S))
     if (seconds := seconds_of(ttl)) is not ttl:
         return ttl_to_ms(seconds, name)
     raise InvalidValue(
@@ -416,7 +415,7 @@ def has_stamp(stamp: object) -> bytes:
         InvalidValue: the argument is not a stamp.
     """
     if isinstance(stamp, bytes) and len(stamp) == STAMP_BYTES:
-        return _STAMP_FOLLOWS + stamp
+        return STAMP_FOLLOWS + stamp
     raise InvalidValue(f"what is expected is a Stamp, as set and get_entry give it, not {stamp!r}")
 
 
@@ -428,7 +427,7 @@ def record_of(body: bytes) -> bytes:
 def expires_at(data: bytes) -> float | None:
     """Return when a record expires, in seconds since the epoch; None: never."""
     expiry_ms = record.expiry_of(data)
-    return expiry_ms / _MS if expiry_ms else None
+    return expiry_ms / MS_PER_S if expiry_ms else None
 
 
 def _described(error: Exception) -> str:

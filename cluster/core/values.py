@@ -42,13 +42,18 @@ VIRTUAL_NODES_MIN: Final = 256
 VIRTUAL_NODES_MAX: Final = 65_536
 VIRTUAL_NODES_DEFAULT: Final = 1024
 
+MS_PER_S: Final = 1000
+BITS_PER_BYTE: Final = 8
+PERMILLE: Final = 1000
+"""The whole of which constants that end in `_PERMILLE` are parts."""
+
 COUNTER_BITS: Final = 16
 """Low bits of a clock reading that count events within one millisecond."""
 
 WALL_MS_MAX: Final = (1 << 47) - 1
 """Largest wall clock reading in milliseconds that fits a stamp: the year 6429."""
 
-_HASH_BITS: Final = 64
+HASH_BITS: Final = 64
 _NODE_ID: Final = re.compile(rf"[A-Za-z0-9._:-]{{1,{NODE_ID_CHARS_MAX}}}")
 
 hash_of = xxhash.xxh3_64_intdigest
@@ -176,7 +181,17 @@ def partition_shift(partitions: int) -> int:
     """
     if not 0 < partitions <= VIRTUAL_NODES_MAX or partitions & (partitions - 1):
         raise ValueError(f"partitions: a power of two to {VIRTUAL_NODES_MAX}, not {partitions}")
-    return _HASH_BITS - (partitions.bit_length() - 1)
+    return HASH_BITS - (partitions.bit_length() - 1)
+
+
+def has_bit(bitmap: int, position: int) -> bool:
+    """Whether a bitmap, such as a set of partitions, has the bit at this position."""
+    return bool(bitmap >> position & 1)
+
+
+def bytes_for_bits(bits: int) -> int:
+    """How many bytes hold this many bits."""
+    return (bits + BITS_PER_BYTE - 1) // BITS_PER_BYTE
 
 
 def partition_of(key: bytes, shift: int) -> int:

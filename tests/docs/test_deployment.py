@@ -23,8 +23,9 @@ from actors import ActorSystem
 from cluster.assembly import node
 from cluster.cli.main import parse_line
 from cluster.config import load, refuse_unknown_variables
-from cluster.core.storage.memory.limit import HARD_TENTHS
+from cluster.core.storage.memory.limit import HARD_PERMILLE
 from cluster.core.storage.memory.sizing import OWN_BYTES, left_for_clients, planned_bytes
+from cluster.core.values import PERMILLE
 from cluster.management.http.actor import HEALTH_CHECKS
 from cluster.parsing.values import duration_s, host_of, port_of
 from cluster.redis.core.ordered.budget import COPIES, transaction_bytes_max
@@ -111,7 +112,7 @@ def check_for_applications(config, limit_mib):
     planned = planned_bytes(config.memory_max_bytes)
     assert planned + MARGIN_BYTES <= limit_mib << 20
     assert not config.client_memory_max_bytes, "a fixed budget would not shrink as records grow"
-    records_bytes = config.memory_max_bytes * HARD_TENTHS // 10
+    records_bytes = config.memory_max_bytes * HARD_PERMILLE // PERMILLE
     budget_bytes = left_for_clients(planned, records_bytes)
     largest_bytes = transaction_bytes_max(budget_bytes, config.value_max_bytes)
     assert OWN_BYTES + records_bytes + COPIES * largest_bytes <= planned

@@ -6,9 +6,9 @@ completely, in the same way in every process. Texts that contain a `hash` or an 
 differ from process to process. `descriptions` makes the texts.
 
 Lambdas, nested functions and the wrappers of one function may share a name. Their keys differ by
-their code and by the variables of the outer function that they use (`_marks`). The keys of callable
-objects differ by their attributes. A bound method or a `functools.partial` has the key of its
-function, with the first arguments given.
+their code and by the variables of the outer function that they use (`_suffix_of`). The keys of
+callable objects differ by their attributes. A bound method or a `functools.partial` has the key of
+its function, with the first arguments given.
 
 A wrapper shows the signature of the function inside, but may add, drop or change arguments. Unless
 it only passes them on (`wrappers`), each spelling of a call has a key of its own. That is the usual
@@ -39,6 +39,7 @@ from cluster.client.adapters.descriptions import (
 )
 from cluster.client.adapters.names import (
     is_identified_by_name,
+    is_local_name,
     layers_of,
     layers_under_name,
     name_of,
@@ -69,7 +70,7 @@ class CallKeys:
         self.flaw = ""
         self._name = self._front = name_of(function)
         self._function, self._first, self._options = parts_of(function)
-        self._is_marked = False
+        self._is_suffix_known = False
         """Whether the part of the key that distinguishes the function from others is known."""
         self._wrapper: Signature | None = None
         """The own signature of the outermost wrapper that may tell spellings apart."""
@@ -83,7 +84,7 @@ class CallKeys:
             return
         self._wrapper = _signature_of_wrapper(self._function, self._signature)
         if not _has_global_name(self._function):  # such a name gets its value only afterwards
-            self._mark(may_wait=True)
+            self._find_suffix(may_wait=True)
 
     def key_of(self, /, *args: Any, **kwargs: Any) -> str:
         """Return the key of a call.
@@ -129,8 +130,8 @@ class CallKeys:
         self, args: tuple[Any, ...], kwargs: dict[str, Any]
     ) -> tuple[tuple[Any, ...], dict[str, Any]]:
         """Return all arguments of a call; by position those that a wrapper takes either way."""
-        if not self._is_marked:
-            self._mark(may_wait=False)
+        if not self._is_suffix_known:
+            self._find_suffix(may_wait=False)
         args, kwargs = self._first + args, self._options | kwargs
         if self._wrapper is None:
             return args, kwargs
@@ -200,11 +201,11 @@ class CallKeys:
                 f"{self._name}: an argument contains itself, or is nested too deeply: give `key`"
             ) from None
 
-    def _mark(self, *, may_wait: bool) -> None:
+    def _find_suffix(self, *, may_wait: bool) -> None:
         """Determine what distinguishes the function from others of its name."""
         try:
             with Doubts() as doubts:
-                self._front = self._name + _marks(self._function)
+                self._front = self._name + _suffix_of(self._function)
         except InvalidKey as error:
             if may_wait and isinstance(error, TooEarly):
                 return
@@ -212,7 +213,7 @@ class CallKeys:
         else:
             if doubts:
                 self.flaw = f"an object that it uses {doubts[0]}"
-        self._is_marked = True
+        self._is_suffix_known = True
 
 
 def _text_of_spelling(named: int, spelled_out: Sequence[str]) -> str:
@@ -275,12 +276,15 @@ def _signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) 
 
 def _has_global_name(function: Any) -> bool:
     """Whether a function is named like one at the top level of a module or class."""
-    is_builtin = isinstance(function, BuiltinMethodType)
-    return not is_builtin and "<" not in getattr(function, "__qualname__", "<")
+    if isinstance(function, BuiltinMethodType) or not hasattr(function, "__qualname__"):
+        return False
+    return not is_local_name(function.__qualname__)
 
 
-def _marks(function: Any) -> str:
-    """Return a mark that distinguishes a function from others of its name; empty if none has it.
+def _suffix_of(function: Any) -> str:
+    """Return what follows a function's name in keys, to tell it from others of that name.
+
+    It is empty if the name suffices.
 
     Raises:
         InvalidKey: the function uses a value that no text describes completely.
@@ -289,23 +293,28 @@ def _marks(function: Any) -> str:
         text_of_class(type(function))  # raises unless its name identifies it
         check_state_is_visible(type(function))
         state = object.__getstate__(function)
-        return f"<{digest(text_of_state(state))}>" if state else ""
+        return _digest_suffix(text_of_state(state)) if state else ""
     if inspect.ismethod(function):  # below a cache, so its object is none of the arguments
-        return f"<{digest(text_of(function.__self__))}>{_marks(function.__func__)}"
+        return _digest_suffix(text_of(function.__self__)) + _suffix_of(function.__func__)
     if isinstance(function, BuiltinMethodType) and _is_of_object(function):
-        return f"<{digest(text_of(function.__self__))}>"
+        return _digest_suffix(text_of(function.__self__))
     if isinstance(function, type):
         text_of_class(function)  # raises unless its name identifies it
         return ""
     if only_caches(function):
-        return _marks(function.__wrapped__)
+        return _suffix_of(function.__wrapped__)
     if is_identified_by_name(function):
-        mark = _mark_of_layer(function)
+        mark = _suffix_of_layer(function)
         return mark + mark_of_redefinition(function, mark)
-    return f"<{digest(text_of_used(function, []))}>"
+    # A lambda, nested function or wrapper is known by its code and the variables that it uses.
+    return _digest_suffix(text_of_used(function, []))
 
 
-def _mark_of_layer(function: Any) -> str:
+def _digest_suffix(description: str) -> str:
+    return f"<{digest(description)}>"
+
+
+def _suffix_of_layer(function: Any) -> str:
     """Distinguish the layers of one decorated function, of which several may be cached.
 
     The plain name goes to the first layer below `cached`, or else to the outermost one.

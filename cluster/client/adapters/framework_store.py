@@ -30,6 +30,7 @@ from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import Duration, seconds_of
 from cluster.core.storage.record import has_value
+from cluster.core.values import MS_PER_S
 from cluster.errors import BatchError, ClusterError, ConfigError, Effect, InvalidValue, NodeFailed
 
 OLD_VALUES_MAX: Final = 10_000
@@ -227,7 +228,7 @@ class FrameworkStore:
     def fill(self, miss: Miss, stored: Any, ttl: float | None) -> bool:
         """Store a value if its key is unchanged since the miss; returns whether it was."""
         with abandoned_on_error(miss):
-            body = self._calls._body(stored)  # noqa: SLF001 - as above
+            body = self._calls._encode_value(stored)  # noqa: SLF001 - as above
         return result_of(miss.store(body, ttl, self.left_s))
 
     # ---------------------------------------------------------------- old values
@@ -339,8 +340,8 @@ class FrameworkStore:
             result_of(check_time(driver))
             now_s = cluster_time_s(driver)
             failed_s = now_s - (driver.now() - at)
-            latest_s = now_s + AGREE_MS / 1000
-            if entry and not failed_s <= entry.stamp.wall_ms / 1000 <= latest_s:
+            latest_s = now_s + AGREE_MS / MS_PER_S
+            if entry and not failed_s <= entry.stamp.wall_ms / MS_PER_S <= latest_s:
                 client.delete(key, expected=entry.stamp, timeout=self.left_s)
         self._old.pop(key, None)
 

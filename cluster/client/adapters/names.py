@@ -117,18 +117,23 @@ def first_holder(named: Any, mark: str = "") -> Any:
     return named
 
 
+def is_local_name(qualified_name: str) -> bool:
+    """Whether Python has named a definition `<lambda>`, or among the `<locals>` of a function."""
+    return "<" in qualified_name
+
+
 def is_identified_by_name(function: Any) -> bool:
     """Whether no other function has the name of this one, provided that its definition has ended.
 
     `functools.wraps` gives one name to all wrappers of a function. It belongs to those that the
     module has under that name.
     """
-    if "<" in function.__qualname__ or _module_of(function) == NAMELESS:
+    if is_local_name(function.__qualname__) or _module_of(function) == NAMELESS:
         return False
     layers = layers_of(function)
     found = _holder_of_name(function)
     if found is _MISSING:
-        is_nested = inspect.isfunction(function) and "<" in function.__code__.co_qualname
+        is_nested = inspect.isfunction(function) and is_local_name(function.__code__.co_qualname)
         return len(layers) == 1 and not is_nested
     named = layers_under_name(function)
     if not named:  # a decorator may hide the function in an object
@@ -147,7 +152,8 @@ def layers_under_name(function: Any) -> list[Any]:
 
 def _holder_of_name(function: Any) -> Any:
     """Return what the module of a function has under its name, or `_MISSING`."""
-    innermost = inspect.unwrap(parts_of(inspect.unwrap(function))[0])
+    unbound, _, _ = parts_of(inspect.unwrap(function))
+    innermost = inspect.unwrap(unbound)
     if type(innermost) is FunctionType and innermost.__module__ == function.__module__:
         return _look_up(innermost.__globals__, function.__qualname__)
     return _look_up(_variables_of(function.__module__), function.__qualname__)

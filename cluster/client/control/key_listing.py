@@ -28,7 +28,7 @@ from cluster.client.control.answers import bytes_of, copies_per_key, partitions_
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import without_reserved
-from cluster.core.values import partition_of, partition_shift, quorum
+from cluster.core.values import has_bit, partition_of, partition_shift, quorum
 from cluster.errors import (
     ClusterError,
     Forbidden,
@@ -82,7 +82,10 @@ class ListedPage:
     @property
     def partition(self) -> int:
         """The partition in which the next page begins; `partitions` after the last page."""
-        return self.partitions if self.after is None else place_of(self.after)[1]
+        if self.after is None:
+            return self.partitions
+        _, partition, _ = place_of(self.after)
+        return partition
 
     def place(self, key: bytes) -> Place:
         """Return the place of a key in a listing of one prefix."""
@@ -147,7 +150,8 @@ class KeyListing:
             owners, copies = [each["id"] for each in ring["nodes"]], copies_per_key(ring)
             if not owners:
                 raise Unavailable("the cluster has no ring yet; hypercache status says why")
-            if not 0 <= place_of(cursor)[1] < partitions_of(ring):
+            _, partition, _ = place_of(cursor)
+            if not 0 <= partition < partitions_of(ring):
                 raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}")
             self._ring, answers = ring, dict[str, Any]()
             limit = min(limit, max(LISTED_KEYS_MAX, self._limit_max * copies // len(owners)))
@@ -218,7 +222,7 @@ def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
     every = (1 << partitions_of(ring)) - 1
     at_least = [every] + [0] * quorum(copies_per_key(ring))  # partitions with 0, 1, ... votes
     for each in answers.values():
-        votes = int(each["voting"], 16) if each.get("epoch") == ring["epoch"] else 0
+        votes = int(each["voting"], base=16) if each.get("epoch") == ring["epoch"] else 0
         at_least[1:] = [more | fewer & votes for fewer, more in pairwise(at_least)]
     return at_least[-1] == every
 
@@ -230,8 +234,8 @@ def _counting_keys(ring: Any, answer: Mapping[str, Any]) -> list[bytes]:
         keys = [*map(str.encode, keys)] if types == {str} else [*map(bytes_of, keys)]
     if answer.get("epoch") != ring["epoch"] or not (answer["recovering"] or ring.get("change")):
         return keys
-    votes, shift = int(answer["voting"], 16), partition_shift(partitions_of(ring))
-    return [key for key in keys if votes >> partition_of(key, shift) & 1]
+    votes, shift = int(answer["voting"], base=16), partition_shift(partitions_of(ring))
+    return [key for key in keys if has_bit(votes, partition_of(key, shift))]
 
 
 def place_of(cursor: str | None) -> Place:
@@ -245,6 +249,6 @@ def place_of(cursor: str | None) -> Place:
     turn, _, position = cursor.rpartition("/")
     try:
         partition, key = (position or "0.").split(".")
-        return int(turn or "0"), int(partition, 16), bytes.fromhex(key)
+        return int(turn or "0"), int(partition, base=16), bytes.fromhex(key)
     except ValueError:
         raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}") from None

@@ -15,6 +15,7 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.core.messages.operations import Refused
 from cluster.core.ring.cluster_ids import are_strangers
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
+from cluster.core.values import MS_PER_S
 from cluster.environment import Environment, RealEnvironment
 from cluster.errors import (
     ClusterError,
@@ -172,7 +173,7 @@ async def _answer(connection: Connection, codec: Codec) -> Any:
             if isinstance(message, ControlReply) and message.request_id == REQUEST_ID:
                 return message.body
             if isinstance(message, Refused) and message.request_id == REQUEST_ID:
-                pause_s = message.retry_after_ms / 1000
+                pause_s = message.retry_after_ms / MS_PER_S
                 raise error_for(message.code, message.message, pause_s, message.detail)
             if isinstance(message, ProtocolFailure):
                 raise ProtocolError(f"{connection.remote}: {message.reason}")

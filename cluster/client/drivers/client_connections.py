@@ -24,7 +24,7 @@ from cluster.client.machine.in_flight.explain import no_node
 from cluster.client.machine.links import FIRST_DIAL, NotAccepted
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.output import Flush
-from cluster.core.membership.tickets import NO_TICKET, TICKET_BYTES, OwnTickets, SentTickets
+from cluster.core.membership.tickets import TICKET_BYTES, OwnTickets, SentTickets
 from cluster.errors import HandshakeRefused, ProtocolError, Unauthorized
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_PROTOCOL_ERROR
 from cluster.net.dialler_handshake import TOKEN_UNCHECKED, DiallerHandshake
@@ -46,7 +46,7 @@ NEW_CLUSTER: Final = (
     "bootstrapped again or has moved: the client uses that one from now on"
 )
 
-_Encoded: TypeAlias = tuple[Any, FrameHeader | None, float, int, list[bytes]]
+_Encoded: TypeAlias = tuple[Any, FrameHeader, float, int, list[bytes]]
 """A message with its header, the time, its ticket and its frame."""
 
 
@@ -168,7 +168,7 @@ class ClientConnections:
         self._now: Final = now
         self._sockets: Final = sockets
         self._access: Final = access
-        self._last: _Encoded = None, None, 0.0, NO_TICKET, []
+        self._last: _Encoded | None = None
         """The last message that was sent alone."""
         self._credential = access.credential(entropy)
         self._channels: dict[str, _Channel] = {}
@@ -215,14 +215,15 @@ class ClientConnections:
         self.core.close(reason)
         for watched, _ in self.core.feed.watches() if self.core.feed else ():
             watched.event.set()
-        if completed := self.actions.take()[3]:
+        *_, completed = self.actions.take()
+        if completed:
             self.core.calls.completed(completed, self._now())
         for operation in completed:
             self._sockets.complete(operation)
         if self.core.calls.pending:
             self._report(self._now(), is_last=True)
         for address, channel in self._channels.items():
-            self._hang_up(address, channel, CLOSE_NORMAL, "")
+            self._hang_up(address, channel, CLOSE_NORMAL, reason="")
         self._channels = {}
 
     # ---------------------------------------------------------------- what happens
@@ -246,7 +247,7 @@ class ClientConnections:
         """
         channel = self._channels[address]
         websocket, now, core = channel.websocket, self._now(), self.core
-        was_open, has_waited, broken = websocket.is_open, False, ""
+        was_open, has_waited, why_broken = websocket.is_open, False, ""
         for frame in websocket.receive(data):
             try:
                 if channel.has_shaken_hands:
@@ -262,14 +263,14 @@ class ClientConnections:
             except (ProtocolError, HandshakeRefused) as error:
                 if isinstance(error, HandshakeRefused):
                     self._unrefused.discard(address)
-                broken = NotAccepted(error) if isinstance(error, Unauthorized) else str(error)
+                why_broken = NotAccepted(error) if isinstance(error, Unauthorized) else str(error)
                 break
         if websocket.outgoing:
             self._send_control_frames(address, channel)
         if websocket.is_open and not was_open:
             self._greet(address, channel, now)
-        if broken:
-            self._end(address, broken, CLOSE_PROTOCOL_ERROR)
+        if why_broken:
+            self._end(address, why_broken, CLOSE_PROTOCOL_ERROR)
         elif websocket.ended:
             self._end(address, f"connection to {address} ended: {websocket.ended}")
         if self.actions.dirty:
@@ -336,9 +337,12 @@ class ClientConnections:
     def _report(self, now: float, *, is_last: bool = False) -> None:
         """Tell a node about calls that have ended."""
         found = self.core.reports(now, is_last=is_last)
-        if found and (channel := self._channels.get(found[0])):
-            for data in self._framed(channel, found[1], now):
-                if not self._sockets.send(found[0], data):
+        if found is None:
+            return
+        address, flush = found
+        if channel := self._channels.get(address):
+            for data in self._framed(channel, flush, now):
+                if not self._sockets.send(address, data):
                     channel.is_full = True
 
     def _dial(self, address: str) -> None:
@@ -432,7 +436,7 @@ class ClientConnections:
         """
         messages, compressor = flush.messages, channel.compressor
         is_alone = len(messages) == 1 and compressor is None
-        if is_alone:
+        if is_alone and self._last is not None:
             message, header, at, ticket, same = self._last
             if message is messages[0] and header is flush.header and now - at < SAME_MOMENT_S:
                 channel.tickets.add(ticket)

@@ -12,10 +12,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from cluster.core.values import BITS_PER_BYTE, bytes_for_bits
+
 _SEED_BYTES: Final = 16
 _FLOAT_BITS: Final = 53
 _MADV_WIPEONFORK: Final = 18
 _MADV_UNKNOWN: Final = -1
+_NO_FILE: Final = -1
 
 
 def new_clock() -> Callable[[], float]:
@@ -40,7 +43,7 @@ def _wiped_on_fork() -> memoryview | None:
     if sys.platform != "linux":
         return None
     try:
-        page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
+        page = mmap.mmap(_NO_FILE, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
         page.madvise(_MADV_WIPEONFORK)
     except OSError:  # before Linux 4.14, and in some sandboxes
         return None
@@ -91,7 +94,9 @@ class UniqueRandom(random.Random):
 
     def getrandbits(self, bits: int, /) -> int:
         """Return a number of so many random bits."""
-        return int.from_bytes(self._source((bits + 7) // 8)) >> (-bits % 8)
+        size = bytes_for_bits(bits)
+        surplus_bits = size * BITS_PER_BYTE - bits
+        return int.from_bytes(self._source(size)) >> surplus_bits
 
     def random(self) -> float:
         """Return a number from 0 to below 1."""

@@ -150,7 +150,11 @@ class _AsyncioConnection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Handle the end of the connection."""
-        why = "dropped by the other side or the network" if exc is None else _reason_of(exc)
+        why = (
+            "dropped by the other side or the network"
+            if exc is None
+            else _why_connection_failed(exc)
+        )
         self.lose(f"connection to {self.address} ended: {why}")
 
     def lose(self, reason: str) -> None:
@@ -430,7 +434,7 @@ class AsyncioDriver:
                 except TimeoutError:
                     reason = "no answer"
                 except OSError as error:
-                    reason = _reason_of(error)
+                    reason = _why_connection_failed(error)
                 else:
                     return
         except OSError as error:
@@ -477,7 +481,7 @@ class AsyncioDriver:
             raise
 
 
-def _reason_of(error: Exception) -> str:
+def _why_connection_failed(error: Exception) -> str:
     if isinstance(error, ssl.SSLError):
         from cluster.net.tls.errors import why_not  # noqa: PLC0415 - most clients do without
 

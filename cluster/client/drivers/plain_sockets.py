@@ -1,6 +1,6 @@
 """Non-blocking sockets for the driver of threads, in which the callers do all the work.
 
-`PlainSockets` provides the sockets that an `Exchange` needs from its driver. Only `wait` blocks;
+`PlainSockets` provides what `ClientConnections` needs from its driver. Only `wait` blocks;
 one thread at a time may call it, while others send.
 """
 
@@ -11,10 +11,12 @@ import socket
 from collections import deque
 from functools import partial
 from math import ceil, inf
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from cluster.client.drivers import host
 from cluster.client.drivers.limits import ATTEMPT_S
+from cluster.client.machine.output import AT_ONCE
+from cluster.core.values import MS_PER_S
 from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns_threads import LookupResult, SocketAddress, find
 from cluster.net.tcp.error_texts import text_of
@@ -53,8 +55,13 @@ class _SocketConnection:
         self.unsent = bytearray()
 
 
-_Polled: TypeAlias = tuple["select.poll | SelectPoll", dict[int, _SocketConnection], float]
-"""The argument of a wait: the poll object, the lines by file descriptor, and the time limit."""
+class _Polled(NamedTuple):
+    """What a wait is for. It holds while `changes` equals that count of `PlainSockets`."""
+
+    changes: int
+    poll: "select.poll | SelectPoll"
+    by_descriptor: dict[int, _SocketConnection]
+    next_attempt_at: float
 
 
 class PlainSockets:
@@ -73,8 +80,8 @@ class PlainSockets:
         self._by_address: dict[str, _SocketConnection] = {}
         self._changes = 0
         """How often the set of events to wait for has changed."""
-        self._polled: tuple[int, _Polled] | None = None
-        """The argument of the last wait, with the value of `_changes` at that time."""
+        self._polled: _Polled | None = None
+        """What the last wait was for."""
         self._found: deque[tuple[_SocketConnection, LookupResult]] = deque()
         """Results of lookups, which other threads add."""
         self._bell, self._ringer = socket.socketpair()
@@ -132,43 +139,45 @@ class PlainSockets:
         bell = self._bell.fileno()
         if bell < 0:  # closed by another thread
             return []
-        known, self._polled = self._polled, None  # a signal handler may wait meanwhile, too
-        if known is None or known[0] != self._changes:
-            known = self._changes, self._to_poll()
-            known[1][0].register(bell, READABLE)
-        poll, lines, next_at = known[1]
+        polled, self._polled = self._polled, None  # a signal handler may wait meanwhile, too
+        if polled is None or polled.changes != self._changes:
+            polled = self._to_poll()
+            polled.poll.register(bell, READABLE)
         wait_s = 0.0
-        if until:
-            wait_s = min(max(0.0, min(until, next_at) - host.now()), _WAITS_MAX_S)
+        if until != AT_ONCE:
+            left_s = min(until, polled.next_attempt_at) - host.now()
+            wait_s = min(max(0.0, left_s), _WAITS_MAX_S)
         found = []
-        for number, what in poll.poll(ceil(wait_s * 1000)):
-            if number in lines:
-                found.append((lines[number], what))
-            elif number == bell:
+        for descriptor, events in polled.poll.poll(ceil(wait_s * MS_PER_S)):
+            if descriptor in polled.by_descriptor:
+                found.append((polled.by_descriptor[descriptor], events))
+            elif descriptor == bell:
                 with contextlib.suppress(OSError):  # closed by another thread
                     self._bell.recv(RECEIVE_BYTES)
-        self._polled = known
+        self._polled = polled
         return found
 
     def has_pending_events(self) -> bool:
         """Whether there are events that the thread in `wait` has to handle."""
-        poll, _, until = self._to_poll()
-        return bool(self._found) or until <= host.now() or bool(poll.poll(0))
+        polled = self._to_poll()
+        return bool(self._found or polled.next_attempt_at <= host.now() or polled.poll.poll(0))
 
     def _to_poll(self) -> _Polled:
+        """Collect the events to wait for."""
+        changes = self._changes  # first, since another thread may make a change meanwhile
         poll = select.poll() if hasattr(select, "poll") else SelectPoll()
-        lines: dict[int, _SocketConnection] = {}
+        by_descriptor: dict[int, _SocketConnection] = {}
         until = inf
         for connection in list(self._by_address.values()):
             until = min(until, connection.next_at)
             sock = connection.sock
             if connection.reason:
-                until = 0.0
+                until = AT_ONCE
             elif sock is not None and (number := sock.fileno()) >= 0:
-                lines[number] = connection
+                by_descriptor[number] = connection
                 wants = READABLE if connection.is_up else WRITABLE
                 poll.register(number, wants | WRITABLE if connection.unsent else wants)
-        return poll, lines, until
+        return _Polled(changes, poll, by_descriptor, until)
 
     def wake_waiter(self) -> None:
         """Make the `wait` of another thread return."""
@@ -194,7 +203,7 @@ class PlainSockets:
             if what & ~WRITABLE:
                 self._read(connection, connections)
         known = self._polled
-        if known is None or known[0] != self._changes or known[1][2] <= host.now():
+        if known is None or known.changes != self._changes or known.next_attempt_at <= host.now():
             self._continue_attempts(connections)
 
     def _continue_attempts(self, connections: "ClientConnections") -> None:
@@ -256,7 +265,7 @@ class PlainSockets:
                 connection.next_at = host.now() + ATTEMPT_S if connection.places else inf
                 self._changes += 1
                 return
-            connection.reason = _reason_of(failure)
+            connection.reason = _text_of_errno(failure)
             if connection.sock is not None:
                 connection.sock.close()
                 connection.sock = None
@@ -269,7 +278,7 @@ class PlainSockets:
         failure = connection.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if failure:
             self._try_next(connection)
-            connection.reason = connection.reason and _reason_of(failure)
+            connection.reason = connection.reason and _text_of_errno(failure)
             return
         connection.is_up, connection.next_at = True, inf
         self._changes += 1
@@ -303,7 +312,9 @@ class PlainSockets:
         except BlockingIOError:
             return
         except OSError as error:
-            self._drop(connection, connections, _ended(connection, _reason_of(error.errno or 0)))
+            self._drop(
+                connection, connections, _ended(connection, _text_of_errno(error.errno or 0))
+            )
             return
         if connection.session is not None:
             self._read_sealed(connection, connection.session, data, connections)
@@ -350,5 +361,5 @@ def _ended(connection: _SocketConnection, reason: str) -> str:
     return f"connection to {connection.address} ended: {reason}"
 
 
-def _reason_of(number: int) -> str:
+def _text_of_errno(number: int) -> str:
     return text_of(number).lower()

@@ -4,7 +4,7 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.client.machine.node_time import ASK_EVERY_S
 from cluster.client.machine.operation import ControlOperation
-from cluster.core.values import Level, NodeId
+from cluster.core.values import MS_PER_S, Level, NodeId
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
@@ -55,7 +55,7 @@ async def _ask_members(driver: "Driver", until: float) -> None:
         if wall_ms is None:
             continue
         now = driver.now()
-        offsets_ms.append(wall_ms - now * 1000)
+        offsets_ms.append(wall_ms - now * MS_PER_S)
         if time.told(offsets_ms, len(members), now):
             return
 

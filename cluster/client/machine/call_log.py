@@ -22,7 +22,18 @@ from weakref import ref
 from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.trace_context import current_context, end_span, start_span
 from cluster.core.messages.operations import CallReport, chain_of
-from cluster.core.telemetry.calls import CALLER_LEFT, LARGE_BYTES, OK, SLOW_S, STEPS_MAX, Call, Step
+from cluster.core.telemetry.calls import (
+    CALLER_LEFT,
+    LARGE_BYTES,
+    NO_CHAIN,
+    NO_NODE,
+    NO_WAIT,
+    OK,
+    SLOW_S,
+    STEPS_MAX,
+    Call,
+    Step,
+)
 from cluster.errors import ClusterError, reason_of
 
 PERIOD_S: Final = 10.0
@@ -111,7 +122,7 @@ class WholeCall:
 
     def add_wait(self, wait: Call) -> None:
         """Add a wait to the call."""
-        self.add([[(wait.ended, "wait", wait.name, "", 0, wait.took_s)]])
+        self.add([[(wait.ended, "wait", wait.name, NO_NODE, NO_CHAIN, wait.took_s)]])
 
     def add(self, steps: Sequence[list[Step]]) -> None:
         """Add steps to the call, unless it has ended."""
@@ -140,13 +151,20 @@ class CallLog:
         self.session_id = session_id
         self._left_out = 0
         """Failed calls without a report; the next report tells their number."""
-        self._numbers: Final = count(-1, -1)  # those of requests count up
+        self._numbers: Final = count(start=-1, step=-1)  # those of requests count up
         self._stalls: Final = deque[Step](maxlen=STALLS_MAX)
         self._ticked_at = inf
         self._last: Call | None = None
         self._is_last_known = False
         """Whether the last call has its final chain."""
-        self._slowest, self._others, self._until = [SLOW_S] * SLOWEST, 0, -inf
+        self._begin_period(-inf)
+
+    def _begin_period(self, now: float) -> None:
+        """Renew the allowance of reports."""
+        self._slowest = [SLOW_S] * SLOWEST
+        """A heap of the longest durations in this period. A call is slow if it beats the first."""
+        self._others = 0
+        self._until = now + PERIOD_S
 
     @property
     def pending_since(self) -> float:
@@ -158,30 +176,33 @@ class CallLog:
         call = self._last
         if call is not None and not self._is_last_known:
             self.end(call, is_wanted=True)
-        return 0 if call is None else call.chain
+        return NO_CHAIN if call is None else call.chain
 
     def ticked(self, due_at: float, now: float) -> None:
         """Note a tick of the client. If it is late, the program has kept it from running."""
         was_planned = due_at >= self._ticked_at  # an earlier time only asks for a tick at once
         self._ticked_at = now
         if was_planned and now - due_at >= SLOW_S:
-            stall = now, "note", "Stall", "", 0, now - due_at
+            stall = now, "note", "Stall", NO_NODE, NO_CHAIN, now - due_at
             self._stalls.append(stall)
             for call in self.pending.copy():  # their answers were read before this tick
                 _add_stalls(call, [stall])
 
     def completed(self, operations: Sequence[BatchOperation], now: float) -> None:
         """End operations that have their outcomes, or whose callers have left."""
-        fast_s = -inf if self.on_call else self._slowest[0] if now < self._until else SLOW_S
+        slow_after_s = self._slowest[0] if now < self._until else SLOW_S
         for each in operations:
             if each.origin is None:
                 continue
-            (name, started, whole, span), each.origin = each.origin, None
-            if now - started > fast_s:
+            name, started, whole, span = each.origin
+            each.origin = None
+            is_notable = now - started > slow_after_s or self.on_call is not None
+            if is_notable:
                 _add_size(each, now)
             if whole is not None:
                 whole.add_operation(each, name)
-            elif name and (now - started > fast_s or each.error or span or each is operations[-1]):
+            elif name and (is_notable or each.error or span or each is operations[-1]):
+                # The last one is needed, too: the program may ask for `last_chain`.
                 keys = each.keys
                 steps = [*each.steps]
                 call = Call(
@@ -201,7 +222,7 @@ class CallLog:
     def end(self, call: Call, *, is_wanted: bool = False) -> None:
         """Take a call that has ended."""
         if call.ended >= self._until:
-            self._slowest, self._others, self._until = [SLOW_S] * SLOWEST, 0, call.ended + PERIOD_S
+            self._begin_period(call.ended)
         is_slow = call.ended - call.started > self._slowest[0]
         is_known = is_slow or is_wanted or call.outcome != OK or self.on_call is not None
         self._last, self._is_last_known = call, is_known
@@ -251,7 +272,10 @@ class CallLog:
 
 def _report_of(call: Call, now: float, left_out: int) -> CallReport:
     """Return the report of a call. It has ages instead of times, since nodes have other clocks."""
-    steps = [(float(now - step[0]), *step[1:]) for step in call.kept_steps()]
+    steps = [
+        (float(now - at), kind, name, node, chain, wait_s)
+        for at, kind, name, node, chain, wait_s in call.kept_steps()
+    ]
     head = call.chain, call.name, call.key, call.key_count, call.level, call.outcome
     return CallReport(*head, call.took_s, now - call.ended, steps, call.reason, left_out)
 
@@ -278,7 +302,7 @@ def _add_size(operation: BatchOperation, now: float) -> None:
         if type(each) is bytes:
             size_bytes += len(each)
     if size_bytes >= LARGE_BYTES:
-        operation.steps += ([(now, "note", "Size", "", size_bytes, 0.0)],)
+        operation.steps += ([(now, "note", "Size", NO_NODE, size_bytes, NO_WAIT)],)
 
 
 def note_outcome(call: Call, error: BaseException | None) -> None:

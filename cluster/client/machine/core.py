@@ -37,6 +37,7 @@ from cluster.core.membership.home import Home
 from cluster.core.messages.following import Changed
 from cluster.core.messages.operations import InquiryReply, Refused, Settled
 from cluster.core.ring.ring_spec import RingSpec
+from cluster.core.values import HASH_BITS
 from cluster.errors import InvalidValue
 from cluster.wire.client_messages import FrameHeader, ProtocolFailure, RingRequest, RingState
 from cluster.wire.handshake import Welcome
@@ -113,7 +114,7 @@ class ClientCore:
         self._connector: Final = Connector(self._links, self.actions, on_new_home)
         self._router: Final = Router(
             prefer_owners=prefer_owners,
-            order=rng.getrandbits(64),
+            order=rng.getrandbits(HASH_BITS),
             has_near_cache=lambda: self.feed is not None,
         )
         self._slow_nodes: Final = SlowNodes()
@@ -140,7 +141,7 @@ class ClientCore:
             on_contended=self._handle_contention,
         )
         self._may_bundle: Final = bundle
-        self._header = FrameHeader(0, 0, 0)
+        self._header = FrameHeader(clock=0, epoch=0, digest=0)
         """The header of the last frame; the next one has it, too, unless the clock has advanced."""
 
         self._direct: DirectQuorums | None = None
@@ -421,7 +422,8 @@ class ClientCore:
         self._silence.probe_sent(link, now)
         link.told_unreached = self._links.unreached()
         request = RingRequest(link.told_unreached)
-        return Flush(FrameHeader(self.session.clock, 0, 0), [request], has_more=True)
+        without_ring = FrameHeader(self.session.clock, epoch=0, digest=0)
+        return Flush(without_ring, [request], has_more=True)
 
     def send_now(self, address: str) -> None:
         """Send the requests that have waited for an answer of this node."""
@@ -632,7 +634,7 @@ class ClientCore:
         """Tell the router, the near cache and the direct path that another ring holds."""
         # Only current owners send invalidations, so a client with a near cache asks them at once.
         self._router.set_ring(ring, now if self.feed is None else None)
-        self._header = FrameHeader(0, ring.epoch, ring.digest)
+        self._header = FrameHeader(clock=0, epoch=ring.epoch, digest=ring.digest)
         if self.feed is not None:
             self.feed.moved(ring)
         if self._direct is not None:

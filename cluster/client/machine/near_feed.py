@@ -21,7 +21,7 @@ import attrs
 from cluster.client.machine.links import ClientLink
 from cluster.core.messages.following import CHANGE_BYTES, HASH_BYTES, Changed, Follow
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import hash_of, partition_shift
+from cluster.core.values import BITS_PER_BYTE, bytes_for_bits, hash_of, partition_shift
 
 if TYPE_CHECKING:  # short programs never compute the owners
     from cluster.core.ring.ring import RingView
@@ -132,9 +132,10 @@ class Feed:
             self._on_missed(idle, self._partitions)  # the answer to a read may be under way
         known.partitions |= new
         self._followed |= new
-        bits = bytearray((self._partitions + 7) // 8)
+        bits = bytearray(bytes_for_bits(self._partitions))
         for partition in known.partitions:
-            bits[partition >> 3] |= 1 << (partition & 7)
+            byte, bit = divmod(partition, BITS_PER_BYTE)
+            bits[byte] |= 1 << bit
         return (Follow(bytes(bits)),)
 
     def met(self, nodes: AbstractSet[str], view: "RingView") -> None:

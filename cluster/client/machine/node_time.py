@@ -17,7 +17,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT
-from cluster.core.values import COUNTER_BITS, NodeId
+from cluster.core.values import COUNTER_BITS, MS_PER_S, NodeId
 
 if TYPE_CHECKING:  # links are loaded only when a client connects
     from cluster.client.machine.links import ClientLink, Links
@@ -30,8 +30,6 @@ ASK_EVERY_S: Final = 2.0
 
 ASKED_MAX: Final = 5
 """Most ring members that are asked for the time."""
-
-_MS: Final = 1000
 
 
 class NodeTime:
@@ -58,13 +56,13 @@ class NodeTime:
     def welcomed(self, wall_ms: int, now: float) -> None:
         """Take the clock in the first handshake. It may be wrong, so it only confirms readings."""
         if wall_ms and self._offset_ms is None:
-            self._offset_ms = wall_ms - now * _MS
+            self._offset_ms = wall_ms - now * MS_PER_S
 
     def wall_ms(self, now: float) -> float:
         """Return the time of the nodes in milliseconds since the epoch, just after an answer."""
         reading_ms = self._reading_ms()
         if self._are_readings_ahead and self._offset_ms is not None:
-            return min(reading_ms, now * _MS + self._offset_ms)
+            return min(reading_ms, now * MS_PER_S + self._offset_ms)
         return reading_ms
 
     def reached_ms(self) -> int:
@@ -76,7 +74,7 @@ class NodeTime:
         links = self._heard()
         if self._offset_ms is None or not links:
             return False
-        told_ms = max(link.heard_at for link in links) * _MS + self._offset_ms
+        told_ms = max(link.heard_at for link in links) * MS_PER_S + self._offset_ms
         return abs(self._reading_ms() - told_ms) > AGREE_MS
 
     def whom_to_ask(self, now: float) -> list[tuple[NodeId, bool]]:
@@ -99,7 +97,7 @@ class NodeTime:
         if offset_ms is None:
             return False
         self._offset_ms = offset_ms
-        self._are_readings_ahead = self._reading_ms() - (now * _MS + offset_ms) > AGREE_MS
+        self._are_readings_ahead = self._reading_ms() - (now * MS_PER_S + offset_ms) > AGREE_MS
         return True
 
     def _reading_ms(self) -> int:

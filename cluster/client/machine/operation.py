@@ -15,6 +15,7 @@ import attrs
 
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import (
+    NO_TTL,
     Atomic,
     AtomicKind,
     ClientRequest,
@@ -26,7 +27,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.telemetry.calls import Step
-from cluster.core.values import Level, Stamp
+from cluster.core.values import NO_STAMP, Level, Stamp
 from cluster.errors import ClusterError
 from cluster.wire.control import ControlRequest
 
@@ -35,6 +36,11 @@ if TYPE_CHECKING:  # programs that only import the client need no links
 
 Request = ClientRequest | ControlRequest
 
+
+ANY_RELEASE_TAG: Final = 0
+"""Stands for the tags of requests that nodes of every release know."""
+
+EXPIRE_TAG: Final = 7
 
 DIRECT_TAG: Final = 10
 """The highest tag of the direct path's requests. Nodes that know it can continue writes that a
@@ -68,8 +74,8 @@ class BatchOperation:
 
     meets_others: ClassVar[bool] = False
     """Whether it is meant for keys that other clients change, too."""
-    needs_tag: ClassVar[int] = 0
-    """The tag of its request if older nodes do not know it; otherwise 0."""
+    needs_tag: ClassVar[int] = ANY_RELEASE_TAG
+    """The tag of its request if older nodes do not know it."""
 
     level: Level
     deadline: float
@@ -123,7 +129,7 @@ class BatchOperation:
 
     @property
     def tag(self) -> int:
-        """The highest tag that a node must know to execute this; 0: any node can."""
+        """The highest tag that a node must know to execute this."""
         return DIRECT_TAG if self.tried else self.needs_tag
 
     @property
@@ -162,7 +168,8 @@ class BatchOperation:
 
     def _tried_of(self, indices: Sequence[int] | None) -> bytes:
         """Return the tried stamps for keys that go to a coordinator in one request."""
-        return self.tried.get(indices[0] if indices else 0, b"")
+        first = indices[0] if indices else 0
+        return self.tried.get(first, NO_STAMP)
 
     def set_outcome(self, index: int, outcome: Any) -> None:
         """Give a key its outcome, unless it has one already."""
@@ -226,7 +233,7 @@ class WriteOperation(BatchOperation):
     """Writes keys. The outcome of a key is its new stamp."""
 
     bodies: list[bytes]
-    ttl_ms: int = 0
+    ttl_ms: int = NO_TTL
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Write:
         """Make a `Write`."""
@@ -241,7 +248,7 @@ class WriteOperation(BatchOperation):
             bodies,
             self.ttl_ms,
             self.trace,
-            self._tried_of(indices) if self.tried else b"",
+            self._tried_of(indices) if self.tried else NO_STAMP,
         )
 
 
@@ -273,7 +280,7 @@ class TouchOperation(BatchOperation):
 class ExpireOperation(TouchOperation):
     """Sets the expiry of keys; a `ttl_ms` of 0 removes it. Outcomes are those of a touch."""
 
-    needs_tag: ClassVar[int] = 7
+    needs_tag: ClassVar[int] = EXPIRE_TAG
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Expire:
         """Make an `Expire`."""
@@ -296,7 +303,7 @@ class AtomicOperation(BatchOperation):
     kind: AtomicKind
     bodies: list[bytes] = attrs.field(factory=list)
     conditions: list[bytes] = attrs.field(factory=list)
-    ttl_ms: int = 0
+    ttl_ms: int = NO_TTL
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> Atomic:
         """Make an `Atomic`."""

@@ -34,7 +34,7 @@ from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX, ROUND_KEYS_MAX
 from cluster.core.ring.ring_spec import RingSpec
-from cluster.core.values import Level, hash_of, partition_shift
+from cluster.core.values import HASH_BITS, Level, hash_of, partition_shift
 
 if TYPE_CHECKING:
     from cluster.core.ring.placement.assign import Table
@@ -78,7 +78,7 @@ class Router:
         *,
         prefer_owners: bool = True,
         order: int = 0,
-        has_near_cache: Callable[[], bool] = bool,
+        has_near_cache: Callable[[], bool] = lambda: False,
     ) -> None:
         self.ring: RingSpec | None = None
         self._view: RingView | None = None
@@ -92,7 +92,7 @@ class Router:
         late.
         """
         self._routes: list[tuple[ClientLink, ...] | None] = [None]
-        self._shift = 64  # without a ring there is one partition without owners
+        self._shift = HASH_BITS  # without a ring there is one partition without owners
         self._turn = 0
         self._making: Steps[RingView] | None = None
         """Computes the owners in `ring`, while requests are routed by the previous ring."""
@@ -268,7 +268,8 @@ class Router:
             owned = Counter(chain.from_iterable(left.values()))
             most = max(owned[link.node_id] for link in rotated)
             best = [link for link in rotated if owned[link.node_id] == most]
-            if not needs_owners or most in (0, len(left)):  # 0: no owner is connected
+            is_any_owner_connected = most > 0
+            if not needs_owners or not is_any_owner_connected or most == len(left):
                 return [*bundles, (list(left), best)]
             taken = [index for index, owners in left.items() if best[0].node_id in owners]
             bundles.append((taken, best[:1]))
@@ -291,8 +292,7 @@ def _stayers_first(view: "RingView") -> "Table":
 def sizes_of(operation: BatchOperation, bytes_max: int) -> list[int]:
     """Return the bytes of each key with its value; empty if all together are within the limit."""
     keys = operation.keys
-    has_bodies = isinstance(operation, WriteOperation | AtomicOperation)
-    bodies = operation.bodies if has_bodies else ()  # type: ignore[attr-defined] # just seen
+    bodies = operation.bodies if isinstance(operation, WriteOperation | AtomicOperation) else ()
     total = sum(map(len, keys)) + sum(map(len, bodies)) + KEY_OVERHEAD_BYTES * len(keys)
     if total <= bytes_max:
         return []

@@ -28,7 +28,7 @@ from itertools import repeat
 from typing import Final
 
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
+from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot, wall_ms_of
 from cluster.core.values import COUNTER_BITS
 
 KEYS_REMEMBERED: Final = 10_000
@@ -94,7 +94,7 @@ class SeenStamps:
             mark = stamp + _TOMBSTONE
         elif ttl_ms:
             # A stamp is never below its node's wall clock, so this is not before the real expiry.
-            expiry_ms = (hlc_of(stamp) >> COUNTER_BITS) + ttl_ms
+            expiry_ms = (wall_ms_of(stamp)) + ttl_ms
             mark = stamp + _EXPIRES + expiry_ms.to_bytes(rec.EXPIRY_BYTES, "big")
         if mark >= self._newest:
             self._newest = mark  # above all marks, so no mark can get lower

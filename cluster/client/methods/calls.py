@@ -30,9 +30,10 @@ from cluster.client.values import (
     encode_keys,
     ttl_to_ms,
 )
-from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.record import has_value
+from cluster.core.messages.operations import NO_TTL, AtomicKind
+from cluster.core.storage.record import ENCODING_BYTES, has_value
 from cluster.core.telemetry.calls import Call
+from cluster.core.values import MS_PER_S
 from cluster.errors import BatchError, ClusterError, ValueTooLarge
 
 if TYPE_CHECKING:
@@ -41,7 +42,6 @@ if TYPE_CHECKING:
     from cluster.client.near.near_cache import NearCache
 
 
-_MS: Final = 1000
 _VERBS: Final = {kind: kind.verb for kind in AtomicKind}
 
 
@@ -137,7 +137,7 @@ class Calls:
         """Remove values that are too large for the nodes; returns an error for each, too."""
         if not isinstance(operation, WriteOperation | AtomicOperation):
             return operation, {}
-        limit = self._driver.core.value_bytes_max + 1
+        limit = self._driver.core.value_bytes_max + ENCODING_BYTES
         if max(map(len, operation.bodies), default=0) <= limit:
             return operation, {}
         pairs = dict(zip(operation.keys, operation.bodies, strict=True))
@@ -160,7 +160,7 @@ class Calls:
         level, deadline = self._level_and_deadline(Consistency.LINEARIZABLE, timeout)
         bodies = [body] if body else []
         conditions = [condition] if condition else []
-        ttl_ms = 0 if ttl is None else ttl_to_ms(ttl)
+        ttl_ms = NO_TTL if ttl is None else ttl_to_ms(ttl)
         operation = AtomicOperation(
             level, deadline, [encode_key(key, self._prefix)], kind, bodies, conditions, ttl_ms
         )
@@ -175,13 +175,13 @@ class Calls:
 
     def _within_limit(self, body: bytes) -> bytes:
         """Return a body, unless it is too large for the nodes."""
-        if len(body) - 1 > self._driver.core.value_bytes_max:  # without the encoding
+        if len(body) - ENCODING_BYTES > self._driver.core.value_bytes_max:
             raise self._too_large(body)
         return body
 
     def _too_large(self, body: bytes) -> ValueTooLarge:
         return ValueTooLarge(
-            f"a value has {len(body) - 1} bytes; "
+            f"a value has {len(body) - ENCODING_BYTES} bytes; "
             f"the nodes store at most {self._driver.core.value_bytes_max}"
         )
 
@@ -192,12 +192,13 @@ class _TooLargeInBatch(BatchError, ValueTooLarge):
 
 def one_call(driver: "Driver", name: str) -> WholeCall:
     """Return a block whose operations are one call in traces."""
-    return WholeCall(Call(name, driver.deadline(0.0)), driver.now, driver.core.calls.end)
+    started = driver.deadline(timeout_s=0.0)  # unlike `now`, this raises `WrongContext`
+    return WholeCall(Call(name, started), driver.now, driver.core.calls.end)
 
 
 def cluster_time_s(driver: "Driver") -> float:
     """Return the time of the nodes in seconds since the epoch, after `check_time`."""
-    return driver.core.time.wall_ms(driver.now()) / _MS
+    return driver.core.time.wall_ms(driver.now()) / MS_PER_S
 
 
 def single(outcomes: list[Any]) -> Any:

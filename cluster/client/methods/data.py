@@ -27,7 +27,7 @@ from cluster.client.values import (
     pairs_of_batch,
     ttl_to_ms,
 )
-from cluster.core.messages.operations import AtomicKind
+from cluster.core.messages.operations import NO_TTL, AtomicKind
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, stamp_of
 from cluster.errors import ClusterError, InvalidValue
 
@@ -165,7 +165,7 @@ class DataCache(Calls):
         """
         body = self._encode_value(value)
         level, deadline = self._level_and_deadline(consistency, timeout)
-        ttl_ms = 0 if ttl is None else ttl_to_ms(ttl)
+        ttl_ms = NO_TTL if ttl is None else ttl_to_ms(ttl)
         operation = WriteOperation(level, deadline, [encode_key(key, self._prefix)], [body], ttl_ms)
         await self._runner.run(operation, "set")
         return Stamp(single(operation.outcomes))

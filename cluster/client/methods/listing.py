@@ -116,8 +116,12 @@ class KeyIterator(AsyncIterator[Any]):
                 if is_sure and not was_found:
                     found.append(key)
         after = place_of(page.after)
-        passed = [key for key, (until, _) in ahead.items() if until <= after]
-        doubtful = [key for key in passed if not ahead.pop(key)[1]]
+        doubtful = []
+        for key, (until, was_found) in list(ahead.items()):
+            if until <= after:  # no further page can list it
+                del ahead[key]
+                if not was_found:
+                    doubtful.append(key)
         for at in range(0, len(doubtful), CHECKED_AT_ONCE):
             some = doubtful[at : at + CHECKED_AT_ONCE]
             found += await self._patiently(partial(self._existing, some))

@@ -40,9 +40,9 @@ from cluster.client.near.options import Near
 from cluster.client.near.outcomes import ABSENT, KEPT_DECODED, MISSED
 from cluster.client.near.store import NOTHING, Asked, Ended, NearEntry, NearStore
 from cluster.core.messages.operations import AtomicKind
-from cluster.core.storage.clock import STAMP_BYTES, hlc_of
+from cluster.core.storage.clock import STAMP_BYTES, wall_ms_of
 from cluster.core.storage.record import expiry_of, has_value, make, tombstone
-from cluster.core.values import COUNTER_BITS, Level
+from cluster.core.values import MS_PER_S, Level
 from cluster.errors import ClusterError, Effect, InvalidValue
 
 if TYPE_CHECKING:
@@ -53,7 +53,6 @@ if TYPE_CHECKING:
 CATCH_UP_S: Final = 0.01
 """Seconds between two checks for invalidations, in clients that do not get them by themselves."""
 
-_MS: Final = 1000
 
 R = TypeVar("R")
 
@@ -318,8 +317,8 @@ class NearCache:
 
         Its time to live began when the write was sent, or later.
         """
-        expiry_ms = (hlc_of(stamp) >> COUNTER_BITS) + ttl_ms if ttl_ms else 0
-        life_s = ttl_ms / _MS if ttl_ms else inf
+        expiry_ms = (wall_ms_of(stamp)) + ttl_ms if ttl_ms else 0
+        life_s = ttl_ms / MS_PER_S if ttl_ms else inf
         self._keep(store, key, make(stamp, body, expiry_ms), asked, life_s)
 
     def _keep(
@@ -337,7 +336,7 @@ class NearCache:
             if has_value(record) and (expiry_ms := expiry_of(record)):
                 # This is the time of the nodes at some moment since the request was sent.
                 wall_ms = self._driver.core.time.wall_ms(self._driver.now())
-                life_s = (expiry_ms - wall_ms) / _MS
+                life_s = (expiry_ms - wall_ms) / MS_PER_S
         store.keep(
             key,
             record,

@@ -30,7 +30,7 @@ import attrs
 from cluster.core.messages.following import CHANGE_BYTES, HASH_BYTES
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, is_lease
-from cluster.core.values import hash_of, partition_shift
+from cluster.core.values import NO_STAMP, hash_of, partition_shift
 
 ENTRY_BYTES: Final = 580
 """Approximate bytes that an entry takes in addition to its key and record."""
@@ -139,7 +139,7 @@ class NearStore:
         self._entries_max = entries_max
         self._bytes_max = bytes_max
         self._since = [since] * SLOTS
-        self._told = [(-inf, b"")] * SLOTS
+        self._told = [(-inf, NO_STAMP)] * SLOTS
         """For each part of the hash space the time of the last invalidation, and the highest stamp
         in one.
         """
@@ -249,7 +249,8 @@ class NearStore:
             hashed = int.from_bytes(changes[at : at + HASH_BYTES], "big")
             stamp = changes[at + HASH_BYTES : at + CHANGE_BYTES]
             slot = hashed >> _SLOT_SHIFT
-            self._told[slot] = (now, max(stamp, self._told[slot][1]))
+            _, highest = self._told[slot]
+            self._told[slot] = (now, max(stamp, highest))
             key = self._keys.get(hashed)
             if key is not None:
                 held += 1

@@ -129,7 +129,8 @@ _ANYTHING: Final = Expected(object)
 
 def expected_of(function: Callable[..., Any]) -> Expected:
     """Return what a function, a method or another callable object is declared to return."""
-    inner = inspect.unwrap(parts_of(function)[0])
+    unbound, _, _ = parts_of(function)
+    inner = inspect.unwrap(unbound)
     if isinstance(inner, type):
         return Expected(inner)
     if not inspect.isroutine(inner):

@@ -18,7 +18,7 @@ import attrs
 
 from cluster.client._interruption import is_of_signal_handler
 from cluster.client.adapters.descriptions import digest, text_of
-from cluster.client.adapters.names import first_holder, imported_name, is_importable
+from cluster.client.adapters.names import first_holder, imported_name, is_importable, is_local_name
 from cluster.errors import InvalidKey
 
 _INITIALISERS: Final = ("__init__", "__post_init__", "__attrs_post_init__", "model_post_init")
@@ -53,7 +53,7 @@ def is_identified_by_fingerprint(kind: type) -> bool:
     and settings. Those of `namedtuple` have none of their own, and pydantic's `Page[User]` has
     those of `Page`.
     """
-    if is_named_tuple(kind) and kind.__bases__ == (tuple,) and "<" not in kind.__qualname__:
+    if is_named_tuple(kind) and kind.__bases__ == (tuple,) and not is_local_name(kind.__qualname__):
         return True
     origin = vars(kind).get("__pydantic_generic_metadata__", {}).get("origin") or kind
     return is_importable(origin) and first_holder(origin) is origin

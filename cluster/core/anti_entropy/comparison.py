@@ -46,6 +46,10 @@ from cluster.core.anti_entropy.digest_queries import (
     leaf_chunks,
 )
 from cluster.core.messages.digests import (
+    INNER_LEVEL,
+    KEY_LEVEL,
+    LEAF_LEVEL,
+    ROOT_LEVEL,
     Answer,
     DigestReply,
     DigestRequest,
@@ -66,7 +70,7 @@ PARTS_AT_ONCE: Final = 4
 ms of work."""
 PAIRS_AT_ONCE: Final = 250
 """Pairs to look at without a pause, 2 to 3 us each if they differ."""
-_NOW: Final = 0.0
+_END_OF_SLICE: Final = 0.0
 """A pause of 0 s, which only ends the slice."""
 
 COMPARED: Final = frozenset({"clean", "settled", "repaired", "partial", "full"})
@@ -190,9 +194,9 @@ class Comparison:
         result = self._result
         excluded = frozenset(dirty[self._limits.partitions :])
         dirty = dirty[: self._limits.partitions]
-        inners, left = yield from self._below(1, dirty)
+        inners, left = yield from self._below(INNER_LEVEL, dirty)
         excluded |= frozenset(left)
-        leaves, left = yield from self._below(2, inners)
+        leaves, left = yield from self._below(LEAF_LEVEL, inners)
         excluded |= {inner // FAN_OUT for inner in left}
         first = DifferencesFound(self._limits.keys)
         left = yield from self._differences(leaves, first)
@@ -214,23 +218,27 @@ class Comparison:
             as equal, since neither node is recovering them or names them as `hinted`.
         """
         shared = self._geometry.shared
-        (mine,) = yield [self._question(DigestRequest(self._new_id(), 0, []), peer=False)]
+        request = DigestRequest(self._new_id(), ROOT_LEVEL, items=[])
+        (mine,) = yield [self._question(request, peer=False)]
         assert isinstance(mine.own, DigestReply), "checked when it came"
         own = mine.own.sums or bytes(DIGEST_BYTES * len(shared))
-        asleep = set(_bits_of(mine.own.warming))
+        recovering = set(_bits_of(mine.own.warming))
         roots = unpacked(own)
-        root = root_sum([*roots, *(-roots[at] for at in asleep)])
-        (asked,) = yield [self._question(DigestRequest(self._new_id(), 0, [], root), own=False)]
+        root = root_sum([*roots, *(-roots[at] for at in recovering)])
+        request = DigestRequest(self._new_id(), ROOT_LEVEL, items=[], root=root)
+        (asked,) = yield [self._question(request, own=False)]
         assert isinstance(asked.theirs, DigestReply), "checked when it came"
         theirs = asked.theirs
-        asleep |= set(_bits_of(theirs.warming))
+        recovering |= set(_bits_of(theirs.warming))
         positions = differing(own, theirs.sums) if theirs.sums else []
-        dirty = [shared[at] for at in positions if at not in asleep]
+        dirty = [shared[at] for at in positions if at not in recovering]
         hinted = {*mine.own.hinted, *theirs.hinted}
         looked_at = list(shared)
-        if asleep or hinted:
+        if recovering or hinted:
             looked_at = [
-                each for at, each in enumerate(shared) if at not in asleep and each not in hinted
+                each
+                for at, each in enumerate(shared)
+                if at not in recovering and each not in hinted
             ]
         elif not dirty:
             self._result.root = root
@@ -273,16 +281,16 @@ class Comparison:
     ) -> Generator[Step, _Answered, list[int]]:
         """Compare the versions in these leaves, and return the leaves that were not looked at."""
         if len(leaves) > PAIRS_AT_ONCE:
-            yield _NOW  # finding these leaves has taken its time
+            yield _END_OF_SLICE  # finding these leaves has taken its time
         todo = deque(leaf_chunks(leaves))
         while todo and not found.is_full:
             rests: list[list[int]] = []
-            for part in (yield self._portion(3, todo)):
+            for part in (yield self._portion(KEY_LEVEL, todo)):
                 own, theirs, answered, rest = _both(part)
                 pairs_of_both = zip(answered, _runs(own), _runs(theirs), strict=False)
                 for leaf, mine, others in pairs_of_both:
-                    if self._is_enough(len(mine) + len(others)):
-                        yield _NOW
+                    if self._is_pause_due(len(mine) + len(others)):
+                        yield _END_OF_SLICE
                     apart = compare_pairs(leaf, mine, others, self._ages, self._result.at_ms)
                     found.add(leaf, *apart)
                 if rest:
@@ -290,7 +298,7 @@ class Comparison:
             todo.extendleft(reversed(rests))
         return [leaf for chunk in todo for leaf in chunk]
 
-    def _is_enough(self, pairs: int) -> bool:
+    def _is_pause_due(self, pairs: int) -> bool:
         """Whether to pause before looking at this many more pairs."""
         self._looked += pairs
         if self._looked <= PAIRS_AT_ONCE:
@@ -304,13 +312,14 @@ class Comparison:
         return [self._question(DigestRequest(self._new_id(), level, items)) for items in some]
 
     def _repair(self, first: DifferencesFound) -> _Flow:
+        """Compare the differing leaves again, and repair the keys that are still behind."""
         second = DifferencesFound(among=first.apart)
         yield from self._differences(list(first.leaves), second)
         apart, pull, push = second.apart, list[int](), list[int]()
         key_hashes = iter(apart)
         while some := list(islice(key_hashes, PAIRS_AT_ONCE)):
-            if self._is_enough(len(some)):
-                yield _NOW
+            if self._is_pause_due(len(some)):
+                yield _END_OF_SLICE
             behind, ahead = still_behind(first.apart, apart, some)
             pull += behind
             push += ahead
@@ -342,8 +351,8 @@ class Comparison:
                 self.left_out = True
                 return
             answered = yield [self._records(each, apart, peer=False) for each in some]
-            pushes = [self._covered(part, part.own, todo)[0] for part in answered]
-            repairs = [PushThere(self._new_id(), keys) for keys in pushes if keys]
+            pushes = [self._covered(part, part.own, todo) for part in answered]
+            repairs = [PushThere(self._new_id(), keys) for keys, _ in pushes if keys]
             if repairs:
                 yield [DigestQuery(repair.exchange_id, repair=repair) for repair in repairs]
 

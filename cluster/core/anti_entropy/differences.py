@@ -22,10 +22,9 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
+from cluster.core.storage.clock import STAMP_BYTES, is_ballot, wall_ms_of
 from cluster.core.storage.purge_cutoffs import EARLY_AGE_MS, MESSAGE_LIFETIME_MS
 from cluster.core.storage.record import EXPIRES, EXPIRY_BYTES, TOMBSTONE
-from cluster.core.values import COUNTER_BITS
 
 ABSENT: Final = b""
 """The version of a key that a node does not hold; lower than every other version."""
@@ -61,7 +60,7 @@ class PurgeAges:
     def is_purgeable(self, version: bytes, wall_ms: int) -> bool:
         """Whether a node that lacks the record with this version may have purged it."""
         if len(version) == _FLAGGED and version[STAMP_BYTES] & TOMBSTONE:
-            written_ms = hlc_of(version) >> COUNTER_BITS
+            written_ms = wall_ms_of(version)
             return written_ms + self.tombstone_ms < wall_ms
         if len(version) == _EXPIRING and version[STAMP_BYTES] & EXPIRES:
             expiry_ms = int.from_bytes(version[_FLAGGED:], "big")

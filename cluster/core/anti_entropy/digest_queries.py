@@ -15,7 +15,9 @@ from cluster.core.anti_entropy.differences import (
 )
 from cluster.core.messages.digests import (
     ITEMS_MAX,
+    KEY_LEVEL,
     RECORDS_MAX,
+    ROOT_LEVEL,
     Answer,
     DigestReply,
     DigestRequest,
@@ -24,7 +26,7 @@ from cluster.core.messages.digests import (
     RecordsRequest,
 )
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAF_BITS, LEAVES
-from cluster.core.values import CoreError, hash_of
+from cluster.core.values import CoreError, bytes_for_bits, hash_of
 
 LEAF_PARTITIONS_MAX: Final = 8
 """Most partitions in which the leaves of one question lie: to answer, each has to be read as a
@@ -127,7 +129,7 @@ def chunks_of(level: int, items: Sequence[int]) -> list[list[int]]:
 
 def leaf_chunks(leaves: Iterable[int]) -> Iterator[list[int]]:
     """Split leaves, ascending by partition, into portions for one question each."""
-    return _portions(leaves, lambda leaf: leaf // LEAVES, ITEMS_MAX[3])
+    return _portions(leaves, lambda leaf: leaf // LEAVES, ITEMS_MAX[KEY_LEVEL])
 
 
 def hash_chunks(
@@ -170,12 +172,12 @@ def _check_digests(question: DigestRequest, answer: DigestReply, geometry: Geome
     level, items = question.level, answer.items
     if answer.level != level:
         raise InvalidAnswerError(f"level {answer.level} was answered, not {level}")
-    if level == 0:
+    if level == ROOT_LEVEL:
         _check_roots(answer, geometry)
         return
     if not items or items != question.items[: len(items)]:
         raise InvalidAnswerError("the items answered are not the first of those asked for")
-    if level < 3:  # noqa: PLR2004 - the last level has pairs in place of sums
+    if level != KEY_LEVEL:  # that one has pairs in place of sums
         if len(answer.sums) != DIGEST_BYTES * FAN_OUT * len(items):
             raise InvalidAnswerError(f"{len(answer.sums)} bytes of sums for {len(items)} items")
         return
@@ -189,7 +191,7 @@ def _check_digests(question: DigestRequest, answer: DigestReply, geometry: Geome
 def _check_roots(answer: DigestReply, geometry: Geometry) -> None:
     if answer.items or len(answer.sums) not in {0, DIGEST_BYTES * len(geometry.shared)}:
         raise InvalidAnswerError(f"{len(answer.sums)} bytes for {len(geometry.shared)} roots")
-    if len(answer.warming) > (len(geometry.shared) + 7) // 8:
+    if len(answer.warming) > bytes_for_bits(len(geometry.shared)):
         raise InvalidAnswerError("more partitions are warming than are shared")
 
 

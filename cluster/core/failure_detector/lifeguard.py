@@ -26,6 +26,7 @@ SCORE_MAX: Final = 8
 TOLERATED_S: Final = 0.02
 """A timer that is late by less than this counts as on time."""
 
+_ON_TIME: Final = 0.0
 ROUNDING_S: Final = 1e-6
 
 LATE_S: Final = 0.1
@@ -81,13 +82,13 @@ class OwnTime:
         if abs(late_s) < ROUNDING_S:
             # A timer set by a difference of floats may fire slightly early: that is on time.
             self._own = max(self._own, self._own_due)
-            return self._own, 0.0
+            return self._own, _ON_TIME
         if late_s > TOLERATED_S:
             self._lost_s += late_s
             self._own = max(self._own, self._own_due)
             return self._own, late_s
         self._own = max(self._own, now - self._lost_s)
-        return self._own, 0.0
+        return self._own, _ON_TIME
 
     def sleep_until(self, wake_at: float) -> float:
         """Set when to wake up, on this clock, and return that time on the real clock."""

@@ -32,7 +32,7 @@ from cluster.core.failure_detector.lifeguard import LocalHealth, Suspicion, shor
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
 from cluster.core.messages.swim import COUNTER_MAX, MemberState, SwimUpdate, precedence
 from cluster.core.ring.ring_spec import MEMBERS_MAX
-from cluster.core.values import COUNTER_BITS, BootId, NodeId
+from cluster.core.values import COUNTER_BITS, NO_BOOT, BootId, NodeId
 
 COUNTER_LEAP_MAX: Final = 1_000
 """How far a second-hand refutation count may be above the one that this node knows."""
@@ -125,9 +125,9 @@ class KnownMember:
     """Whether there is a connection to send by."""
     answers: bool = True
     """Whether it answered this node's last probe. If not, other nodes may still reach it."""
-    proven: BootId = 0
+    proven: BootId = NO_BOOT
     """The latest boot in which this node has met it, by handshake or message."""
-    spoken: BootId = 0
+    spoken: BootId = NO_BOOT
     """The latest boot in which this node has received a message of this protocol from it."""
     told: tuple[BootId, ObservedState] | None = None
 
@@ -178,7 +178,8 @@ class Members:
         self.health: Final = LocalHealth()
         self.counters: Final = SwimCounters()
         self._digest = 0
-        self._digest_of = -1
+        self._digest_of: int | None = None
+        """The `version` of which `_digest` was computed."""
         self.version = 0
         """Rises with every change that could alter the digest."""
         self.verdicts: dict[NodeId, MemberChange] = {}
@@ -234,7 +235,7 @@ class Members:
             self.order.insert(self._rng.randint(0, len(self.order)), node_id)
             self.version += 1
         elif boot > member.boot:
-            self._set(member, boot, 0, MemberState.ALIVE)
+            self._set(member, boot, counter=0, state=MemberState.ALIVE)
         return member
 
     def met(self, node_id: NodeId, boot: BootId, counter: int | None = None) -> KnownMember | None:
@@ -393,6 +394,7 @@ class Members:
         self._tell(member)
 
     def _tell(self, member: KnownMember) -> None:
+        """Add a verdict about a member if its boot or state differs from the last one."""
         standing = member.observed_state
         if member.told != (member.boot, standing):
             member.told = (member.boot, standing)

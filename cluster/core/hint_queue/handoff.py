@@ -52,6 +52,8 @@ MAILBOX: Final = "mailbox"
 CRASHED: Final = "crashed"
 """Reasons why hints are dropped, besides the limits of the store."""
 
+_ALL_PEERS: Final = ""
+
 _FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
 """Refusals that a peer would repeat for the same hints."""
 
@@ -170,7 +172,7 @@ class HintedHandoff:
         for node in nodes:
             self._mark(node, range(self._partitions))
         if count:
-            self._dropped("", CRASHED, count)
+            self._dropped(_ALL_PEERS, CRASHED, count)
 
     def set_view(self, view: RingView) -> None:
         """Use a new ring, and drop the hints that can no longer be replayed.
@@ -230,7 +232,7 @@ class HintedHandoff:
             partition = partition_of(key, self._shift)
             owners = self._owners(partition)
             if owners and node not in owners:  # no longer, or not yet in the known ring
-                self._dropped(node, MOVED, 1)
+                self._dropped(node, MOVED, count=1)
                 self._mark(node, (partition,))
                 continue
             if owners and self._node_id not in owners:
@@ -238,7 +240,7 @@ class HintedHandoff:
                 continue
             limit = self._store.add(node, partition, key, record, now)
             if limit:
-                self._dropped(node, limit, 1)
+                self._dropped(node, limit, count=1)
                 self._mark(node, (partition,))
         if self._store.count > before:
             self._output.counts.queued[node] += self._store.count - before
@@ -333,8 +335,11 @@ class HintedHandoff:
         """Drop hints that are too old, partition by partition."""
         expired = 0
         while expired < EXPIRED_MAX:
-            since, node, partition = min(self._store.oldest(), default=(now, "", 0))
-            if not node or since + self._ttl_s > now:
+            oldest = min(self._store.oldest(), default=None)
+            if oldest is None:
+                break
+            since, node, partition = oldest
+            if since + self._ttl_s > now:
                 break
             expired += self._drop(node, partition, EXPIRED, marks=True)
 

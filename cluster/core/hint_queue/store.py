@@ -27,6 +27,8 @@ BYTES: Final = "bytes"
 NODE_BYTES: Final = "node_bytes"
 """The limit that a hint would exceed."""
 
+WITHIN_LIMITS: Final = ""
+
 _SIZE_BYTES: Final = 4
 """A hint is a stamp, followed by the size of key and record in a message."""
 
@@ -155,7 +157,7 @@ class HintStore:
             now: the time.
 
         Returns:
-            The limit that prevents the hint; empty if the hint is held.
+            The limit that prevents the hint; `WITHIN_LIMITS` if the hint is held.
         """
         target = self._targets.get(node)
         bucket = None if target is None else target.buckets.get(partition)
@@ -164,9 +166,9 @@ class HintStore:
         hint = _stamp_and_size(key, record)
         held = None if bucket is None else bucket.hints.get(key)
         if held is not None and hint < held:
-            return ""
+            return WITHIN_LIMITS
         more = len(hint) - len(held) if held is not None else HINT_BYTES + len(key) + len(hint)
-        limit = self._limit(target, more, is_new=held is None)
+        limit = self._exceeded_limit(target, more, is_new=held is None)
         if limit:
             return limit
         if target is None:
@@ -181,7 +183,7 @@ class HintStore:
         bucket.size_bytes += more
         target.size_bytes += more
         self.size_bytes += more
-        return ""
+        return WITHIN_LIMITS
 
     def take(self, node: NodeId, count_max: int, bytes_max: int) -> HintBatch:
         """Return the oldest hints for a peer that fit into a message; at least one.
@@ -192,7 +194,7 @@ class HintStore:
             bytes_max: most bytes of keys and records, by their last known sizes.
         """
         buckets = self._targets[node].buckets
-        taken = HintBatch({}, 0)
+        taken = HintBatch(hints={}, count=0)
         for partition, bucket in buckets.items():
             for key, hint in islice(bucket.hints.items(), count_max - taken.count):
                 bytes_max -= int.from_bytes(hint[STAMP_BYTES:], "big")
@@ -251,7 +253,7 @@ class HintStore:
         if not target.buckets:
             del self._targets[node]
 
-    def _limit(self, target: _Target | None, more: int, *, is_new: bool) -> str:
+    def _exceeded_limit(self, target: _Target | None, more: int, *, is_new: bool) -> str:
         limits = self._limits
         if is_new and target is not None and target.count >= limits.node_count_max:
             return NODE_COUNT
@@ -262,7 +264,7 @@ class HintStore:
             return NODE_BYTES
         if more > 0 and self.size_bytes + more > limits.bytes_max:
             return BYTES
-        return ""
+        return WITHIN_LIMITS
 
     # ------------------------------------------------------------------ looking in
 

@@ -18,14 +18,14 @@ from typing import Final
 
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import LOWEST_BALLOT, READING_BYTES
-from cluster.core.storage.memory.limit import HARD_TENTHS, slots_for
+from cluster.core.storage.memory.limit import HARD_PERMILLE, slots_for
 from cluster.core.storage.memory.watermarks import RECENT_MAX
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import hash_of, partition_shift
+from cluster.core.values import PERMILLE, hash_of, partition_shift
 
-KEPT_TENTHS: Final = 9
-"""Eviction leaves this many tenths of the limit. It begins above `HARD_TENTHS`, which a node with
+KEPT_PERMILLE: Final = 900
+"""Eviction leaves this part of the limit. It begins above `HARD_PERMILLE`, which a node with
 the same limit has not exceeded."""
 
 PASS_SHARE: Final = 10
@@ -76,7 +76,7 @@ class LoadedLimit:
         self._partitions: Final = partitions
         self._bytes_max: Final = bytes_max
         self._uncounted_bytes_max: Final = uncounted_bytes_max
-        self._hard_max: Final = bytes_max * HARD_TENTHS // 10
+        self._hard_max: Final = bytes_max * HARD_PERMILLE // PERMILLE
         self._slots: Final = slots_for(partitions, bytes_max)
         self._shift: Final = partition_shift(partitions) - (self._slots.bit_length() - 1)
         self._readings: Final[dict[int, array[int]]] = {}
@@ -137,7 +137,7 @@ class LoadedLimit:
         if self._needs_room(final):
             self._drop(final, _is_marker)
             if (value_bytes := sum(map(_value_bytes, final))) > self._hard_max:
-                excess_bytes = value_bytes - self._bytes_max * KEPT_TENTHS // 10
+                excess_bytes = value_bytes - self._bytes_max * KEPT_PERMILLE // PERMILLE
                 self._last = _last_reading(final, excess_bytes)
                 self._drop(final, self._is_old)
         self.loading = range(len(final), self._partitions)

@@ -18,7 +18,13 @@ import attrs
 
 from cluster.core.values import NodeId
 
-ITEMS_MAX: Final = {1: 64, 2: 128, 3: 128}
+ROOT_LEVEL: Final = 0
+INNER_LEVEL: Final = 1
+LEAF_LEVEL: Final = 2
+KEY_LEVEL: Final = 3
+"""The levels, by what their answers list. The numbers are part of the protocol."""
+
+ITEMS_MAX: Final = {ROOT_LEVEL: 0, INNER_LEVEL: 64, LEAF_LEVEL: 128, KEY_LEVEL: 128}
 """By level: most items of one question. For levels 1 and 2 they take a sixteenth of a frame of the
 smallest size."""
 RECORDS_MAX: Final = 256

@@ -66,6 +66,10 @@ class FailureCode(enum.IntEnum):
     """The identity behind the request has no permission for it; nothing was attempted."""
 
 
+NOT_REFUSED: Final = 0
+"""Stands in place of a `FailureCode` if a request is accepted."""
+
+
 class FailureDetail(enum.IntEnum):
     """Tells refusals with the same code apart; the number is part of the protocol."""
 
@@ -114,6 +118,12 @@ class AtomicKind(enum.IntEnum):
         return "incr" if self is AtomicKind.INCREMENT else self.name.lower()
 
 
+NO_TTL: Final = 0
+"""The `ttl_ms` of a value that never expires."""
+
+STAMP_FOLLOWS: Final = b"\0"
+"""Begins a condition that is a stamp. Other conditions are bodies, which begin with an encoding."""
+
 NO_LOCK: Final = bytes(17)
 """As the condition of an ADD: the value is no lock (`replicator.paxos.locks`). Nodes up to 0.4.0
 ignore it."""
@@ -142,6 +152,10 @@ class NonVoting(enum.IntFlag):
     """In the current table: the copy is being recovered."""
     TARGET = 2
     """In the target table: the node has not confirmed the ring since it started."""
+
+
+FULL_VOTE: Final = 0
+"""The empty set of `NonVoting`: the answer counts everywhere."""
 
 
 @attrs.frozen

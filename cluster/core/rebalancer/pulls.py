@@ -243,7 +243,8 @@ class Pulls:
         self._ask_again(now)
         free_places = self._free_places()
         requests: list[tuple[NodeId, TransferRead]] = []
-        for node, source in sorted(self._sources.items(), key=lambda each: each[1].due_at):
+        for node in sorted(self._sources, key=lambda node: self._sources[node].due_at):
+            source = self._sources[node]
             if now < source.due_at:
                 continue
             if isinstance(source.state, AwaitingPage):

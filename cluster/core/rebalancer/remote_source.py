@@ -22,6 +22,9 @@ ASKED_MAX: Final = 256
 """Most partitions named in one request. If all of them are the same here, one page completes
 them."""
 
+ASKED_PER_DONE: Final = 4
+"""Partitions that a request names for each one that the page before it has completed."""
+
 ASKED_MIN: Final = 4
 """Partitions named after a page that completed none. Looking up the digests of each costs both ends
 as much as some records do."""
@@ -224,4 +227,4 @@ class RemoteSource:
 
 def partitions_after(page: TransferReply) -> int:
     """Return how many partitions the next request names: some more than this page completed."""
-    return min(ASKED_MAX, max(ASKED_MIN, 4 * page.done))
+    return min(ASKED_MAX, max(ASKED_MIN, ASKED_PER_DONE * page.done))

@@ -16,8 +16,12 @@ from typing import Any, Final
 import attrs
 
 from cluster.core.messages.digests import (
+    INNER_LEVEL,
     ITEMS_MAX,
+    KEY_LEVEL,
+    LEAF_LEVEL,
     RECORDS_MAX,
+    ROOT_LEVEL,
     Answer,
     DigestReply,
     DigestRequest,
@@ -26,15 +30,14 @@ from cluster.core.messages.digests import (
     RecordsRequest,
     shared_with_all,
 )
-from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.operations import NOT_REFUSED, FailureCode
 from cluster.core.ring.ring import RingView
-from cluster.core.storage.merkle import FAN_OUT, LEAVES, Held, packed, root_sum
+from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, Held, packed, root_sum
 from cluster.core.storage.record import version
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import ITEM_BYTES, BootId, NodeId
+from cluster.core.values import ITEM_BYTES, BootId, NodeId, bytes_for_bits, has_bit
 
-_ITEMS_MAX: Final = (0, *(ITEMS_MAX[level] for level in (1, 2, 3)))
-"""By level: most items of one question, which is what comparisons ask for."""
+REPLY_BYTES_MAX_DEFAULT: Final = 2 << 20
 
 QUESTION_WORK: Final = 50
 """Fixed cost of a question, even if it is refused, in records looked at. Each item adds one."""
@@ -43,12 +46,11 @@ LOOKED_MAX: Final = 1_250
 """Records looked at for one answer, 0.2 to 0.6 us each. When this is reached, the answer ends with
 the partition."""
 
-LEVELS: Final = 4
-_SUMS_BYTES: Final = 8 * FAN_OUT
-_ITEM_WORK: Final = (1, 16, 4)
+_SUMS_BYTES: Final = DIGEST_BYTES * FAN_OUT
+_ITEM_WORK: Final = {ROOT_LEVEL: 1, INNER_LEVEL: 16, LEAF_LEVEL: 4}
 """By level: the cost of the sums of one item (a root, 16 inner digests, or 16 leaves), in records
 looked at."""
-_PER_PARTITION: Final = (1, 1, FAN_OUT, LEAVES)
+_PER_PARTITION: Final = {INNER_LEVEL: 1, LEAF_LEVEL: FAN_OUT, KEY_LEVEL: LEAVES}
 """Number of items of each level in one partition."""
 
 
@@ -86,9 +88,9 @@ class DigestResponder:
         boot: BootId,
         table: RecordTable,
         *,
-        reply_bytes_max: int = 1 << 21,
+        reply_bytes_max: int = REPLY_BYTES_MAX_DEFAULT,
         recovering: Callable[[], int] = lambda: 0,
-        is_behind: Callable[[], bool] = bool,
+        is_behind: Callable[[], bool] = lambda: False,
         interval_ms: int = 0,
         purges_early: bool = False,
     ) -> None:
@@ -141,32 +143,34 @@ class DigestResponder:
             same_ring: whether the other owner has the same ring as this node.
 
         Returns:
-            A `FailureCode` if it is refused, else 0.
+            A `FailureCode` if it is refused, else `NOT_REFUSED`.
         """
         self.work += QUESTION_WORK
         if not same_ring or self._view is None:
             return FailureCode.NOT_OWNER
         if isinstance(question, RecordsRequest):
-            level, items, most = LEVELS - 1, question.leaves, RECORDS_MAX
+            level, items, most = KEY_LEVEL, question.leaves, RECORDS_MAX
             if len(question.key_hashes) != len(items):
                 return FailureCode.INVALID
-        else:
+        elif question.level in ITEMS_MAX:
             level, items = question.level, question.items
-            most = _ITEMS_MAX[level] if level < LEVELS else 0
-        if level >= LEVELS or len(items) > most or bool(items) != bool(level):
+            most = ITEMS_MAX[level]
+        else:
+            return FailureCode.INVALID
+        if len(items) > most or (not items and level != ROOT_LEVEL):
             return FailureCode.INVALID
         self.work += len(items)
         if items:
             shared, per = frozenset(self.shared(asker)), _PER_PARTITION[level]
             if any(item // per not in shared for item in items):
                 return FailureCode.NOT_OWNER
-        return 0
+        return NOT_REFUSED
 
     def needs(self, asker: NodeId, question: Question) -> Sequence[int]:
         """Return the partitions whose digests are needed to answer an accepted question."""
-        if isinstance(question, RecordsRequest) or question.level == LEVELS - 1:
+        if isinstance(question, RecordsRequest) or question.level == KEY_LEVEL:
             return ()  # these read the records themselves
-        if question.level == 0:
+        if question.level == ROOT_LEVEL:
             return self.shared(asker)
         per = _PER_PARTITION[question.level]
         return sorted({item // per for item in question.items})
@@ -184,14 +188,16 @@ class DigestResponder:
         self.counters.digests_refused += 1
         if isinstance(question, DigestRequest):
             return self._reply(question, refused=code)
-        return RecordsReply(question.exchange_id, self._boot, 0, [], [], code)
+        return RecordsReply(
+            question.exchange_id, self._boot, covered=0, keys=[], records=[], refused=code
+        )
 
     def _digests(self, asker: NodeId, question: DigestRequest) -> DigestReply:
         level, items = question.level, question.items
         self.counters.digests_answered += 1
-        if level == 0:
+        if level == ROOT_LEVEL:
             return self._roots(asker, question)
-        if level == LEVELS - 1:
+        if level == KEY_LEVEL:
             return self._pairs(question)
         digests = self._table.digests
         most = min(self._bytes_max // _SUMS_BYTES, LOOKED_MAX // _ITEM_WORK[level])
@@ -199,7 +205,11 @@ class DigestResponder:
         self.work += len(answered) * _ITEM_WORK[level]
         sums: list[int] = []
         for item in answered:
-            sums += digests.inner(item) if level == 1 else digests.leaves(*divmod(item, FAN_OUT))
+            if level == INNER_LEVEL:
+                sums += digests.inner(item)
+            else:
+                partition, inner = divmod(item, FAN_OUT)
+                sums += digests.leaves(partition, inner)
         return self._reply(question, items=answered, sums=packed(sums))
 
     def _records(self, question: RecordsRequest) -> RecordsReply:
@@ -208,20 +218,22 @@ class DigestResponder:
         keys: list[bytes] = []
         records: list[bytes] = []
         for held in self._leaves(leaves):
-            found = next((each for each in held if each[0] == hashes[covered]), None)
+            wanted = hashes[covered]
+            found = next(((key, record) for hashed, key, record in held if hashed == wanted), None)
             if found is not None:
-                size += len(found[1]) + len(found[2]) + ITEM_BYTES
-                if size > self._bytes_max and covered:
+                key, record = found
+                size += len(key) + len(record) + ITEM_BYTES
+                if size > self._bytes_max and covered > 0:  # the first record always fits
                     break
-                keys.append(found[1])
-                records.append(found[2])
+                keys.append(key)
+                records.append(record)
             covered += 1
         self.counters.digest_records_answered += len(keys)
         return RecordsReply(question.exchange_id, self._boot, covered, keys, records)
 
     def _roots(self, asker: NodeId, question: DigestRequest) -> DigestReply:
         shared = self.shared(asker)
-        self.work += len(shared) * _ITEM_WORK[0]
+        self.work += len(shared) * _ITEM_WORK[ROOT_LEVEL]
         roots = self._table.digests.roots(shared)
         recovering = self._recovering(shared)
         is_equal = question.root and not recovering and root_sum(roots) == question.root
@@ -239,8 +251,8 @@ class DigestResponder:
         recovering = self._which_are_recovering()
         if not recovering:
             return b""
-        bits = sum(1 << at for at, partition in enumerate(shared) if recovering >> partition & 1)
-        return bits.to_bytes((len(shared) + 7) // 8, "little") if bits else b""
+        bits = sum(1 << at for at, partition in enumerate(shared) if has_bit(recovering, partition))
+        return bits.to_bytes(bytes_for_bits(len(shared)), "little") if bits else b""
 
     def _pairs(self, question: DigestRequest) -> DigestReply:
         counts: list[int] = []
@@ -273,4 +285,5 @@ class DigestResponder:
     def _reply(self, question: DigestRequest, **answered: Any) -> DigestReply:
         """Return an answer with these fields; all others are empty."""
         head = question.exchange_id, self._boot, question.level
-        return attrs.evolve(DigestReply(*head, [], b"", [], [], b"", []), **answered)
+        empty = DigestReply(*head, items=[], sums=b"", counts=[], pairs=[], warming=b"", hinted=[])
+        return attrs.evolve(empty, **answered)

@@ -88,9 +88,10 @@ class Dispatcher:
         A report is answered with a whole ring, so there is not one for every frame.
         """
         seen, now = (digest, own_digest), self._time.now
-        before, again_at = self._other_rings.get(sender, (None, 0.0))
-        if seen == before and now < again_at:
-            return False
+        if sender in self._other_rings:
+            reported, again_at = self._other_rings[sender]
+            if seen == reported and now < again_at:
+                return False
         self._other_rings[sender] = seen, now + OTHER_RING_AGAIN_S
         return True
 

@@ -21,7 +21,7 @@ from cluster.core.messages.following import HASH_BYTES
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import FLAGS_AT, KEPT, value_stamp_of
-from cluster.core.values import hash_of, partition_shift
+from cluster.core.values import BITS_PER_BYTE, bytes_for_bits, hash_of, partition_shift
 
 WAITING_MAX: Final = 2000
 """Most changes that wait to be sent. Beyond that, clients are told that they have missed some."""
@@ -45,7 +45,7 @@ class KeyChanges(Generic[W]):
     """
 
     def __init__(self, partitions: int) -> None:
-        self._size: Final = (partitions + 7) // 8
+        self._size: Final = bytes_for_bits(partitions)
         self._shift: Final = partition_shift(partitions)
         self._followers: dict[W, _Follower] = {}
         self._followed = bytes(self._size)
@@ -141,7 +141,9 @@ class KeyChanges(Generic[W]):
 
 
 def _has(partitions: bytes, partition: int) -> int:
-    return partitions[partition >> 3] >> (partition & 7) & 1
+    """The bit of a partition in a bitmap."""
+    byte, bit = divmod(partition, BITS_PER_BYTE)
+    return partitions[byte] >> bit & 1
 
 
 def _union(some: Iterable[bytes]) -> bytes:

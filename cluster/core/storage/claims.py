@@ -16,7 +16,7 @@ stamped in the same millisecond.
 from typing import Final, TypeGuard
 
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
+from cluster.core.storage.clock import STAMP_BYTES, is_ballot, wall_ms_of
 from cluster.core.values import COUNTER_BITS, Stamp
 
 CLAIM_MS: Final = 3_600_000
@@ -67,4 +67,4 @@ def next_reading(ballot: Stamp) -> int:
 
 
 def _ms_of(stamp: bytes) -> int:
-    return hlc_of(stamp) >> COUNTER_BITS
+    return wall_ms_of(stamp)

@@ -26,7 +26,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.values import COUNTER_BITS, BootId, NodeId, Stamp
+from cluster.core.values import BITS_PER_BYTE, COUNTER_BITS, NO_BOOT, BootId, NodeId, Stamp
 
 OFFSET_MAX_MS_DEFAULT: Final = 500
 """How far, in milliseconds, a remote clock may be ahead of this node's wall clock."""
@@ -55,10 +55,15 @@ LOWEST_BALLOT: Final = bytes((_BALLOT_BYTE,))
 """A value below all stamps of level LINEARIZABLE, and above all others."""
 _CLIENT_BIT: Final = 1 << 62
 _CLIENT_SHIFT: Final = 2
-_FINAL_BIT: Final = 1 << 61
-_KIND_SHIFT: Final = 61
+_CLIENTS_CACHED: Final = 4096
+
+# The top three bits of the boot half tell the kind of a stamp.
+_FINAL: Final = 0b001
 _LOCK: Final = 0b100
 _NO_LOCK: Final = 0b101
+_KIND_SHIFT: Final = 61
+_KIND_SHIFT_IN_BYTE: Final = _KIND_SHIFT % BITS_PER_BYTE
+_FINAL_BIT: Final = _FINAL << _KIND_SHIFT
 
 
 @attrs.frozen
@@ -190,7 +195,7 @@ def final_stamp(hlc: int, boot: BootId) -> Stamp:
 
 def is_final(stamp: bytes) -> bool:
     """Whether a stamp, or the stamp that a record begins with, comes from `final_stamp`."""
-    return stamp[READING_BYTES] >> 5 == 1
+    return stamp[READING_BYTES] >> _KIND_SHIFT_IN_BYTE == _FINAL
 
 
 def ballot(hlc: int, boot: BootId) -> Stamp:
@@ -219,12 +224,12 @@ def _noted(step: bytes, kind: int) -> Stamp:
 
 def is_lock_stamp(stamp: Stamp) -> bool:
     """Whether a stamp comes from `lock_stamp`."""
-    return stamp[READING_BYTES] >> 5 == _LOCK
+    return stamp[READING_BYTES] >> _KIND_SHIFT_IN_BYTE == _LOCK
 
 
 def is_no_lock_stamp(stamp: Stamp) -> bool:
     """Whether a stamp comes from `no_lock_stamp`."""
-    return stamp[READING_BYTES] >> 5 == _NO_LOCK
+    return stamp[READING_BYTES] >> _KIND_SHIFT_IN_BYTE == _NO_LOCK
 
 
 def above(stamp: bytes, by: int = 1) -> Stamp:
@@ -237,7 +242,7 @@ def above(stamp: bytes, by: int = 1) -> Stamp:
 
 def ordinary_above(*stamps: bytes) -> Stamp:
     """An ordinary stamp with a later reading than these stamps, ballots or records."""
-    return stamp(highest_reading(stamps) + 1, 0)
+    return stamp(highest_reading(stamps) + 1, NO_BOOT)
 
 
 def just_below(newer: bytes, guess: bytes, room: int) -> Stamp:
@@ -253,7 +258,7 @@ def is_ballot(stamp: bytes) -> bool:
     return stamp[0] >= _BALLOT_BYTE
 
 
-@lru_cache(maxsize=4096)
+@lru_cache(maxsize=_CLIENTS_CACHED)
 def client_boot_bytes(session_id: int) -> bytes:
     """`client_boot` as the bytes of a stamp; cached, since a client writes many times."""
     return client_boot(session_id).to_bytes(READING_BYTES, "big")
@@ -272,12 +277,20 @@ def client_boot(session_id: int) -> BootId:
 
 def hlc_of(stamp: Stamp) -> int:
     """The clock reading of a stamp, or of the stamp that a record begins with."""
-    return int.from_bytes(stamp[:8], "big") & _READING_MAX
+    return int.from_bytes(stamp[:READING_BYTES], "big") & _READING_MAX
+
+
+def wall_ms_of(stamp: Stamp) -> int:
+    """The time of a stamp or record, in milliseconds of the wall clock."""
+    return (int.from_bytes(stamp[:READING_BYTES], "big") & _READING_MAX) >> COUNTER_BITS
 
 
 def reading_of(stamp: bytes) -> bytes:
     """The clock reading of a stamp or record as 8 bytes, big-endian, which order like readings."""
-    return stamp[:8] if stamp[0] < _BALLOT_BYTE else bytes((stamp[0] & 0x7F,)) + stamp[1:8]
+    if stamp < LOWEST_BALLOT:
+        return stamp[:READING_BYTES]
+    without_ballot_bit = bytes((stamp[0] - _BALLOT_BYTE,))
+    return without_ballot_bit + stamp[1:READING_BYTES]
 
 
 def stamps_in(column: bytes) -> list[Stamp]:
@@ -292,13 +305,14 @@ def highest_reading(stamps: Collection[bytes]) -> int:
     LINEARIZABLE. Then the greatest ordinary one is looked at, too.
     """
     greatest = max(stamps)
-    if greatest[0] < _BALLOT_BYTE:
+    if greatest < LOWEST_BALLOT:
         return hlc_of(greatest)
-    ordinary = [each for each in stamps if each[0] < _BALLOT_BYTE]
+    ordinary = [each for each in stamps if each < LOWEST_BALLOT]
     return max(hlc_of(greatest), hlc_of(max(ordinary))) if ordinary else hlc_of(greatest)
 
 
 def boot_of(stamp: Stamp) -> BootId:
     """The boot id of a stamp, or of the stamp that a record begins with."""
-    boot = int.from_bytes(stamp[8:16], "big")
-    return boot % _FINAL_BIT if boot >> _KIND_SHIFT in (1, _LOCK, _NO_LOCK) else boot
+    boot = int.from_bytes(stamp[READING_BYTES:STAMP_BYTES], "big")
+    kind, without_kind = divmod(boot, 1 << _KIND_SHIFT)
+    return without_kind if kind in (_FINAL, _LOCK, _NO_LOCK) else boot

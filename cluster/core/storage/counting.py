@@ -83,7 +83,7 @@ class KeyCounter:
 def _count_of(records: Mapping[bytes, bytes], selection: KeySelection, wall_ms: int) -> KeyCount:
     if prefix := selection.prefix:
         records = {key: records[key] for key in records if key.startswith(prefix)}
-    visible = without_reserved(visible_keys(records, records.values(), wall_ms), b"")
+    visible = without_reserved(visible_keys(records, records.values(), wall_ms), prefix=b"")
     keys = of_first_database(visible) if selection.is_first_database else visible
     return KeyCount(len(keys), sum(map(hash_of, keys)) % _DIGESTS)
 

@@ -270,8 +270,10 @@ class Digests:
         """
         start = partition * LEAVES
         number = int.from_bytes(self._sums[start : start + LEAVES], sys.byteorder)
-        for digests in (8, 4, 2, 1):
-            number ^= number >> digests * DIGEST_BITS
+        row_length = FAN_OUT
+        while row_length > 1:
+            row_length //= 2
+            number ^= number >> row_length * DIGEST_BITS
         folded = memoryview(number.to_bytes(LEAVES * DIGEST_BYTES, sys.byteorder)).cast("Q")
         return folded[_LOWEST::FAN_OUT].tolist()
 

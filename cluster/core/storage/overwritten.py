@@ -15,6 +15,7 @@ may have forgotten. A higher horizon is always safe, so time only decides how mu
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from cluster.core.messages.operations import FULL_VOTE
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.storage.clock import (
     LOWEST_BALLOT,
@@ -25,7 +26,7 @@ from cluster.core.storage.clock import (
     is_final,
     stamp,
 )
-from cluster.core.values import Stamp, hash_of
+from cluster.core.values import NO_BOOT, Stamp, has_bit, hash_of
 
 KEPT_S: Final = 5.0
 """How long an overwritten record is remembered at least, unless there are too many."""
@@ -53,7 +54,7 @@ class Overwritten:
         """No record with a mark has a higher stamp."""
         self.horizon: Stamp = _LOWEST
         """The lowest horizon of any partition."""
-        self.non_voting = 0
+        self.non_voting = FULL_VOTE
         """Partitions without a vote, as a bitmap; their marks mean nothing."""
         self._shift: Final = shift
         self._horizons: dict[int, Stamp] = {}
@@ -91,7 +92,7 @@ class Overwritten:
         self._horizons.update(dict.fromkeys(partitions, self._above_all(reading)))
 
     def _above_all(self, reading: int) -> Stamp:
-        return max(self.highest, stamp(reading + 1, 0))
+        return max(self.highest, stamp(reading + 1, NO_BOOT))
 
     def refused_among(
         self, keys: Sequence[bytes], records: Sequence[bytes], higher: list[tuple[int, Stamp]]
@@ -141,7 +142,7 @@ class Overwritten:
         return written in stamps
 
     def _knows(self, partition: int, written: Stamp) -> bool:
-        if self.non_voting >> partition & 1:
+        if has_bit(self.non_voting, partition):
             return False
         return written > max(self.horizon, self._horizons.get(partition, _LOWEST))
 

@@ -40,6 +40,7 @@ from cluster.core.storage.clock import (
     is_ballot,
     is_lock_stamp,
     is_no_lock_stamp,
+    wall_ms_of,
 )
 from cluster.core.values import COUNTER_BITS, VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, Stamp
 
@@ -67,6 +68,18 @@ VALUE_AT: Final = tuple(
 )
 """By the flags of a record, the offset at which its value begins."""
 
+ENCODING_BYTES: Final = 1
+"""Length of the encoding with which a body begins; the value follows it."""
+
+NO_EXPIRY: Final = 0
+"""The expiry of a record that never expires."""
+
+NO_VERSION: Final = b""
+"""The `version` of a key without a record."""
+
+LONG_AGO_MS: Final = 1
+"""The earliest expiry."""
+
 FIXED_EXPIRY: Final = 1 << 52
 """This plus a time, as the `ttl_ms` of a write, is that very expiry. Nodes of 0.2.0 refuse it."""
 
@@ -83,8 +96,8 @@ _LEASE_DIGITS: Final = LEASE_OWNER_BITS // 4
 _HEXADECIMAL: Final = b"0123456789abcdef"
 
 _BYTE: Final = tuple(bytes((flags,)) for flags in range(256))
-_NO_STAMP: Final = bytes(STAMP_BYTES)
-_NO_STAMP_END: Final = _NO_STAMP + b"\xff"
+_ZERO_STAMP: Final = bytes(STAMP_BYTES)
+_ZERO_STAMP_END: Final = _ZERO_STAMP + b"\xff"
 """A value above every record without a stamp that `check` would look at: their flags are below
 0xff."""
 _PLAIN: Final = frozenset((BYTES, STR, MSGPACK, CUSTOM))
@@ -99,23 +112,27 @@ class InvalidRecordError(CoreError):
     """Raised for a record from another node that breaks the format or exceeds a limit."""
 
 
-def make(stamp: Stamp, body: bytes, expiry_ms: int = 0) -> bytes:
+def make(stamp: Stamp, body: bytes, expiry_ms: int = NO_EXPIRY) -> bytes:
     """Makes a record from a stamp and a checked client body (`encoding byte | value`).
 
     Args:
         stamp: 16 bytes.
         body: a body that `replicator.replication.admission` has accepted.
-        expiry_ms: absolute wall clock time of expiry, or 0 for never.
+        expiry_ms: absolute wall clock time of expiry, or `NO_EXPIRY`.
     """
     if not expiry_ms:
         return stamp + body
-    flags = _BYTE[body[0] | EXPIRES]
-    return stamp + flags + expiry_ms.to_bytes(EXPIRY_BYTES, "big") + body[1:]
+    encoding = body[0]
+    expiry = expiry_ms.to_bytes(EXPIRY_BYTES, "big")
+    return stamp + _BYTE[encoding | EXPIRES] + expiry + body[ENCODING_BYTES:]
 
 
 def expiry_after(wall_ms: int, ttl_ms: int) -> int:
     """The expiry of a value that is written at this time, with a `ttl_ms` other than 0."""
-    return wall_ms + ttl_ms if ttl_ms < FIXED_EXPIRY else max(wall_ms + 1, ttl_ms - FIXED_EXPIRY)
+    if ttl_ms < FIXED_EXPIRY:
+        return wall_ms + ttl_ms
+    fixed_expiry_ms = ttl_ms - FIXED_EXPIRY
+    return max(wall_ms + 1, fixed_expiry_ms)
 
 
 def tombstone(stamp: Stamp) -> bytes:
@@ -129,10 +146,10 @@ def stamp_of(record: bytes) -> Stamp:
 
 
 def expiry_of(record: bytes) -> int:
-    """Absolute wall clock milliseconds at which the record expires; 0 for never."""
+    """Absolute wall clock milliseconds at which the record expires, or `NO_EXPIRY`."""
     if record[FLAGS_AT] & EXPIRES:
         return int.from_bytes(record[HEADER_BYTES:_EXPIRY_END], "big")
-    return 0
+    return NO_EXPIRY
 
 
 def value_of(record: bytes) -> bytes:
@@ -207,12 +224,12 @@ def reading_since(record: bytes) -> int:
     return reading
 
 
-def absent(stamp: Stamp, since_ms: int = 1) -> bytes:
+def absent(stamp: Stamp, since_ms: int = LONG_AGO_MS) -> bytes:
     """Makes the record of a key that has had no value since this time, in milliseconds."""
     return stamp + _BYTE[EXPIRES] + since_ms.to_bytes(EXPIRY_BYTES, "big")
 
 
-def rewritten_as(record: bytes, stamp: Stamp, expiry_ms: int = 0) -> bytes:
+def rewritten_as(record: bytes, stamp: Stamp, expiry_ms: int = NO_EXPIRY) -> bytes:
     """The record under a higher stamp, together with the stamp that its value was written with.
 
     A record without a value becomes `absent` since its expiry or delete: a tombstone has no room
@@ -225,7 +242,7 @@ def rewritten_as(record: bytes, stamp: Stamp, expiry_ms: int = 0) -> bytes:
     """
     flags = record[FLAGS_AT]
     if not flags & ENCODING_MASK:
-        return absent(stamp, expiry_of(record) or hlc_of(record) >> COUNTER_BITS or 1)
+        return absent(stamp, expiry_of(record) or wall_ms_of(record) or LONG_AGO_MS)
     expiry_ms = expiry_ms or expiry_of(record)
     expiry = expiry_ms.to_bytes(EXPIRY_BYTES, "big") if expiry_ms else b""
     flags = flags & ENCODING_MASK | KEPT | (EXPIRES if expiry_ms else 0)
@@ -268,7 +285,7 @@ def ends_by_its_ballot(record: bytes) -> bool:
     A value can be such a record if its life is shorter than clocks differ. Owners keep it until it
     is sealed or purged, since its marker would pass for a seal.
     """
-    return is_ballot(record) and expiry_of(record) <= hlc_of(record) >> COUNTER_BITS
+    return is_ballot(record) and expiry_of(record) <= wall_ms_of(record)
 
 
 def is_token(record: bytes) -> bool:
@@ -380,7 +397,7 @@ def with_known(record: bytes | None, known: bytes) -> bytes | None:
     """Undo `without_known` for a reader that has the record `known`. Both are `as_seen`."""
     if record is None or stamp_of(record) != stamp_of(known):
         return record
-    if not record[FLAGS_AT] & ENCODING_MASK:
+    if record[FLAGS_AT] & ENCODING_MASK == GONE:
         return record
     head = head_of(record)
     return known if known.startswith(head) else head + value_of(known)
@@ -416,7 +433,7 @@ def check_many(
         is_deletes = flags == _DELETED and not longest
         if is_deletes or (flags <= _PLAIN and longest <= value_bytes_max):
             lowest = min(records)
-            if lowest > _NO_STAMP_END:
+            if lowest > _ZERO_STAMP_END:
                 return lowest, max(records)
     for record in records:
         check(record, value_bytes_max)
@@ -432,7 +449,7 @@ def check(record: bytes, value_bytes_max: int) -> bytes:  # noqa: C901 - a flat 
     if type(record) is not bytes or len(record) < HEADER_BYTES:
         raise InvalidRecordError(f"a record is at least {HEADER_BYTES} bytes")
     flags = record[FLAGS_AT]
-    if record[:STAMP_BYTES] == _NO_STAMP:
+    if record[:STAMP_BYTES] == _ZERO_STAMP:
         raise InvalidRecordError("a record without a stamp")
     if flags & _RESERVED or flags & ENCODING_MASK > CUSTOM:
         raise InvalidRecordError(f"unknown flags {flags:#04x} of a record")

@@ -18,6 +18,7 @@ from cluster.core.storage.record import (
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import CoreError
 
+SCAN_LIMIT_DEFAULT: Final = 1000
 SCAN_LIMIT_MAX: Final = 10_000
 """Most records in one page of a scan."""
 
@@ -27,6 +28,8 @@ SCAN_LOOKED_MAX: Final = 5_000
 
 LARGEST_LOOKED_MAX: Final = 3_000
 """Records that `largest` looks at before it ends with a partition: about 1 ms of work."""
+
+_BEFORE_ALL_KEYS: Final = b""
 
 JUST_EXPIRED_MS: Final = 1_000
 """How long after its expiry another node may still serve a value, or replace it by a refresh."""
@@ -53,7 +56,7 @@ class ScanPage:
 def scan(
     table: RecordTable,
     cursor: str = "",
-    limit: int = 1000,
+    limit: int = SCAN_LIMIT_DEFAULT,
     prefix: bytes = b"",
     part: bytes = b"",
     wall_ms: int | None = None,
@@ -89,18 +92,19 @@ def scan(
         records = table.partition(number)
         keys = [key for key in records if key.startswith(prefix)] if prefix else [*records]
         if after or part:
-            keys, after = [key for key in keys if key > after and part in key], b""
+            keys = [key for key in keys if key > after and part in key]
+            after = _BEFORE_ALL_KEYS  # the cursor holds only for the first partition
         if wall_ms is not None:
             held = records.values() if len(keys) == len(records) else map(records.__getitem__, keys)
             keys = (_deletable if with_claims else visible_keys)(keys, held, wall_ms)
         looked += len(records) + 2 * len(keys)
         keys.sort()
-        found += (without_reserved(keys, prefix) if keys and keys[-1] >= PREFIX else keys)[
-            : limit - len(found)
-        ]
+        if keys and keys[-1] >= PREFIX:
+            keys = without_reserved(keys, prefix)
+        found += keys[: limit - len(found)]
         if len(found) == limit:
             return ScanPage(found, f"{number:x}.{found[-1].hex()}")
-    return ScanPage(found, "")
+    return ScanPage(found, cursor="")
 
 
 def visible_keys(keys: Iterable[bytes], records: Iterable[bytes], wall_ms: int) -> list[bytes]:
@@ -158,18 +162,20 @@ def largest(
         if more:
             found = nlargest(limit, [*found, *more])
             if len(found) == limit:
-                over = found[-1][0]
+                over = min(size for size, _ in found)
     return found, None
 
 
 def _position(table: RecordTable, cursor: str) -> tuple[int, bytes]:
+    """The partition in which a page begins, and the key after which it does."""
     if not cursor:
-        return 0, b""
+        return 0, _BEFORE_ALL_KEYS
     number, dot, after = cursor.partition(".")
     try:
-        position = int(number, 16), bytes.fromhex(after)
+        partition = int(number, base=16)
+        key = bytes.fromhex(after)
     except ValueError as error:
         raise InvalidCursorError(f"no cursor of a scan: {cursor!r:.80}") from error
-    if not dot or not 0 <= position[0] < table.partitions:
+    if not dot or not 0 <= partition < table.partitions:
         raise InvalidCursorError(f"no cursor of a scan of this table: {cursor!r:.80}")
-    return position
+    return partition, key

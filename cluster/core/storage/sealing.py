@@ -12,13 +12,13 @@ from typing import TypeGuard
 
 from cluster.core.storage import record as rec
 from cluster.core.storage.claims import is_open
-from cluster.core.storage.clock import hlc_of, is_ballot
-from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Stamp
+from cluster.core.storage.clock import is_ballot, wall_ms_of
+from cluster.core.values import SUCCESSOR_MAX_MS, Stamp
 
 
 def seal(ballot: Stamp, expiry_ms: int) -> bytes:
     """Make the record of a register whose value has ended for good at this time."""
-    return rec.absent(ballot, min(expiry_ms, hlc_of(ballot) >> COUNTER_BITS))
+    return rec.absent(ballot, min(expiry_ms, wall_ms_of(ballot)))
 
 
 def is_seal(record: bytes) -> bool:
@@ -33,7 +33,7 @@ def aging_from_ms(record: bytes) -> int:
     old on arrival, and void the comparisons of its whole partition.
     """
     if is_seal(record):
-        return (hlc_of(record) >> COUNTER_BITS) + SUCCESSOR_MAX_MS
+        return (wall_ms_of(record)) + SUCCESSOR_MAX_MS
     return rec.expiry_of(record)
 
 

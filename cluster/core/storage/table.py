@@ -38,7 +38,7 @@ import attrs
 from cluster.core.reserved_keys import PREFIX, any_reserved
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
-from cluster.core.storage.locks.held import HeldLocks
+from cluster.core.storage.locks.held import DROPPED, HeldLocks
 from cluster.core.storage.merkle import Digests, digest_of
 from cluster.core.storage.overwritten import LAST_BYTE, Overwritten
 from cluster.core.storage.purge_cutoffs import PurgeCutoffs
@@ -59,6 +59,7 @@ from cluster.core.storage.record import (
 from cluster.core.storage.retired_registers import RetiredRegisters
 from cluster.core.storage.unsaved import Unsaved
 from cluster.core.values import (
+    BITS_PER_BYTE,
     VIRTUAL_NODES_DEFAULT,
     Stamp,
     hash_of,
@@ -77,10 +78,12 @@ BOOKMARKS_MAX: Final = 256
 
 _NEVER: Final = b"\xff" * EXPIRY_BYTES
 _EXPIRY_END: Final = HEADER_BYTES + EXPIRY_BYTES
-_LIVE_EXPIRING: Final = EXPIRES | ENCODING_MASK
+_EXPIRING_VALUE_FLAGS: Final = frozenset(
+    flags for flags in range(1 << BITS_PER_BYTE) if flags & EXPIRES and flags & ENCODING_MASK
+)
+"""The flags of records that have both a value and an expiry."""
 
-_DROPPED: Final = -1
-"""Stands for the partition of records that wait to be freed."""
+_EXPIRES_OR_DELETED: Final = EXPIRES | TOMBSTONE
 
 _SWEEP_WORTH: Final = 8
 """A sweep was worthwhile if at least one in this many of the records it looked at had expired."""
@@ -318,7 +321,9 @@ class RecordTable:
             it keeps.
         """
         lost = self.apply_many((key,), (record,))
-        return lost[0][1] if lost else None
+        for _, newer in lost:
+            return newer
+        return None
 
     def apply_many(
         self, keys: Sequence[bytes], records: Sequence[bytes]
@@ -329,26 +334,30 @@ class RecordTable:
             For each record that lost, its index and what `apply` returns; empty if none did.
         """
         assert len(keys) == len(records)
-        marks = self.digests.begin(len(keys))
+        stale = self.digests.begin(len(keys))
         if (
             len(keys) >= DELETED_TOGETHER_MIN
             and records[0][FLAGS_AT] == TOMBSTONE
             and records.count(records[0]) == len(records)
             and not any_reserved(keys)
         ):
-            return self._delete_many(keys, records[0], marks)
-        return self._merge_many(keys, records, marks)
+            return self._delete_many(keys, records[0], stale)
+        return self._merge_many(keys, records, stale)
 
     def _merge_many(  # noqa: C901, PLR0912, PLR0915 - the hottest loop: no calls for each record
-        self, keys: Sequence[bytes], records: Sequence[bytes], marks: list[bool] | None
+        self, keys: Sequence[bytes], records: Sequence[bytes], stale: list[bool] | None
     ) -> list[tuple[int, Stamp]]:
-        """Merges records of any kind, after `Digests.begin` has returned these marks."""
+        """Merges records of any kind, and returns those that lost.
+
+        In a burst of writes, `Digests.begin` returns `stale`. Then the digests of a partition are
+        only marked there, and computed later.
+        """
         partitions = self._partitions
         shift = self._shift
         sums, roots, leaf_shift = self.digests.open
         refused: list[tuple[int, Stamp]] = []
         added_bytes = 0
-        forgotten, expiries = self.purge_cutoffs, self.purge_cutoffs.expiries
+        purged = self.purge_cutoffs
         overwritten, horizon = self.overwritten, self.overwritten.horizon
         hashes = map(hash_of, keys)
         for index, (key, record, hashed) in enumerate(zip(keys, records, hashes, strict=True)):
@@ -356,18 +365,17 @@ class RecordTable:
             held_records = partitions[partition]
             held = held_records.get(key)
             if held is None:
-                is_plain = record[FLAGS_AT] < EXPIRES
+                is_plain = not record[FLAGS_AT] & _EXPIRES_OR_DELETED
                 if not is_plain:
-                    if record[HEADER_BYTES:_EXPIRY_END] <= expiries[partition] and forgotten.has(
-                        partition, hashed >> leaf_shift, record
-                    ):
+                    may_be_purged = record[HEADER_BYTES:_EXPIRY_END] <= purged.expiries[partition]
+                    if may_be_purged and purged.has(partition, hashed >> leaf_shift, record):
                         continue
                     self._count_in(partition, key, record)
                 added_bytes += RECORD_OVERHEAD_BYTES + len(key) + len(record)
                 if key >= PREFIX:
                     self.reserved += _is_reserved_value(key, record)
             elif record > held:
-                is_plain = record[FLAGS_AT] | held[FLAGS_AT] < EXPIRES
+                is_plain = not (record[FLAGS_AT] | held[FLAGS_AT]) & _EXPIRES_OR_DELETED
                 if not is_plain:
                     if _was_later(held, record):
                         continue
@@ -387,8 +395,8 @@ class RecordTable:
                     refused.append((index, stamp))
                 continue
             held_records[key] = record
-            if marks is not None:
-                marks[partition] = True
+            if stale is not None:
+                stale[partition] = True
                 continue
             if not is_plain:
                 self.digests.changed(hashed, held, record)
@@ -407,7 +415,7 @@ class RecordTable:
         return refused
 
     def _delete_many(
-        self, keys: Sequence[bytes], tombstone: bytes, marks: list[bool] | None
+        self, keys: Sequence[bytes], tombstone: bytes, stale: list[bool] | None
     ) -> list[tuple[int, Stamp]]:
         """Merges one tombstone into many keys; with values there, twice as fast as `_merge_many`.
 
@@ -434,28 +442,29 @@ class RecordTable:
             if horizon < held < LOWEST_BALLOT:  # `Overwritten.note`
                 overwritten.marks[hashed ^ hash(old[:LAST_BYTE])] = old[LAST_BYTE]
                 marked.append(old)
-            if held[FLAGS_AT] >= EXPIRES:
+            if held[FLAGS_AT] & _EXPIRES_OR_DELETED:
                 self._count_out(partition, key, held)
                 old = version(held)
-            if marks is None:
+            if stale is None:
                 change = digest_of(new, hashed) ^ digest_of(old, hashed)
                 sums[hashed >> leaf_shift] ^= change
                 roots[partition] ^= change
         for partition, count in Counter(changed).items():
             self._spared[partition] += count
             self.digests.note_marker(partition, tombstone)
-            if marks is not None:
-                marks[partition] = True
+            if stale is not None:
+                stale[partition] = True
         overwritten.highest = max(marked)
         self.tombstones += len(deleted)
         self.deleted_registers += len(deleted) * is_ballot(tombstone)
         self._bytes += len(deleted) * len(tombstone) - freed_bytes
-        self._marker_bytes += len(deleted) * _size_of(b"", tombstone) + sum(map(len, deleted))
+        self._marker_bytes += len(deleted) * (RECORD_OVERHEAD_BYTES + len(tombstone))
+        self._marker_bytes += sum(map(len, deleted))
         if self.changes is not None:
             self.changes.note(deleted, [tombstone] * len(deleted))
         if self.unsaved is not None:
             self.unsaved.note(deleted)
-        lost = self._merge_many([keys[at] for at in others], [tombstone] * len(others), marks)
+        lost = self._merge_many([keys[at] for at in others], [tombstone] * len(others), stale)
         return [(others[at], stamp) for at, stamp in lost]
 
     def restore(self, partition: int, records: dict[bytes, bytes]) -> None:
@@ -473,7 +482,7 @@ class RecordTable:
         self._bytes += size + RECORD_OVERHEAD_BYTES * len(records)
         if max(map(flags_of, held), default=0) >= EXPIRES:
             for key, record in records.items():
-                if record[FLAGS_AT] >= EXPIRES:
+                if record[FLAGS_AT] & _EXPIRES_OR_DELETED:
                     self._count_in(partition, key, record)
         self.digests.rebuild(partition)
 
@@ -506,7 +515,7 @@ class RecordTable:
         records = self._partitions[partition]
         self._partitions[partition] = {}
         self.dropped.add(records)
-        self._spared[_DROPPED] += self._spared[partition]
+        self._spared[DROPPED] += self._spared[partition]
         self._spared[partition] = 0
         self.locks.drop(partition)
         self.reserved -= _reserved_values(records) if self.reserved else 0
@@ -524,7 +533,7 @@ class RecordTable:
         records = self.dropped.take(limit)
         for key, record in records:
             self._bytes -= _size_of(key, record)
-            self._count_out(_DROPPED, key, record)
+            self._count_out(DROPPED, key, record)
         return len(records)
 
     def retire_record(self, key: bytes) -> None:
@@ -566,7 +575,7 @@ class RecordTable:
         if not self.retired_registers.count:
             return records, []
         ballots = ((key, self.retired_registers.of(key)) for key in keys)
-        return records, [each for each in ballots if each[1]]
+        return records, [(key, ballot) for key, ballot in ballots if ballot]
 
     def keys_in(self, partition: int) -> list[bytes]:
         """The keys of a partition that have a state for the journal."""
@@ -651,14 +660,15 @@ class RecordTable:
         return dropped
 
     def _count_in(self, partition: int, key: bytes, record: bytes) -> None:
+        """Add a record that expires or is a tombstone to the counts, and plan its sweep."""
         flags = record[FLAGS_AT]
-        if flags >= EXPIRES:
+        if flags & _EXPIRES_OR_DELETED:
             self.digests.note_marker(partition, record)
-        if flags & _LIVE_EXPIRING > EXPIRES:
+        if flags in _EXPIRING_VALUE_FLAGS:
             self.expiring += 1
             if record >= LOWEST_BALLOT and is_held_lock(key, record):
                 self._spared[partition] += 1
-                self.locks.count(partition, key, record, 1)
+                self.locks.count(partition, key, record, change=1)
             expiry = record[HEADER_BYTES:_EXPIRY_END]
             if expiry < self._sweep_at[partition]:  # noqa: PLR1730 - min() costs three times this
                 self._sweep_at[partition] = expiry
@@ -676,12 +686,13 @@ class RecordTable:
             self._marker_bytes += _size_of(key, record)
 
     def _count_out(self, partition: int, key: bytes, record: bytes) -> None:
+        """Take a record that leaves the table out of the counts of `_count_in`."""
         flags = record[FLAGS_AT]
-        if flags & _LIVE_EXPIRING > EXPIRES:
+        if flags in _EXPIRING_VALUE_FLAGS:
             self.expiring -= 1
             if record >= LOWEST_BALLOT and is_held_lock(key, record):
                 self._spared[partition] -= 1
-                self.locks.count(partition, key, record, -1)
+                self.locks.count(partition, key, record, change=-1)
         elif flags & TOMBSTONE:
             self.tombstones -= 1
             self.deleted_registers -= is_ballot(record)
@@ -705,11 +716,12 @@ class RecordTable:
         return None
 
     def _sweep(self, partition: int, wall: bytes) -> int:
+        """Replace the values of a partition that have expired by markers; returns how many."""
         records = self._partitions[partition]
         earliest = _NEVER
         over: list[tuple[bytes, bytes]] = []
         for key, record in records.items():
-            if record[FLAGS_AT] & _LIVE_EXPIRING > EXPIRES:
+            if record[FLAGS_AT] in _EXPIRING_VALUE_FLAGS:
                 expiry = record[HEADER_BYTES:_EXPIRY_END]
                 if expiry <= wall:
                     if not ends_by_its_ballot(record):
@@ -724,7 +736,7 @@ class RecordTable:
                 self.gone_registers += 1
                 self.gone_register_bytes += _size_of(key, rest)
             if record >= LOWEST_BALLOT and is_held_lock(key, record):
-                self.locks.count(partition, key, record, -1)
+                self.locks.count(partition, key, record, change=-1)
             else:
                 self._spared[partition] += 1
         self.reserved -= _reserved_values(dict(over)) if self.reserved else 0

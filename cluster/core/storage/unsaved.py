@@ -27,6 +27,9 @@ PORTION_KEYS: Final = 500
 PORTION_BYTES: Final = 256 * 1024
 """Limits of one portion, except that a single record may be larger: about 0.3 ms of work."""
 
+FULLNESS_MIN: Final = 0.1
+"""Even an empty portion counts as this part of a full one."""
+
 PORTIONS_AT_ONCE: Final = 3
 """Full portions in one message to the journal, which takes as many passes of the event loop."""
 
@@ -112,9 +115,7 @@ class Unsaved:
 
     def note(self, keys: Sequence[bytes]) -> None:
         """Note that the states of these keys may have changed."""
-        if (
-            len(keys) == 1 and len(self._keys) < NOTED_KEYS_MAX
-        ):  # most often, and three times as fast
+        if len(keys) == 1 and len(self._keys) < NOTED_KEYS_MAX:  # usual, and three times as fast
             self._keys[keys[0]] = None
         elif len(self._keys) < NOTED_KEYS_MAX:
             self._keys.update(dict.fromkeys(keys))
@@ -171,7 +172,7 @@ def next_portions(portions: Iterator[Portion]) -> tuple[tuple[Portion, ...], boo
     for each in portions:
         taken.append(each)
         size = sum(map(len, each.keys)) + sum(map(len, each.records))
-        full += max(len(each.keys) / PORTION_KEYS, size / PORTION_BYTES, 0.1)  # empty ones, too
+        full += max(len(each.keys) / PORTION_KEYS, size / PORTION_BYTES, FULLNESS_MIN)
         if full >= PORTIONS_AT_ONCE:
             break
     return tuple(taken), full >= PORTIONS_AT_ONCE

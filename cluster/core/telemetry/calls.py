@@ -20,6 +20,11 @@ REASON_CHARS_MAX: Final = 500
 CALLER_LEFT: Final = "the caller stopped waiting: it was cancelled or interrupted"
 """The reason of a call that has ended without an answer or an error of its own."""
 
+NO_NODE: Final = ""
+NO_CHAIN: Final = 0
+NO_WAIT: Final = 0.0
+"""Fill the places of a `Step` that its kind does not use."""
+
 Step: TypeAlias = tuple[float, str, str, str, int, float]
 """Time, kind (`attempt`, `answer`, `wait`), type, node, chain of the request, length of a wait.
 

@@ -17,7 +17,7 @@ from typing import Final
 
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.storage.clock import client_boot, stamp
-from cluster.core.values import COUNTER_BITS, Stamp
+from cluster.core.values import COUNTER_BITS, MS_PER_S, Stamp
 
 AHEAD_MAX_MS: Final = 250
 """How far ahead of the clock of the nodes a reading may be for the client to follow it. Nodes
@@ -54,7 +54,7 @@ class ClusterClock:
     def hear(self, reading: int, now: float) -> None:
         """Note the reading in a frame of a node; 0: the frame has none."""
         if reading:
-            offset_ms = (reading >> COUNTER_BITS) - now * 1000
+            offset_ms = (reading >> COUNTER_BITS) - now * MS_PER_S
             if self._heard and offset_ms < self._offset_ms:
                 least_ms = self._offset_ms - (now - self._at) * FALLS_MS_PER_S
                 offset_ms = max(offset_ms, least_ms)
@@ -67,7 +67,7 @@ class ClusterClock:
         Args:
             asked_at: when the request was sent whose answer had that reading.
         """
-        most_ms = (self._heard >> COUNTER_BITS) - asked_at * 1000
+        most_ms = (self._heard >> COUNTER_BITS) - asked_at * MS_PER_S
         if self._offset_ms > most_ms + AHEAD_MAX_MS:
             self._offset_ms = most_ms
 
@@ -76,7 +76,7 @@ class ClusterClock:
 
         It is never below the last reading, so a record that has expired there is not visible.
         """
-        return int(now * 1000 + self._offset_ms + _ROUNDING_MS)
+        return int(now * MS_PER_S + self._offset_ms + _ROUNDING_MS)
 
     def tick(self, now: float, seen: int) -> int:
         """Return the next reading, above all earlier ones.

@@ -15,6 +15,7 @@ from cluster.client.machine.operation import (
 from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import (
+    NO_TTL,
     Refused,
 )
 from cluster.core.storage.record import with_known
@@ -69,7 +70,7 @@ class DirectOutcomes:
             session.read(keys, outcome)
             operation.set_outcomes(indices, outcome)
         else:
-            ttl_ms = operation.ttl_ms if isinstance(operation, WriteOperation) else 0
+            ttl_ms = operation.ttl_ms if isinstance(operation, WriteOperation) else NO_TTL
             deleted = isinstance(operation, DeleteOperation)
             session.wrote(keys, outcome, ttl_ms, deleted=deleted)
             operation.set_same_outcome(indices, outcome)

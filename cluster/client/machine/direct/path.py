@@ -69,6 +69,7 @@ from cluster.core.owners.calm import Calm
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replicator.replication.shares import TOGETHER_S
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
+from cluster.core.telemetry.calls import NO_WAIT
 from cluster.core.values import NO_BOOT, BootId, NodeId
 
 _REPLIES: Final = frozenset((ReplicaWriteReply, ReplicaReadReply, Refused))
@@ -194,7 +195,7 @@ class DirectQuorums:
                 message = round_.message(link)
                 messages.append(message)
                 name = type(message).__name__
-                round_.steps.append((now, "attempt", name, link.node_id, round_.chain, 0.0))
+                round_.steps.append((now, "attempt", name, link.node_id, round_.chain, NO_WAIT))
         return messages
 
     def _begin(self, round_: DirectRound, now: float) -> None:
@@ -291,7 +292,7 @@ class DirectQuorums:
         self._note_refusal(round_, link.node_id, reply.code, now)
         # Without a pause, OVERLOADED means only that the request was too large.
         if reply.code is FailureCode.OVERLOADED and reply.retry_after_ms:
-            self._on_refusal(link, [refusal_of(0, reply)], now)
+            self._on_refusal(link, [refusal_of(index=0, reply=reply)], now)
             if self._calm.count_among(round_.owners, now) > round_.spare_owners:
                 round_.overload = reply
         self._advance(round_, now)

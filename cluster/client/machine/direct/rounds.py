@@ -36,11 +36,11 @@ from cluster.core.replicator.replication.quorum import ACK, Refusals, WriteRound
 from cluster.core.replicator.replication.shares import MixedRead, Owners
 from cluster.core.replicator.replication.verdict import WriteKind, WriteVerdict
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import hlc_of
+from cluster.core.storage.clock import wall_ms_of
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.sealing import is_unsealed_register
-from cluster.core.telemetry.calls import Step
-from cluster.core.values import COUNTER_BITS, NO_STAMP, BootId, Level, NodeId, Stamp
+from cluster.core.telemetry.calls import NO_CHAIN, NO_WAIT, Step
+from cluster.core.values import NO_STAMP, BootId, Level, NodeId, Stamp
 
 _UNFIT: Final = "the answer does not fit the request"
 
@@ -101,7 +101,7 @@ class DirectRound(ABC):
     """All keys in the order of the pieces, after `end_joining`."""
     deadline: float = -inf
     """The latest deadline of its operations, after `end_joining`."""
-    chain: int = 0
+    chain: int = NO_CHAIN
     steps: list[Step] = attrs.field(factory=list)
     """Its attempts and answers, which its operations share."""
     sent_at: float = 0.0
@@ -194,7 +194,7 @@ class DirectRound(ABC):
 
     def note_answer(self, node: NodeId, name: str, now: float) -> None:
         """Stop waiting for one owner, and record the name of its answer for the call log."""
-        self.steps.append((now, "answer", name, node, self.chain, 0.0))
+        self.steps.append((now, "answer", name, node, self.chain, NO_WAIT))
         link = self.waits_for.pop(node, None)
         if link is not None:
             link.outstanding -= 1
@@ -561,7 +561,7 @@ def _records_of(operation: BatchOperation, indices: Sequence[int], at: Stamp) ->
         bodies, ttl_ms = rows(operation.bodies, indices), operation.ttl_ms
         if not ttl_ms:
             return [at + body for body in bodies]
-        expiry_ms = rec.expiry_after(hlc_of(at) >> COUNTER_BITS, ttl_ms)
+        expiry_ms = rec.expiry_after(wall_ms_of(at), ttl_ms)
         return [rec.make(at, body, expiry_ms) for body in bodies]
     assert isinstance(operation, DeleteOperation), "no other one writes"
     return [rec.tombstone(at)] * len(indices)
@@ -586,7 +586,7 @@ def _seems_expired(record: bytes | None, wall_ms: int) -> bool:
     That clock follows the stamps of the nodes, which stay ahead if their wall clocks are set back.
     And only a coordinator can seal an expired register.
     """
-    if record is None or not rec.flags_of(record) & rec.ENCODING_MASK:
+    if not rec.has_value(record):
         return is_unsealed_register(record, wall_ms)
     return rec.is_expired(record, wall_ms)
 

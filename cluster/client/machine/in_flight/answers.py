@@ -48,12 +48,14 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import HEADER_BYTES, with_known
-from cluster.core.values import Level
+from cluster.core.values import NO_STAMP, Level
 from cluster.errors import ProtocolError
 from cluster.wire.control import ControlReply, ControlRequest
 
 GOODBYE_ID: Final = 0
 """The request id of the last message of a node on its clean shutdown; no request has this id."""
+
+_STAMP_LENGTHS: Final = (len(NO_STAMP), STAMP_BYTES)
 
 REPLY_TYPES: Final = frozenset(
     {WriteReply, ReadReply, TouchReply, AtomicReply, Refused, ControlReply}
@@ -105,7 +107,7 @@ class Answers:
                 return
             if reply.code in BEFORE_A_LOOK:
                 parts = self._requests.parts_of(request_id)
-                refusal = refusal_of(0, reply)
+                refusal = refusal_of(index=0, reply=reply)
                 if self._operations.resends.refused(parts, refusal, now):
                     self._on_refused(link, [refusal], now)
                     return
@@ -278,7 +280,7 @@ class ReplyHandler:
     def _touched(self, part: NodePart, reply: TouchReply) -> list[RefusedKey]:
         operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # Touch or Expire
         if len(reply.stamps) != len(keys) or any(
-            len(stamp) not in (0, STAMP_BYTES) for stamp in reply.stamps
+            len(stamp) not in _STAMP_LENGTHS for stamp in reply.stamps
         ):
             raise _unfit(part, reply)
         failures = _failures(part, reply, len(keys))
@@ -289,7 +291,7 @@ class ReplyHandler:
                 if is_older and position not in failures:
                     failures[position] = _too_old(part, index)
         if isinstance(operation, TouchOperation):
-            done = [b"" if at in failures else stamp for at, stamp in enumerate(reply.stamps)]
+            done = [NO_STAMP if at in failures else stamp for at, stamp in enumerate(reply.stamps)]
             self._session.touched(keys, done, operation.ttl_ms)
         for position, stamp in enumerate(reply.stamps):
             if position not in failures:
@@ -303,7 +305,7 @@ class ReplyHandler:
             raise _unfit(part, reply)
         outcomes = list(zip(reply.stamps, reply.records, strict=True))
         for stamp, record in outcomes:
-            if len(stamp) not in (0, STAMP_BYTES) or (
+            if len(stamp) not in _STAMP_LENGTHS or (
                 record is not None and len(record) < HEADER_BYTES
             ):
                 raise _unfit(part, reply)
@@ -339,7 +341,7 @@ def _refused(part: NodePart, reply: Refused) -> list[RefusedKey]:
 
 
 def _control(part: NodePart, reply: ControlReply) -> list[RefusedKey]:
-    part.operation.set_outcome(0, reply.body)
+    part.operation.set_outcome(index=0, outcome=reply.body)
     return []
 
 

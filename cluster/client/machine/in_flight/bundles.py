@@ -26,6 +26,7 @@ import attrs
 from cluster.client.machine.operation import NodePart, Request
 from cluster.core.key_limits import BUNDLE_KEYS_MAX
 from cluster.core.messages.operations import (
+    NO_TTL,
     Delete,
     Expire,
     Failure,
@@ -41,6 +42,9 @@ from cluster.errors import ProtocolError
 
 BYTES_MAX: Final = 128 * 1024
 """Most bytes of keys and values in a bundle, so that large values do not wait for each other."""
+
+MEMBER_SHARE: Final = 4
+"""A request is sent alone if it would take more than this part of a bundle: a quarter."""
 
 FRAME_SHARE: Final = 4
 """A bundle has at most the bytes of a frame divided by this."""
@@ -153,11 +157,11 @@ class Bundles:
                 continue
             size_bytes = _size_of(part)
             is_retry = part.repeat_until is not None  # the node recognises it by its own id
-            if is_retry or not 0 < size_bytes <= bytes_max // 4:
+            if is_retry or not 0 < size_bytes <= bytes_max // MEMBER_SHARE:
                 packed.append(message)
                 continue
             kind = type(message)
-            ttl_ms = message.ttl_ms if kind in _WITH_TTL else 0
+            ttl_ms = message.ttl_ms if kind in _WITH_TTL else NO_TTL
             like = (kind, message.level, ttl_ms, message.trace, kind is Read and not message.known)
             bundle = open_.get(like)
             if bundle is None or not bundle.fits(message, bytes_max - size_bytes, now):
@@ -192,7 +196,11 @@ def _size_of(part: NodePart) -> int:
     """Return the bytes of a request that may be bundled; 0 if it must be sent alone."""
     message: Any = part.message
     kind = type(message)
-    if kind not in _TYPES or part.operation.alone or len(message.keys) > BUNDLE_KEYS_MAX // 4:
+    if (
+        kind not in _TYPES
+        or part.operation.alone
+        or len(message.keys) > BUNDLE_KEYS_MAX // MEMBER_SHARE
+    ):
         return 0
     bodies = message.bodies if kind is Write else ()
     if len(message.keys) == 1:

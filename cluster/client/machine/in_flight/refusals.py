@@ -12,7 +12,7 @@ import attrs
 
 from cluster.client.machine.operation import BatchOperation, ControlOperation
 from cluster.core.messages.operations import FailureCode, Refused
-from cluster.core.values import Level
+from cluster.core.values import MS_PER_S, Level
 from cluster.errors import ClusterError, Unavailable, error_for
 
 ONE_IS_BAD: Final = frozenset(
@@ -37,7 +37,6 @@ earlier copy of the same request was executed.
 FOR_GOOD: Final = frozenset((FailureCode.DRAINING, FailureCode.FORBIDDEN))
 """Those of these refusals that the same node would repeat."""
 
-_MS_PER_S: Final = 1000
 
 _NAMED_KEY: Final = re.compile(
     r" of b['\"].*(?= at (?:ONE|QUORUM|ALL|LINEARIZABLE)(?::| needs) |: nothing was done, as )"
@@ -150,7 +149,7 @@ def left_out(refusal: RefusedKey) -> RefusedKey:
 def refusal_of(index: int, reply: Refused) -> RefusedKey:
     """Return the refusal of one key, for the refusal of a whole request."""
     message = without_key(reply.message)
-    pause_s, is_fine = reply.retry_after_ms / _MS_PER_S, reply.code in ONE_IS_BAD
+    pause_s, is_fine = reply.retry_after_ms / MS_PER_S, reply.code in ONE_IS_BAD
     return RefusedKey(index, reply.code, message, pause_s, may_be_fine=is_fine, detail=reply.detail)
 
 

@@ -16,7 +16,7 @@ import random
 from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from math import inf
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final, Generic, NamedTuple, TypeAlias, TypeVar
 
 from cluster.client.machine.in_flight.bundles import Bundles
 from cluster.client.machine.links import ClientLink, LinkState
@@ -24,6 +24,7 @@ from cluster.client.machine.operation import BatchOperation, NodePart, Request
 from cluster.client.machine.output import Actions
 from cluster.core.backoff import RetryDelays
 from cluster.core.messages.operations import chain_of
+from cluster.core.telemetry.calls import NO_WAIT
 from cluster.core.values import Level
 from cluster.wire.control import ControlRequest
 
@@ -53,6 +54,14 @@ Piece: TypeAlias = tuple[BatchOperation, Sequence[int]]
 """Keys of an operation, by index."""
 Delayed: TypeAlias = Piece | list[NodePart]
 """A retry that waits for its time: keys for any node, or the parts of a resend to the same node."""
+
+
+class _Timed(NamedTuple, Generic[T]):
+    """An entry of a heap. Those with equal times are in the order of their `arrival`."""
+
+    at: float
+    arrival: int
+    item: T
 
 
 class Requests:
@@ -147,7 +156,7 @@ class Requests:
         for request in requests:
             chain = chain_of(self.session_id, request.request_id)
             bundle = self.bundles.find(request.request_id)
-            steps = [(now, "attempt", type(request).__name__, link.node_id, chain, 0.0)]
+            steps = [(now, "attempt", type(request).__name__, link.node_id, chain, NO_WAIT)]
             for part in bundle.members if bundle else (known[request.request_id],):
                 part.steps = steps
                 part.operation.steps += (steps,)
@@ -161,7 +170,7 @@ class Requests:
         part = bundle.members[0] if bundle else self._parts.get(request_id)
         if part is not None and part.steps is not None and len(part.steps) == 1:
             _, _, _, node, chain, _ = part.steps[0]
-            part.steps.append((now, "answer", name, node, chain, 0.0))
+            part.steps.append((now, "answer", name, node, chain, NO_WAIT))
 
     def take_back(self, part: NodePart) -> None:
         """Mark a part as no longer sent, although it was not answered."""
@@ -260,7 +269,7 @@ class Deadlines:
         """The earliest deadline, or a time before it."""
         self._fresh: list[BatchOperation] = []
         """The newest operations, in the order of their arrival."""
-        self._heap: list[tuple[float, int, BatchOperation]] = []
+        self._heap: list[_Timed[BatchOperation]] = []
         self._numbers = count()
 
     def __len__(self) -> int:
@@ -280,23 +289,23 @@ class Deadlines:
         """Remove and return the operations whose deadline has passed, the earliest first."""
         heap = self._heap
         if len(heap) > 2 * active + SWEEP_SLACK:
-            heap = self._heap = [entry for entry in heap if not entry[2].done]
+            heap = self._heap = [entry for entry in heap if not entry.item.done]
             heapq.heapify(heap)
         for operation in self._fresh:
             if not operation.done:
-                heapq.heappush(heap, (operation.deadline, next(self._numbers), operation))
+                heapq.heappush(heap, _Timed(operation.deadline, next(self._numbers), operation))
         self._fresh = []
         due = []
-        while heap and (heap[0][2].done or heap[0][0] <= now):
-            operation = heapq.heappop(heap)[2]
+        while heap and (heap[0].item.done or heap[0].at <= now):
+            operation = heapq.heappop(heap).item
             if not operation.done:
                 due.append(operation)
-        self.at = heap[0][0] if heap else inf
+        self.at = heap[0].at if heap else inf
         return due
 
     def in_order(self) -> list[BatchOperation]:
         """Return all open operations, in the order of their arrival."""
-        known = [entry[2] for entry in sorted(self._heap, key=lambda entry: entry[1])]
+        known = [entry.item for entry in sorted(self._heap, key=lambda entry: entry.arrival)]
         return [operation for operation in (*known, *self._fresh) if not operation.done]
 
 
@@ -312,7 +321,7 @@ class DelayedRetries(Generic[T]):
         self._rng = rng
         self._on_wake = on_wake
         self._numbers = count()
-        self._heap: list[tuple[float, int, T]] = []
+        self._heap: list[_Timed[T]] = []
         self.at = inf
         """When the next item is due."""
 
@@ -324,13 +333,13 @@ class DelayedRetries(Generic[T]):
 
     def put(self, at: float, what: T) -> None:
         """Keep an item until a point in time."""
-        heapq.heappush(self._heap, (at, next(self._numbers), what))
-        self.at = self._heap[0][0]
+        heapq.heappush(self._heap, _Timed(at, next(self._numbers), what))
+        self.at = self._heap[0].at
         self._on_wake(at)
 
     def due(self, now: float) -> Iterator[T]:
         """Remove and return the items that are due, the earliest first."""
-        while self._heap and self._heap[0][0] <= now:
-            due = heapq.heappop(self._heap)[2]
-            self.at = self._heap[0][0] if self._heap else inf
+        while self._heap and self._heap[0].at <= now:
+            due = heapq.heappop(self._heap).item
+            self.at = self._heap[0].at if self._heap else inf
             yield due

@@ -116,9 +116,10 @@ class Refreshes:
     def _next(self) -> _Wanted | None:
         """Take the value that was requested last; None if no value waits."""
         try:
-            return self._waiting.popitem()[1]
+            _, newest = self._waiting.popitem()
         except KeyError:
             return None
+        return newest
 
     def _let_rest(self, key: bytes, pause_s: float) -> None:
         if pause_s:

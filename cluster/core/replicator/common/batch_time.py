@@ -5,6 +5,8 @@ from typing import Final
 
 import attrs
 
+from cluster.core.values import MS_PER_S
+
 IDLE_AFTER_S: Final = 1.0
 """After this time without clients, background work need not leave room for them."""
 
@@ -30,4 +32,4 @@ class BatchTime:
 
     def wall_ms_at(self, earlier: float) -> int:
         """The wall clock at an earlier time of the node's clock."""
-        return self.wall_ms - int(1000 * (self.now - earlier))
+        return self.wall_ms - int(MS_PER_S * (self.now - earlier))

@@ -5,7 +5,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
-from cluster.core.messages.operations import NonVoting, Origin
+from cluster.core.messages.operations import FULL_VOTE, NonVoting, Origin
 from cluster.core.owners.routes import Route, Routes
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.reserved_keys import PREFIX
@@ -87,10 +87,11 @@ class OwnCopies:
         routes = self._routes
         own = routes.node_id
         if routes.confirmed and not (routes.recovering_of(own) or self.is_disk_stuck):
-            return 0
+            return FULL_VOTE
         if not all(map(self.votes_on, keys)):
             return NonVoting.CURRENT | NonVoting.TARGET
-        return NonVoting.CURRENT if any(own in routes.of_key(key).recovering for key in keys) else 0
+        is_recovering = any(own in routes.of_key(key).recovering for key in keys)
+        return NonVoting.CURRENT if is_recovering else FULL_VOTE
 
     def is_above_ceiling(self, records: Iterable[bytes]) -> bool:
         """Whether one of these records is a lock whose token could be forgotten in a power cut."""

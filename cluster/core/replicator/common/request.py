@@ -25,7 +25,8 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
-from cluster.core.values import Level
+from cluster.core.storage.record import NO_EXPIRY
+from cluster.core.values import NO_STAMP, Level
 
 SET: Final = "set"
 GET: Final = "get"
@@ -42,6 +43,11 @@ LEVEL_NAMES: Final = ("", *(level.name for level in Level))
 
 EVER_SINCE_MS: Final = 1
 """The `whole_since_ms` with which clients up to 0.4.0 believe "absent"; see `ReadReply`."""
+
+NO_SESSION: Final = 0
+"""The session id of a request that the node makes by itself."""
+
+_BEFORE_ANY_EXPIRY_MS: Final = 0
 
 REPLY_ITEM_BYTES: Final = 8
 """Added to the size of each record of a reply, for its encoding."""
@@ -93,11 +99,11 @@ class PendingRequest:
     stage: RequestStage
     size_bytes: int = 0
     """Size of the records that it writes; for a delivery, with their keys."""
-    expiry_ms: int = 0
+    expiry_ms: int = NO_EXPIRY
     """For touch and expire: the new expiry, in milliseconds on the wall clock; 0: none."""
     kind: AtomicKind | None = None
     """The operation of an `atomic` request."""
-    stamp: bytes = b""
+    stamp: bytes = NO_STAMP
     open_parts: int = 0
     """How many rounds, and steps on registers, it waits for."""
     asked: int = 0
@@ -208,7 +214,7 @@ class PendingRequest:
             return self._atomic_reply(failures, wall_ms)
         restamped: list[tuple[int, bytes]] = []
         if self.restamped:  # at LINEARIZABLE all keys are, and `stamp` is that of the last one
-            restamped = [each for each in self.restamped.items() if each[1] != self.stamp]
+            restamped = [(at, stamp) for at, stamp in self.restamped.items() if stamp != self.stamp]
         return WriteReply(
             self.request_id,
             self.stamp,
@@ -222,13 +228,13 @@ class PendingRequest:
     def _atomic_reply(self, failures: list[Failure], wall_ms: int) -> AtomicReply:
         """The stamps that an atomic operation has written, and the records that it has seen."""
         written = self.restamped or {}
-        stamps = [written.get(index, b"") for index in range(len(self.keys))]
+        stamps = [written.get(index, NO_STAMP) for index in range(len(self.keys))]
         seen: list[bytes | None] = []
         for record, stamp in zip(self.records, stamps, strict=True):
             if self.kind is AtomicKind.CLAIM and claims.is_open(record, wall_ms):
                 seen.append(record)
             elif stamp:  # a key that was written did exist, even if it has expired since
-                seen.append(_if_visible(record, 0))
+                seen.append(_if_visible(record, _BEFORE_ANY_EXPIRY_MS))
             else:
                 seen.append(_if_visible(record, wall_ms))
         return AtomicReply(self.request_id, stamps, seen, failures, self.asked, self.answered)
@@ -238,11 +244,10 @@ class PendingRequest:
 
         A key that was written did exist, even if it has expired since.
         """
-        written, record = (self.restamped or {}).get(index, b""), self.records[index]
+        written, record = (self.restamped or {}).get(index, NO_STAMP), self.records[index]
         if self.op == EXPIRE and written:
             return written
-        has_value = record is not None and bool(record[rec.FLAGS_AT] & rec.ENCODING_MASK)
-        if record is not None and has_value and (written or rec.is_visible(record, wall_ms)):
+        if rec.has_value(record) and (written or rec.is_visible(record, wall_ms)):
             return rec.value_stamp_of(record)
         return written
 
@@ -256,7 +261,7 @@ class PendingRequest:
             if index in written:
                 continue  # it was written, and must not be again; its part of the reply is short
             more = REPLY_ITEM_BYTES + (0 if record is None else len(record))
-            if size + more > reply_bytes_max and index:
+            if size + more > reply_bytes_max and index > 0:  # the first record always fits
                 text = "the reply is full: ask again for this key, and for fewer keys at once"
                 self.fail((index,), FailureCode.OVERLOADED, text)
                 records[index] = None
@@ -267,8 +272,9 @@ class PendingRequest:
 
 def _if_visible(record: bytes | None, wall_ms: int) -> bytes | None:
     """The record as a client sees it; None if it is absent, deleted or expired."""
-    is_there = record is not None and rec.is_visible(record, wall_ms)
-    return rec.as_seen(record, wall_ms) if record is not None and is_there else None
+    if record is None or not rec.is_visible(record, wall_ms):
+        return None
+    return rec.as_seen(record, wall_ms)
 
 
 @attrs.define(eq=False)

@@ -50,21 +50,27 @@ from cluster.core.replicator.replication.writes import WriteCoordinator
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.ring.ring import RingView
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import hlc_of, is_ballot
+from cluster.core.storage.clock import is_ballot, wall_ms_of
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import COUNTER_BITS, NodeId, partition_of, partition_shift
+from cluster.core.values import (
+    PERMILLE,
+    NodeId,
+    has_bit,
+    partition_of,
+    partition_shift,
+)
 
-LOOK_FORTIETHS: Final = 28
-"""Memory use from which room may be needed for the markers of registers, in fortieths of the
+LOOK_PERMILLE: Final = 700
+"""Memory use from which room may be needed for the markers of registers, in permille of the
 limit."""
 
-LOW_FORTIETHS: Final = 37
-START_FORTIETHS: Final = 38
-HIGH_FORTIETHS: Final = 42
-"""Memory use in fortieths of the limit: down to the first a node evicts, above the second it
+LOW_PERMILLE: Final = 925
+START_PERMILLE: Final = 950
+HIGH_PERMILLE: Final = 1050
+"""Memory use in permille of the limit: down to the first a node evicts, above the second it
 begins, and above the third it also evicts in partitions that other owners decide for."""
 
 MARKERS_SHARE: Final = 20
@@ -151,7 +157,7 @@ class Evictor:
             self._time, self._routes, table, memory_limit.bytes_max, end_register
         )
         self._registers: Final = registers
-        self._draw: Final = VictimSampler(
+        self._sampler: Final = VictimSampler(
             table, popularity, rng, registers.may_evict, registers.under_way, memory_limit.bytes_max
         )
         self._follow_limit()
@@ -161,24 +167,27 @@ class Evictor:
         self._quota = 0
         """Bytes that this node still has to evict, as its share of the excess that it found."""
         self._rest_until_ms = 0
-        self._missing = self._missing_until_ms = 0
+        self._kept_bytes = 0
+        self._kept_since_ms = 0
+        """`MemoryLimit.kept_for_resend` as it was last seen, and since when it is so."""
         self._waits_since_ms: int | None = None
         """Since when this node lets other nodes begin to evict."""
         self._above_since_ms: int | None = None
-        """Since when the memory use is above `HIGH_FORTIETHS`."""
+        """Since when the memory use is above `HIGH_PERMILLE`."""
         self._view: RingView | None = None
-        self._seen: tuple[tuple[NodeId, ...], int] = ((), 0)
+        self._seen: tuple[tuple[NodeId, ...], int] | None = None
+        """The reachable peers and `Routes.recovering_changes` at the last look at the ring."""
         self._own: list[int] = []
         self._others: list[int] = []
 
     def _follow_limit(self) -> None:
         """Derive the levels of eviction from the limit, which follows a resized container."""
         bytes_max = self._memory_limit.bytes_max
-        self._registers.bytes_max = self._draw.bytes_max = bytes_max
-        self._look_from = bytes_max * LOOK_FORTIETHS // 40
-        self._low = bytes_max * LOW_FORTIETHS // 40
-        self._start_at = bytes_max * START_FORTIETHS // 40
-        self._high = bytes_max * HIGH_FORTIETHS // 40
+        self._registers.bytes_max = self._sampler.bytes_max = bytes_max
+        self._sample_from = bytes_max * LOOK_PERMILLE // PERMILLE
+        self._low = bytes_max * LOW_PERMILLE // PERMILLE
+        self._start_at = bytes_max * START_PERMILLE // PERMILLE
+        self._high = bytes_max * HIGH_PERMILLE // PERMILLE
         self._markers_max = bytes_max // MARKERS_SHARE // MARKER_BYTES
 
     @property
@@ -198,8 +207,9 @@ class Evictor:
             self._follow_limit()
         held = memory_limit.held_bytes
         if held <= memory_limit.bytes_max:
-            memory_limit.has_victims = memory_limit.evicts
-        if held > self._look_from:
+            # A search that found nothing to evict counts only while the limit is exceeded.
+            memory_limit.can_make_room = memory_limit.evicts
+        if held > self._sample_from:  # the markers of evicted registers may need room soon
             self._registers.sample_registers()
         has_waited = self._waits_since_ms is not None or self._above_since_ms is not None
         if has_waited and not self._has_work():  # the next shortage begins with full patience
@@ -214,7 +224,12 @@ class Evictor:
         memory_limit = self._memory_limit
         if memory_limit.is_undersized:
             return bool(self._table.queued_markers)
-        if self._quota or memory_limit.wanted or memory_limit.missing or self._table.queued_markers:
+        if (
+            self._quota
+            or memory_limit.wanted
+            or memory_limit.kept_for_resend
+            or self._table.queued_markers
+        ):
             return True
         return memory_limit.held_bytes + self._registers.to_keep_free > self._start_at
 
@@ -225,24 +240,25 @@ class Evictor:
 
     @property
     def _pause_ms(self) -> int:
-        return PAUSE_MS if self._memory_limit.has_victims else EXHAUSTED_PAUSE_MS
+        return PAUSE_MS if self._memory_limit.can_make_room else EXHAUSTED_PAUSE_MS
 
     def step(self) -> int:
         """Evict some records, in one slice of the work; returns how many."""
         wall_ms = self._time.wall_ms
         self._look_at_ring()
-        memory_limit, found = self._memory_limit, self._overrule()
+        memory_limit, found = self._memory_limit, self._send_queued_markers()
         if memory_limit.is_undersized:
             return found
         wanted = min(
-            memory_limit.wanted + memory_limit.missing, memory_limit.begins_max // WANTED_SHARE
+            memory_limit.wanted + memory_limit.kept_for_resend,
+            memory_limit.begins_max // WANTED_SHARE,
         )
-        self._follow_missing(wall_ms)
+        self._expire_kept_room(wall_ms)
         dropped = self.forgotten
         if self.free_markers():
             if not found and self.forgotten == dropped:
                 self._rest_until_ms = wall_ms + PAUSE_MS
-            memory_limit.has_victims = True
+            memory_limit.can_make_room = True
             return found
         held = memory_limit.held_bytes
         taken = held + self._registers.to_keep_free
@@ -252,24 +268,29 @@ class Evictor:
         if wanted and held + wanted > wanted_max:
             has_own = self._share_left() >= WAITING_SHARE
             partitions = self._own if has_own else self._all_partitions()
-            found += self._evict(partitions, held + wanted - wanted_max)[0]
+            evicted, _ = self._evict(partitions, held + wanted - wanted_max)
+            found += evicted
         elif taken > self._low:
             found += self._make_room(taken)
         else:
             self._quota = 0
         if held > memory_limit.bytes_max:
-            memory_limit.has_victims = bool(found or self._draw.some(self._all_partitions(), 1))
+            memory_limit.can_make_room = bool(
+                found or self._sampler.some(self._all_partitions(), 1)
+            )
         if not found:
             self._rest_until_ms = wall_ms + self._pause_ms
         return found
 
-    def _follow_missing(self, wall_ms: int) -> None:
+    def _expire_kept_room(self, wall_ms: int) -> None:
         """Keep room for a refused write only for as long as it may be sent again."""
         memory_limit = self._memory_limit
-        if memory_limit.missing != self._missing:
-            self._missing, self._missing_until_ms = memory_limit.missing, wall_ms + PATIENCE_MS
-        elif memory_limit.missing and not wall_ms < self._missing_until_ms <= wall_ms + PATIENCE_MS:
-            memory_limit.missing = self._missing = 0
+        if memory_limit.kept_for_resend != self._kept_bytes:
+            self._kept_bytes = memory_limit.kept_for_resend
+            self._kept_since_ms = wall_ms
+        elif not 0 <= wall_ms - self._kept_since_ms < PATIENCE_MS:  # or the clock was set back
+            memory_limit.kept_for_resend = 0
+            self._kept_bytes = 0
 
     def _make_room(self, held: int) -> int:
         """Evict this node's share of the excess of all owners; returns how many records."""
@@ -302,7 +323,7 @@ class Evictor:
             self._next_partition = (partition + 1) % table.partitions
             looked += len(table.partition(partition)) + 1
             for key, marker in self._replaceable_markers(partition):
-                if is_urgent or hlc_of(marker) >> COUNTER_BITS <= young_from_ms:
+                if is_urgent or wall_ms_of(marker) <= young_from_ms:
                     table.watermarks.raise_for(key, marker)
                     table.remove(key)
                     dropped += 1
@@ -322,11 +343,13 @@ class Evictor:
         ordinary = table.gone - table.gone_registers + table.tombstones - table.deleted_registers
         if ordinary <= self._markers_max or not (table.counted_marker_bytes or reserved):
             return False
-        return bool(limit.wanted or limit.missing) or limit.held_bytes + reserved > self._low
+        return (
+            bool(limit.wanted or limit.kept_for_resend) or limit.held_bytes + reserved > self._low
+        )
 
     def _replaceable_markers(self, partition: int) -> list[tuple[bytes, bytes]]:
         """The keys and markers of a partition for which a watermark may stand."""
-        if self._table.watermarks.lacking >> partition & 1:  # an older record may yet be pulled
+        if has_bit(self._table.watermarks.lacking, partition):  # an older record may yet be pulled
             return []
         return [
             (key, record)
@@ -343,7 +366,7 @@ class Evictor:
 
     def _share_left(self) -> float:
         """The memory of the values that this node decides for, as a part of its fair share."""
-        own, others = map(self._draw.value_bytes, (self._own, self._others))
+        own, others = map(self._sampler.value_bytes, (self._own, self._others))
         return own / (own + others) / self._fair_share if own else 0.0
 
     def _is_its_turn(self) -> bool:
@@ -359,7 +382,7 @@ class Evictor:
         return wall_ms - self._waits_since_ms >= PATIENCE_MS
 
     def _is_left_to_it(self, held: int) -> bool:
-        """Whether the memory use has been above `HIGH_FORTIETHS` for `PATIENCE_MS`.
+        """Whether the memory use has been above `HIGH_PERMILLE` for `PATIENCE_MS`.
 
         Then the other owners make no room, and this node evicts records in their partitions.
         """
@@ -389,21 +412,21 @@ class Evictor:
         if view is self._view and seen == self._seen:
             return
         self._view, self._seen = view, seen
-        own: list[int] = []
-        others: list[int] = []
-        node = routes.node_id
+        self._own = []
+        self._others = []
         for partition, owners in enumerate(view.table.rows):
-            if not routes.is_recovering(node, partition) and node == deciding_owner(
-                owners,
-                node,
-                lambda each, at=partition: (  # type: ignore[misc]  # a default binds the loop's
-                    routes.is_reachable(each) and not routes.is_recovering(each, at)
-                ),
-            ):
-                own.append(partition)
-            elif node in owners:
-                others.append(partition)
-        self._own, self._others = own, others
+            if routes.node_id not in owners:
+                continue
+            if self._decides_for(partition, owners):
+                self._own.append(partition)
+            else:
+                self._others.append(partition)
+
+    def _decides_for(self, partition: int, owners: Sequence[NodeId]) -> bool:
+        """Whether this node is the first owner of a partition that is reachable and complete."""
+        routes = self._routes
+        complete = [node for node in owners if not routes.is_recovering(node, partition)]
+        return deciding_owner(complete, routes.node_id, routes.is_reachable) == routes.node_id
 
     # ------------------------------------------------------------------ ending
 
@@ -418,7 +441,7 @@ class Evictor:
         victims: dict[int, list[tuple[bytes, bytes]]] = {}
         count = freed = 0
         popular_bytes_max = self._memory_limit.urgent_bytes if self._registers.are_blocked else None
-        chosen = self._draw.victims(partitions, most, self._time.wall_ms, popular_bytes_max)
+        chosen = self._sampler.victims(partitions, most, self._time.wall_ms, popular_bytes_max)
         for key, record in chosen:
             if freed >= need:
                 break
@@ -427,28 +450,28 @@ class Evictor:
             if is_ballot(record):
                 self._registers.evict(key, record)
                 continue
-            over = eviction_marker(record, self._time.wall_ms)
-            self._table.evictions.note(key, over, self._time.now)
-            victims.setdefault(groups[partition_of(key, shift)], []).append((key, over))
+            marker = eviction_marker(record, self._time.wall_ms)
+            self._table.evictions.note(key, marker, self._time.now)
+            victims.setdefault(groups[partition_of(key, shift)], []).append((key, marker))
         for group, some in victims.items():
             self._write(self._routes.route(group).owners, some)
         return count, freed
 
-    def _overrule(self) -> int:
+    def _send_queued_markers(self) -> int:
         """Send eviction markers for records that other owners sent and that are evicted here.
 
         Returns:
             How many markers were sent.
         """
-        overruled = self._table.queued_markers
-        if not overruled:
+        queued = self._table.queued_markers
+        if not queued:
             return 0
-        some = list(itertools.islice(overruled.items(), VICTIMS_MAX))
-        for key, (over, is_evicted) in some:
-            del overruled[key]
-            self._write(self._routes.of_key(key).owners, [(key, over)])
-            if is_evicted:
-                self._table.evictions.note(key, over, self._time.now)
+        some = list(itertools.islice(queued.items(), VICTIMS_MAX))
+        for key, (marker, evicts_value) in some:
+            del queued[key]
+            self._write(self._routes.of_key(key).owners, [(key, marker)])
+            if evicts_value:
+                self._table.evictions.note(key, marker, self._time.now)
         return len(some)
 
     def _write(self, owners: tuple[NodeId, ...], victims: list[tuple[bytes, bytes]]) -> None:

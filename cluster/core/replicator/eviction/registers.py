@@ -29,7 +29,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import above, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
-from cluster.core.values import Level, Stamp
+from cluster.core.values import NO_STAMP, Level, Stamp
 
 RESERVE_SHARE: Final = 5
 """The part of the limit that is reserved for evicted registers if all records are registers: one
@@ -137,7 +137,7 @@ class RegisterEvictions:
             records = list(islice(table.partition(self._next_partition).values(), SAMPLED))
             looked += len(records)
             self._next_partition = (self._next_partition + 1) % table.partitions
-            live += [is_ballot(each) for each in records if each[rec.FLAGS_AT] & rec.ENCODING_MASK]
+            live += [is_ballot(each) for each in records if rec.has_value(each)]
             if len(live) >= SAMPLED or looked >= LOOKED_MAX:
                 break
         self._share = sum(live) / max(len(live), 1)
@@ -164,5 +164,7 @@ class RegisterEvictions:
 
     def _on_evicted(self, key: bytes, looked_at: Stamp, ended: Stamp | None) -> None:
         began = self._finish(key)
-        if ended != b"":
-            self._table.evictions.note(key, ended or above(looked_at), began)
+        if ended is None:  # the outcome is unknown, so the key may have been evicted
+            self._table.evictions.note(key, above(looked_at), began)
+        elif ended != NO_STAMP:
+            self._table.evictions.note(key, ended, began)

@@ -27,6 +27,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Collection, Container, Iterable, Sequence
 from functools import partial
 from itertools import accumulate, chain, islice
+from math import ceil
 from typing import Final
 
 from cluster.core.replicator.eviction.registers import UNDER_WAY_MAX
@@ -138,13 +139,16 @@ class VictimSampler:
         fresh = (max(wall_ms - FRESH_MS, 0) << COUNTER_BITS).to_bytes(READING_BYTES, "big")
         found = self.some(partitions, most * DRAWN_PER_VICTIM)
         rank_of = partial(self._rank_of, fresh)
-        worst = sorted(
-            found.items(), key=lambda each: (rank_of(*each), reading_of(each[1]), each[1])
-        )
+
+        def order_of(item: tuple[bytes, bytes]) -> tuple[object, ...]:
+            key, record = item
+            return rank_of(key, record), reading_of(record), record
+
+        worst = sorted(found.items(), key=order_of)
         if len(self._under_way) >= UNDER_WAY_MAX:
             worst = [(key, record) for key, record in worst if record < LOWEST_BALLOT]
             popular_bytes_max = 0
-        del worst[min(most, -(-len(found) // DRAWN_PER_VICTIM)) :]
+        del worst[min(most, ceil(len(found) / DRAWN_PER_VICTIM)) :]
         if popular_bytes_max is None or not worst:
             return worst
         median = self._median_rank(partitions, rank_of)

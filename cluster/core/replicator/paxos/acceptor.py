@@ -36,7 +36,7 @@ from itertools import islice
 from typing import Any, Final
 
 from cluster.core.replicator.common.own_copies import KeepReplaced
-from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
+from cluster.core.storage.clock import LOWEST_BALLOT, READING_BYTES, STAMP_BYTES, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import stamp_of
@@ -50,23 +50,28 @@ that are written together."""
 ANCESTRIES_MAX: Final = 10_000
 """Records whose ancestry is remembered."""
 
+DROPPED_SHARE: Final = 8
+"""A full dict drops this part of its entries: one eighth."""
+
+_ALL_KEYS: Final = b""
+
 NOTHING: Final = b""
 """No ballot or no record: below every other."""
 
 
 def successor(record: bytes) -> Stamp:
     """The ballot that the writer of this record may propose next without a prepare."""
-    reading = int.from_bytes(record[:8], "big") + STRIDE
-    return reading.to_bytes(8, "big") + record[8:16]
+    reading = int.from_bytes(record[:READING_BYTES], "big") + STRIDE
+    return reading.to_bytes(READING_BYTES, "big") + record[READING_BYTES:STAMP_BYTES]
 
 
 def drop_oldest(entries: dict[bytes, Any]) -> None:
-    """Delete the oldest eighth of the entries, once the dict is full.
+    """Delete the oldest entries, once the dict is full.
 
     Deleting one entry for each new one would cost more each time: a dict finds its first entry
     behind the slots of all entries deleted before.
     """
-    for key in list(islice(entries, len(entries) // 8 + 1)):
+    for key in list(islice(entries, len(entries) // DROPPED_SHARE + 1)):
         del entries[key]
 
 
@@ -150,7 +155,9 @@ class Acceptor:
             The ballot that blocks the record; empty if the record was accepted, now or before.
         """
         against = self.accept_many((key,), (record,), (ancestry,))
-        return against[0][1] if against else NOTHING
+        for _, blocking in against:
+            return blocking
+        return NOTHING
 
     def accept_many(
         self, keys: Sequence[bytes], records: Sequence[bytes], ancestries: Sequence[bytes]
@@ -233,7 +240,7 @@ class Acceptor:
 
         An empty key stands for all keys of the partition: its ballot is the floor.
         """
-        found = {at: [(b"", floor)] for at, floor in self._floors.items() if at in partitions}
+        found = {at: [(_ALL_KEYS, floor)] for at, floor in self._floors.items() if at in partitions}
         for key, ballot in self._promises.items():
             partition = hash_of(key) >> self._shift
             if partition in partitions and self._all.open_promise(key):

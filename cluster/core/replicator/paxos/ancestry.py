@@ -28,6 +28,7 @@ from typing import Final
 
 from cluster.core.storage.clock import (
     EVICTED_ABOVE,
+    LOWEST_BALLOT,
     READING_BYTES,
     RENEWALS_MAX,
     STAMP_BYTES,
@@ -38,8 +39,10 @@ from cluster.core.storage.clock import (
     is_ballot,
     is_final,
     just_below,
+    stamps_in,
+    wall_ms_of,
 )
-from cluster.core.values import COUNTER_BITS, Stamp
+from cluster.core.values import Stamp
 
 ANCESTORS_MAX: Final = 16
 """Coordinators that are remembered; if more of them write one key at a time, the oldest are
@@ -55,6 +58,9 @@ outcome."""
 
 _ROOM: Final = 251
 """A prime below `RENEWALS_MAX`: stamps that are so close belong to one boot."""
+
+UNKNOWN: Final = b""
+"""In place of a stamp: the ancestry cannot tell whether a write was done."""
 
 _NOTHING: Final = bytes(STAMP_BYTES)
 
@@ -74,11 +80,11 @@ def ancestry_after(stamp: Stamp, ancestry: bytes) -> bytes:
     if (
         len(ancestry) == 2 * STAMP_BYTES
         and ancestry.endswith(boot)
-        and ancestry[STAMP_BYTES] & 0x80
+        and ancestry[STAMP_BYTES:] >= LOWEST_BALLOT
     ):
         return ancestry[:STAMP_BYTES] + stamp
     horizon = ancestry[:STAMP_BYTES] or stamp  # without an ancestry, all before `stamp` is unknown
-    oldest_ms = (hlc_of(stamp) >> COUNTER_BITS) - AGE_MAX_MS
+    oldest_ms = wall_ms_of(stamp) - AGE_MAX_MS
     ballots = [stamp]
     ordinary: list[Stamp] = []
     for at in range(STAMP_BYTES, len(ancestry), STAMP_BYTES):
@@ -89,7 +95,7 @@ def ancestry_after(stamp: Stamp, ancestry: bytes) -> bytes:
         # value, however old that is.
         if is_ballot(each):
             kept = ballots
-            is_kept = len(ballots) < ANCESTORS_MAX and hlc_of(each) >> COUNTER_BITS >= oldest_ms
+            is_kept = len(ballots) < ANCESTORS_MAX and wall_ms_of(each) >= oldest_ms
         else:
             kept = ordinary
             is_kept = len(ordinary) < ORDINARY_MAX
@@ -105,9 +111,7 @@ def adopting(ancestry: bytes, stamps: Sequence[Stamp]) -> bytes:
     at = STAMP_BYTES  # skip the horizon, then the ballots
     while at < len(ancestry) and is_ballot(ancestry[at : at + STAMP_BYTES]):
         at += STAMP_BYTES
-    ordinary = [
-        ancestry[each : each + STAMP_BYTES] for each in range(at, len(ancestry), STAMP_BYTES)
-    ]
+    ordinary = stamps_in(ancestry[at:])
     return ancestry[:at] + b"".join(dict.fromkeys([*stamps, *ordinary]))
 
 
@@ -120,7 +124,7 @@ def latest_of(tried: Collection[Stamp], ancestry: bytes) -> Stamp | None:
         ancestry: must be known.
 
     Returns:
-        None if none of them is an ancestor. Empty bytes if that is unknown.
+        None if none of them is an ancestor. `UNKNOWN` if the ancestry cannot tell.
     """
     boot = next(iter(tried))[READING_BYTES:]
     for at in range(STAMP_BYTES, len(ancestry), STAMP_BYTES):
@@ -128,7 +132,7 @@ def latest_of(tried: Collection[Stamp], ancestry: bytes) -> Stamp | None:
         if each[READING_BYTES:] == boot and is_ballot(each):
             return each if each in tried else None
     horizon = ancestry[:STAMP_BYTES]
-    return None if min(tried) > horizon else b""
+    return None if min(tried) > horizon else UNKNOWN
 
 
 def ordinary_of(tried: Sequence[Stamp], newest: Stamp, ancestry: bytes) -> Stamp | None:
@@ -146,8 +150,8 @@ def ordinary_of(tried: Sequence[Stamp], newest: Stamp, ancestry: bytes) -> Stamp
         ancestry: of a record made from that newest one; see `ancestry_after`.
 
     Returns:
-        None if the write was not done, and no client can have read it. Empty bytes if that is
-        unknown.
+        None if the write was not done, and no client can have read it. `UNKNOWN` if the ancestry
+        cannot tell.
     """
     # No record has an ancestor of a later reading.
     earlier = [stamp for stamp in tried if newest and hlc_of(stamp) <= hlc_of(newest)]
@@ -159,14 +163,14 @@ def ordinary_of(tried: Sequence[Stamp], newest: Stamp, ancestry: bytes) -> Stamp
                 # The write is an ancestor. If it is an evicted guess, its own stamp may be below a
                 # complete write, so the stamp just below its eviction marker is reported.
                 is_evicted = each >= above(stamp, EVICTED_ABOVE) and not is_final(stamp)
-                return above(each, -1) if is_evicted else stamp
+                return above(each, by=-1) if is_evicted else stamp
     last = tried[-1]  # a majority has refused the others, so no client has read them
     if last not in earlier:
         return None
     if is_replaced(last, ancestry):
         return _place_before_newer(last, ancestry)
     horizon = ancestry[:STAMP_BYTES]
-    return None if hlc_of(last) > hlc_of(horizon) else b""
+    return None if hlc_of(last) > hlc_of(horizon) else UNKNOWN
 
 
 def is_replaced(stamp: Stamp, ancestry: bytes) -> bool:
@@ -191,10 +195,7 @@ def lacks_touch(stamp: Stamp, expiry_ms: int, ancestry: bytes) -> bool:
 
 def _ordinary_in(ancestry: bytes) -> list[Stamp]:
     """The ordinary stamps of an ancestry, the latest first."""
-    stamps = (
-        ancestry[at : at + STAMP_BYTES] for at in range(STAMP_BYTES, len(ancestry), STAMP_BYTES)
-    )
-    return [each for each in stamps if not is_ballot(each)]
+    return [each for each in stamps_in(ancestry[STAMP_BYTES:]) if not is_ballot(each)]
 
 
 def _place_before_newer(written: Stamp, ancestry: bytes) -> Stamp:
@@ -202,14 +203,14 @@ def _place_before_newer(written: Stamp, ancestry: bytes) -> Stamp:
 
     A final stamp stays. A guess may be below a complete write, which the writer's session must not
     read again. So it is placed just below a later write of the same boot. Without one the result is
-    empty: the newer write may have been first.
+    `UNKNOWN`: the newer write may have been first.
     """
     if is_final(written):
         return written
     for each in _ordinary_in(ancestry):
         if hlc_of(each) > hlc_of(written) and _is_renewal(boot_of(each) - boot_of(written)):
             return just_below(each, written, _ROOM)
-    return b""
+    return UNKNOWN
 
 
 def is_of(stamp: Stamp, written: Stamp) -> bool:

@@ -22,6 +22,7 @@ import attrs
 from cluster.core.commands import ExecuteCalls
 from cluster.core.messages.operations import (
     NO_LOCK,
+    STAMP_FOLLOWS,
     AtomicKind,
     ClientRequest,
     Delete,
@@ -36,7 +37,7 @@ from cluster.core.replicator.paxos import locks
 from cluster.core.replicator.paxos.ancestry import is_of
 from cluster.core.storage import claims
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES
 from cluster.core.storage.integers import (
     INTEGER_MAX,
     INTEGER_MIN,
@@ -44,8 +45,9 @@ from cluster.core.storage.integers import (
     count_of_body,
     integer_of_body,
 )
+from cluster.core.storage.record import NO_EXPIRY
 from cluster.core.storage.sealing import seal
-from cluster.core.values import Stamp
+from cluster.core.values import NO_STAMP, Stamp
 
 
 class Act(enum.Enum):
@@ -93,6 +95,12 @@ ACT_OF_ENDING: Final = {TOUCH: Act.TOUCH, EXPIRE: Act.EXPIRE}
 ENDINGS: Final = frozenset(ACT_OF_ENDING.values())
 """Steps that change the expiry of the held value."""
 
+NO_PROBLEM: Final = ""
+"""In place of the reason why the held value does not allow a step."""
+
+_NO_CONDITION: Final = b""
+_COUNT_OF_ABSENT: Final = 0
+
 _PUTS: Final = frozenset((Act.SET, Act.DELETE, Act.ADOPT))
 
 
@@ -121,8 +129,8 @@ class AtomicStep:
     index: int
     act: Act
     body: bytes = b""
-    condition: bytes = b""
-    expiry_ms: int = 0
+    condition: bytes = _NO_CONDITION
+    expiry_ms: int = NO_EXPIRY
     tried: Sequence[Stamp] = ()
     open: bool = True
     is_blocked: bool = False
@@ -137,10 +145,12 @@ def steps_of(
     if isinstance(request, Read | Delete):
         act = Act.GET if isinstance(request, Read) else Act.DELETE
         return [AtomicStep(pending, at, act) for at in indices]
-    expiry_ms = rec.expiry_after(wall_ms, request.ttl_ms) if request.ttl_ms else 0
+    expiry_ms = rec.expiry_after(wall_ms, request.ttl_ms) if request.ttl_ms else rec.NO_EXPIRY
     if isinstance(request, Write):
         rows = zip(indices, request.bodies, strict=True)
-        return [AtomicStep(pending, at, Act.SET, body, b"", expiry_ms) for at, body in rows]
+        return [
+            AtomicStep(pending, at, Act.SET, body, _NO_CONDITION, expiry_ms) for at, body in rows
+        ]
     if isinstance(request, Touch):
         return [AtomicStep(pending, at, Act.TOUCH, expiry_ms=expiry_ms) for at in indices]
     if isinstance(request, Expire):
@@ -182,7 +192,7 @@ def step_of(
         return AtomicStep(request, index, Act.DELETE, tried=tried)
     body = rec.body_of(record)
     expiry_ms = rec.expiry_of(record)
-    return AtomicStep(request, index, Act.SET, body, b"", expiry_ms, tried)
+    return AtomicStep(request, index, Act.SET, body, _NO_CONDITION, expiry_ms, tried)
 
 
 @attrs.define(unsafe_hash=True)  # frozen ones take three times as long to make
@@ -200,7 +210,7 @@ class StepResult:
 
     stamp: Stamp
     record: bytes | None
-    problem: str = ""
+    problem: str = NO_PROBLEM
     is_unknown: bool = False
     needs_recount: bool = False
 
@@ -221,8 +231,9 @@ def execute_steps(
     """
     current = held
     results: list[tuple[AtomicStep, StepResult]] = []
-    for at, step in enumerate(steps, 1 - len(steps)):  # counts up to 0 for the last step
-        stamp = below(ballot, -at) if at else ballot
+    for number, step in enumerate(steps, start=1):
+        later_steps = len(steps) - number
+        stamp = below(ballot, later_steps) if later_steps else ballot
         if step.calls is not None:  # commands of Redis
             after, answers = step.calls(current, stamp, wall_ms)
             results.append((step, StepResult(_written(current, after), answers)))
@@ -241,7 +252,7 @@ def execute_steps(
 
 def _written(held: bytes | None, after: bytes | None) -> Stamp:
     """The stamp that a step has written; empty if it has left the record as it was."""
-    return b"" if after is held or after is None else after[:STAMP_BYTES]
+    return NO_STAMP if after is held or after is None else after[:STAMP_BYTES]
 
 
 def _with_lock_note(step: AtomicStep, held: bytes | None, after: bytes, wall_ms: int) -> bytes:
@@ -260,8 +271,8 @@ def _with_lock_note(step: AtomicStep, held: bytes | None, after: bytes, wall_ms:
 
 def below(ballot: Stamp, count: int) -> Stamp:
     """The stamp of the same boot that is `count` clock readings earlier."""
-    reading = int.from_bytes(ballot[:8], "big") - count
-    return reading.to_bytes(8, "big") + ballot[8:]
+    reading = int.from_bytes(ballot[:READING_BYTES], "big") - count
+    return reading.to_bytes(READING_BYTES, "big") + ballot[READING_BYTES:]
 
 
 def _after(
@@ -276,23 +287,23 @@ def _after(
     act = step.act
     expiry_ms = step.expiry_ms
     if act in _PUTS:
-        return _put(step, held, stamp), ""
+        return _put(step, held, stamp), NO_PROBLEM
     if held is None or not rec.is_visible(held, wall_ms):
         return _after_absent(step, held, stamp, wall_ms)
     if act is Act.INCREMENT:
         before = None if rec.is_lease(held) else count_of_body(rec.body_of(held))
         return _sum(step, before, held, stamp, rec.expiry_of(held))
     if act in (Act.TOUCH, Act.EXPIRE):
-        return _with_end(step, held, stamp), ""
+        return _with_end(step, held, stamp), NO_PROBLEM
     if act in (Act.REPLACE, Act.UPDATE) and _meets(held, step.condition):
         expiry_ms = rec.expiry_of(held) if act is Act.UPDATE else expiry_ms
-        return rec.make(stamp, step.body, expiry_ms), ""
+        return rec.make(stamp, step.body, expiry_ms), NO_PROBLEM
     if act is Act.REMOVE and _meets(held, step.condition):
         # A lease would have expired anyway, and markers are purged hours before tombstones.
-        return (seal(stamp, wall_ms) if rec.is_lease(held) else rec.tombstone(stamp)), ""
+        return (seal(stamp, wall_ms) if rec.is_lease(held) else rec.tombstone(stamp)), NO_PROBLEM
     if act is Act.EVICT and rec.stamp_of(held) == step.condition:
-        return seal(stamp, wall_ms), ""
-    return held, ""
+        return seal(stamp, wall_ms), NO_PROBLEM
+    return held, NO_PROBLEM
 
 
 def _after_absent(
@@ -301,16 +312,17 @@ def _after_absent(
     """Execute one step on a key without a value; returns as `_after`."""
     act = step.act
     if act is Act.INCREMENT:
-        return _sum(step, 0, held, stamp, step.expiry_ms)
+        return _sum(step, _COUNT_OF_ABSENT, held, stamp, step.expiry_ms)
     if act is Act.CLAIM:
-        return claims.claimed(held, stamp, wall_ms), ""
-    # Whether the step names the open claim on this key: a zero byte, then its token.
-    has_claim = claims.is_open(held, wall_ms) and step.condition == b"\0" + claims.token_of(held)
+        return claims.claimed(held, stamp, wall_ms), NO_PROBLEM
+    has_claim = False
+    if claims.is_open(held, wall_ms):
+        has_claim = step.condition == STAMP_FOLLOWS + claims.token_of(held)
     if act is Act.ADD or (act is Act.REPLACE and has_claim):
-        return rec.make(stamp, step.body, step.expiry_ms), ""
+        return rec.make(stamp, step.body, step.expiry_ms), NO_PROBLEM
     if act is Act.REMOVE and has_claim:
-        return seal(stamp, wall_ms), ""
-    return held, ""
+        return seal(stamp, wall_ms), NO_PROBLEM
+    return held, NO_PROBLEM
 
 
 def _with_end(step: AtomicStep, held: bytes, stamp: Stamp) -> bytes:
@@ -353,11 +365,11 @@ def _sum(
     total = before + amount
     if not INTEGER_MIN <= total <= INTEGER_MAX:
         return held, "the sum is more than 64 bits can hold"
-    return rec.make(stamp, body_of_integer(total), expiry_ms), ""
+    return rec.make(stamp, body_of_integer(total), expiry_ms), NO_PROBLEM
 
 
 def _kind_of(held: bytes | None) -> str:
-    encoding = rec.body_of(held)[0] if held else rec.MSGPACK
+    encoding = rec.flags_of(held) & rec.ENCODING_MASK if held else rec.MSGPACK
     return {rec.STR: "a text", rec.BYTES: "bytes"}.get(encoding, "another value")
 
 
@@ -365,6 +377,6 @@ def _meets(held: bytes, condition: bytes) -> bool:
     """Whether a held value is the expected one, or any is."""
     if not condition:
         return True
-    if condition[0]:  # a body begins with its encoding, a stamp follows a zero byte
-        return rec.body_of(held) == condition
-    return rec.value_stamp_of(held) == condition[1:]
+    if condition.startswith(STAMP_FOLLOWS):
+        return condition == STAMP_FOLLOWS + rec.value_stamp_of(held)
+    return condition == rec.body_of(held)

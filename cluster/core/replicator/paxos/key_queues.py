@@ -214,7 +214,7 @@ class KeyQueues:
 
     def resume_due(self, now: float) -> Iterator[tuple[Proposal, float]]:
         """Yield each proposal that is due for a new attempt, and when its pause began."""
-        while self._pauses and self._pauses[0][0] <= now:
+        while (resume_at := self.resume_at) is not None and resume_at <= now:
             _, _, paused_at, proposal = heapq.heappop(self._pauses)
             queue = self.by_key.get(proposal.key)
             if queue is None or queue.proposal is not proposal:
@@ -226,4 +226,7 @@ class KeyQueues:
     @property
     def resume_at(self) -> float | None:
         """When the next pause ends; None if there is none."""
-        return self._pauses[0][0] if self._pauses else None
+        if not self._pauses:
+            return None
+        resume_at, _, _, _ = self._pauses[0]
+        return resume_at

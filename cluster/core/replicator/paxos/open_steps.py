@@ -58,7 +58,11 @@ class OpenSteps:
 
     def _drop_completed(self) -> None:
         """Free the entries of completed requests, which pile up behind a step that waits long."""
-        self._deadlines = [entry for entry in self._deadlines if _is_open(entry[2])]
+        self._deadlines = [
+            (deadline, number, steps)
+            for deadline, number, steps in self._deadlines
+            if _is_open(steps)
+        ]
         heapq.heapify(self._deadlines)
         self._kept_bytes = 0
 
@@ -94,8 +98,11 @@ class OpenSteps:
 
     def take_overdue(self, now: float) -> Iterator[AtomicStep]:
         """Yield the open steps whose deadline has passed. The caller has to close each."""
-        while self._deadlines and self._deadlines[0][0] <= now:
-            _, _, steps = heapq.heappop(self._deadlines)
+        while self._deadlines:
+            deadline, _, steps = self._deadlines[0]
+            if deadline > now:
+                return
+            heapq.heappop(self._deadlines)
             yield from (step for step in steps if step.open)
 
     def next_deadline(self) -> float | None:

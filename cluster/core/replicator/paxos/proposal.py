@@ -39,6 +39,7 @@ from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.tally import QuorumAnswer, QuorumTally
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.replicator.paxos.ancestry import (
+    UNKNOWN,
     adopting,
     ancestry_after,
     expiry_note,
@@ -49,10 +50,10 @@ from cluster.core.replicator.paxos.ancestry import (
 )
 from cluster.core.replicator.paxos.atomic import ENDINGS, Act, AtomicStep, StepResult, execute_steps
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import boot_of, hlc_of, is_ballot
+from cluster.core.storage.clock import boot_of, hlc_of, is_ballot, wall_ms_of
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.sealing import is_seal, is_unsealed, is_unsealed_register, seal
-from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, BootId, NodeId, Stamp
+from cluster.core.values import MS_PER_S, SUCCESSOR_MAX_MS, BootId, NodeId, Stamp
 
 NOTHING: Final = b""
 
@@ -211,7 +212,8 @@ class Proposal:
 
     def would_write(self, held: bytes, wall_ms: int) -> bool:
         """Whether the steps would write anything if this was the newest record."""
-        return self._execute(held, _ANY_BALLOT, wall_ms)[0] is not None
+        record, _ = self._execute(held, _ANY_BALLOT, wall_ms)
+        return record is not None
 
     def note_newest(self, record: bytes, wall_ms: int) -> None:
         """Update `reads_expired` by the newest record that is known; empty if there is none."""
@@ -231,8 +233,8 @@ class Proposal:
         """Whether to leave the seal to the proposer of this ballot, which may still be active."""
         if not self.reads_expired or promised <= max(self.ballot, self._lost_ballot):
             return False
-        age_ms = abs(wall_ms - (hlc_of(promised) >> COUNTER_BITS))
-        return age_ms < 1000 * self.patience_s and self._looks < GIVE_WAY_LOOKS_MAX
+        age_ms = abs(wall_ms - wall_ms_of(promised))
+        return age_ms < MS_PER_S * self.patience_s and self._looks < GIVE_WAY_LOOKS_MAX
 
     # ------------------------------------------------------------------ attempts
 
@@ -394,7 +396,7 @@ class Proposal:
         if newest and hlc_of(stamp) > hlc_of(self.ballot) - STRIDE:
             return Next.PREPARE  # the ballot has to be at least `STRIDE` later
         if newest and is_ballot(newest) and boot_of(stamp) != boot_of(self.ballot):
-            age_ms = wall_ms - (hlc_of(stamp) >> COUNTER_BITS)  # of another coordinator's write
+            age_ms = wall_ms - (wall_ms_of(stamp))  # of another coordinator's write
             self.is_contended = age_ms <= SUCCESSOR_MAX_MS
         # An owner that got the record as a copy does not know its ancestry; another one may.
         known = max(t.ancestry for t in self.held.values() if rec.stamp_of(t.record) == stamp)
@@ -438,7 +440,10 @@ class Proposal:
         record, results = execute_steps(steps, held or None, ballot, wall_ms)
         # If the last step only reads and finds the value expired, a seal is written instead. That
         # also holds for a value that an earlier step has just written with an expiry in the past.
-        is_read_last = record is None or not results[-1][1].stamp
+        is_read_last = True
+        if record is not None:
+            _, last_result = results[-1]
+            is_read_last = not last_result.stamp
         if is_read_last and self._must_seal(record or held, wall_ms):
             record = seal(ballot, rec.expiry_of(record or held))
             _show_seal(results, record)
@@ -481,7 +486,7 @@ def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) ->
         stamp = ordinary_of(step.tried, newest, ancestry)
         if stamp:  # it was done under this stamp
             found.append((step, StepResult(stamp, record=None)))
-        elif stamp is not None:  # empty: the ancestry cannot tell
+        elif stamp == UNKNOWN:
             unknown = StepResult(NOTHING, record=None, is_unknown=True, needs_recount=was_replaced)
             found.append((step, unknown))
     return found

@@ -37,7 +37,13 @@ from cluster.core.storage.clock import (
     hlc_of,
 )
 from cluster.core.storage.sealing import is_unsealed_register
-from cluster.core.values import Level, hash_of
+from cluster.core.values import HASH_BITS, Level, hash_of
+
+JITTER_MIN: Final = 0.5
+"""The pause after a duel is multiplied by a factor from this to 1 more."""
+
+GIVE_WAY_PART: Final = 0.125
+"""The longest pause of a read that gives way, as a part of its patience."""
 
 DUEL: Final = ExponentialBackoff(0.002, 0.128)
 """The longest pause between two attempts of a proposal is about 0.2 s."""
@@ -196,8 +202,8 @@ class Proposer:
         if proposal.gives_way_to(proposal.blocked_by, self._time.wall_ms):
             self._give_way(proposal)
             return
-        # Rivals have different ballots, so they draw different factors from 0.5 to 1.5.
-        jitter = 0.5 + hash_of(proposal.ballot) / (1 << 64)
+        # Rivals have different ballots, so they draw different factors.
+        jitter = JITTER_MIN + hash_of(proposal.ballot) / 2**HASH_BITS
         earlier_duels = self._queues.count_duel(proposal)
         self._queues.pause(proposal, self._time.now, jitter * DUEL.pause_s(earlier_duels))
 
@@ -208,7 +214,7 @@ class Proposer:
         """
         now = self._time.now
         taken_s = now - proposal.steps[0].request.started
-        pause_s = min(max(taken_s, DUEL.first_s), proposal.patience_s / 8)
+        pause_s = min(max(taken_s, DUEL.first_s), proposal.patience_s * GIVE_WAY_PART)
         self._queues.pause(proposal, now, pause_s)
 
     # ------------------------------------------------------------------ the end

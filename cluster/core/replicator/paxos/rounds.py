@@ -133,7 +133,7 @@ class PaxosRound(Round):
         """Whether the proposals of a mixed round still wait until each has a quorum of answers."""
         if self.shares is None or self.is_late or self.refused:
             return False
-        return not self.shares.is_covered(self.answered, quorum(len(self.owners_at(0))))
+        return not self.shares.is_covered(self.answered, quorum(self.owners_per_key))
 
     def awaits(self, node: NodeId) -> bool:
         """Whether an answer of this owner would still matter."""
@@ -220,7 +220,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         self._counters.rounds += 1
         if round_.is_mixed:
             round_.spread([proposal.owners for proposal in round_.proposals])
-        need = quorum(len(round_.owners_at(0)))
+        need = quorum(round_.owners_per_key)
         if not round_.accepts:  # the owners then leave out the records that this node has, too
             round_.held = [held or b"" for held in self._copies.table.read_many(round_.keys)]
         round_.early_at = self._time.now + SILENCE_MAX_S

@@ -38,7 +38,12 @@ import attrs
 from cluster.core.storage.merkle import LEAVES
 from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import BootId, NodeId, hash_of
+from cluster.core.values import NO_BOOT, BootId, NodeId, hash_of
+
+_LONG_AGO_MS: Final = 0
+_NEVER_COMPARED: Final = (NO_BOOT, _LONG_AGO_MS)
+_UNSETTLED_MS: Final = -1
+"""A time before any leaf was found equal."""
 
 Leaf: TypeAlias = int
 """Number of a leaf within its partition, 0 to 255."""
@@ -86,10 +91,10 @@ class _Partition:
         """Process the waiting comparisons."""
         for each in self.unread:
             apart = self.apart.setdefault(each.node, {})
-            boot, last_ms = self.last.get(each.node, (0, 0))
+            boot, last_ms = self.last.get(each.node, _NEVER_COMPARED)
             if boot != each.boot:
-                apart.update(dict.fromkeys(self.equal.keys() - apart.keys(), 0))
-                last_ms = 0
+                apart.update(dict.fromkeys(self.equal.keys() - apart.keys(), _LONG_AGO_MS))
+                last_ms = _LONG_AGO_MS
             self.last[each.node] = (each.boot, max(last_ms, each.began_ms))
             for leaf in each.differed:
                 if leaf in self.equal:
@@ -169,9 +174,9 @@ class RetiredRegisterGc:
         settled_ms = self._settled_ms(known, others, wall_ms)
         table, leaf_of = self._table, self._table.digests.leaf_of
         apart = frozenset[Leaf]().union(*known.apart.values())
-        given_up = table.retired_registers.in_partition(partition)
+        retired = table.retired_registers.in_partition(partition)
         recovered: list[bytes] = []
-        for key, _ in given_up:
+        for key, _ in retired:
             leaf = leaf_of(hash_of(key)) % LEAVES
             if leaf not in known.equal:
                 recovered.append(key)
@@ -181,14 +186,14 @@ class RetiredRegisterGc:
             self.note_retired(partition, recovered, others, wall_ms)
         if partition not in table.retired_registers.partitions:
             self._known.pop(partition)
-        return len(given_up)
+        return len(retired)
 
     def _settled_ms(self, known: _Partition, others: Iterable[NodeId], wall_ms: int) -> int:
         """Return the latest time at which a leaf must have been equal at all other owners.
 
-        -1 if an owner has not been compared in its current boot.
+        `_UNSETTLED_MS` if an owner has not been compared in its current boot.
         """
-        lasts = [(other, *known.last.get(other, (0, 0))) for other in others]
+        lasts = [(other, *known.last.get(other, _NEVER_COMPARED)) for other in others]
         if not all(self._is_current(other, boot) for other, boot, _ in lasts):
-            return -1
+            return _UNSETTLED_MS
         return min((last_ms for _, _, last_ms in lasts), default=wall_ms) - MESSAGE_LIFETIME_MS

@@ -52,7 +52,7 @@ import attrs
 
 from cluster.core.replicator.purging.retired_register_gc import RetiredRegisterGc
 from cluster.core.ring.ring import RingView
-from cluster.core.storage.clock import is_ballot, reading_of
+from cluster.core.storage.clock import READING_BYTES, is_ballot, reading_of
 from cluster.core.storage.memory.formerly_evicting_table import FormerlyEvictingTable
 from cluster.core.storage.merkle import LEAVES
 from cluster.core.storage.promises import Promises
@@ -360,7 +360,9 @@ class TombstoneGc:
         records = self._table.partition(partition)
         is_agreed = self._early_peers.issuperset(self._others(partition) or ())
         age_ms = self._least_age_ms if is_agreed else self._ttl_ms
-        latest = (max(0, began_ms - age_ms) << COUNTER_BITS | _COUNTERS).to_bytes(8, "big")
+        latest = (max(0, began_ms - age_ms) << COUNTER_BITS | _COUNTERS).to_bytes(
+            READING_BYTES, "big"
+        )
         expiry = max(0, began_ms - self._offset_ms).to_bytes(EXPIRY_BYTES, "big")
         self._table.purge_cutoffs.note(partition, latest, expiry, but)
         most = min(PURGED_MAX, limit // PURGE_COST + 1)

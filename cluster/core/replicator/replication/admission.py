@@ -10,6 +10,7 @@ from typing import Final
 
 from cluster.core.key_limits import REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
+    STAMP_FOLLOWS,
     Atomic,
     AtomicKind,
     ClientRequest,
@@ -206,9 +207,9 @@ def _invalid_write(request: Write, value_max: int) -> tuple[FailureCode, str] | 
 
 def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCode, str] | None:
     """The error of invalid bodies, or None. A body is one byte of encoding, then the value."""
-    if not {body[:1] for body in bodies} <= _ENCODINGS:
+    if not {body[: rec.ENCODING_BYTES] for body in bodies} <= _ENCODINGS:
         return FailureCode.INVALID, "a body begins with its encoding, 1 to 4"
-    longest = max(map(len, bodies)) - 1
+    longest = max(map(len, bodies)) - rec.ENCODING_BYTES
     if longest > value_max:
         text = f"a value has {longest} bytes, the limit is {value_max} (--value-max)"
         return FailureCode.VALUE_TOO_LARGE, text
@@ -254,6 +255,6 @@ def _is_condition(condition: bytes) -> bool:
     """Whether a condition is empty, a zero byte and a stamp, or a body."""
     if not condition:
         return True
-    if condition[0] == 0:
-        return len(condition) == STAMP_BYTES + 1
-    return condition[:1] in _ENCODINGS
+    if condition.startswith(STAMP_FOLLOWS):
+        return len(condition) == len(STAMP_FOLLOWS) + STAMP_BYTES
+    return condition[: rec.ENCODING_BYTES] in _ENCODINGS

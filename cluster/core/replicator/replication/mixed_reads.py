@@ -262,7 +262,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         round_.is_late = True
         self._note_missed(round_)
         self._answer_complete(round_)
-        if round_.need == len(round_.owners_at(0)):
+        if round_.need == round_.owners_per_key:
             return  # all owners were asked already
         if not self._hedging.take():
             self._counters.read_hedges_refused += 1

@@ -31,6 +31,7 @@ import attrs
 
 from cluster.core.messages.operations import (
     FailureCode,
+    Origin,
     ReplicaRead,
     ReplicaReadReply,
     ReplicaWrite,
@@ -44,12 +45,13 @@ from cluster.core.replicator.replication.verdict import Said, WriteKind, WriteVe
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot, is_final
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import (
+    NO_VERSION,
     are_plain,
     has_value,
     stamp_of,
     version,
 )
-from cluster.core.values import BootId, Level, NodeId, Stamp, quorum
+from cluster.core.values import NO_STAMP, BootId, Level, NodeId, Stamp, quorum
 
 if TYPE_CHECKING:  # clients count answers, too, and load no coordinator for it
     from cluster.core.replicator.common.output import NodeRequest
@@ -100,6 +102,11 @@ class Round(ABC):
     def owners_at(self, position: int) -> Owners:
         """The owners of one key."""
         return self.owners if self.shares is None else self.shares.owners[position]
+
+    @property
+    def owners_per_key(self) -> int:
+        """How many owners a key has; that is the same for all keys of a round."""
+        return len(self.owners if self.shares is None else self.shares.owners[0])
 
     def positions_of(self, node: NodeId) -> Sequence[int]:
         """The positions of the keys that one of the owners owns."""
@@ -193,7 +200,7 @@ class Refusals(NamedTuple):
         return Said.REFUSED if stamp_of(record) > self.forgotten else Said.UNSURE
 
 
-ACK: Final = Refusals({}, b"")
+ACK: Final = Refusals(higher={}, forgotten=NO_STAMP)
 
 
 @attrs.define(eq=False)
@@ -201,7 +208,7 @@ class WriteRound(RequestRound):
     """Records on their way to all owners; the round is done once each has its verdict."""
 
     kind: WriteKind
-    origin: int = 0
+    origin: int = Origin.CLIENT.value
     tells_missed: bool = False
     """Whether to report owners that never ack; False if they are found in another way."""
     records: list[bytes] = attrs.field(factory=list)
@@ -285,8 +292,8 @@ class WriteRound(RequestRound):
         Returns the highest clock reading that the answers show for each, by position. The result is
         empty at level ALL.
         """
-        current = self.joint.current if self.joint else self.owners_at(0)
-        if self.kind is not WriteKind.GUESS or self.need > quorum(len(current)):
+        owner_count = len(self.joint.current) if self.joint else self.owners_per_key
+        if self.kind is not WriteKind.GUESS or self.need > quorum(owner_count):
             return {}
         told = [each.content.higher for each in self.answers.values()]
         return {
@@ -342,7 +349,7 @@ class WriteRound(RequestRound):
         """Whether less than a quorum is enough here, so that a later quorum may miss the write."""
         if self.joint is not None:
             return self.joint.is_partial
-        return self.need < quorum(len(self.owners_at(0)))
+        return self.need < quorum(self.owners_per_key)
 
     def void(self, node: NodeId, boot: BootId) -> bool:
         """Take back the answer of a boot older than `boot`; True if there was one."""
@@ -375,7 +382,7 @@ class WriteRound(RequestRound):
         keys, records = self.share(node, self.keys), self.share(node, self.records)
         chains = self.chains(None if self.shares is None else self.shares.positions[node])
         return ReplicaWrite(
-            self.round_id, self.deadline, keys, records, chains, self.origin, [], [],
+            self.round_id, self.deadline, keys, records, chains, self.origin,
             may_reread=True, is_strict=True, is_recount=self.kind is WriteKind.RECOUNT,
         )  # fmt: skip
 
@@ -466,12 +473,12 @@ class ReadRound(RequestRound):
         """The message with the keys that an owner has not answered."""
         keys = self.keys
         after = self.covered(node)
-        versions = [b"" if copy is None else version(copy) for copy in self.copies]
+        versions = [NO_VERSION if copy is None else version(copy) for copy in self.copies]
         if after:
             keys, versions = keys[after:], versions[after:]
         return ReplicaRead(
-            self.round_id, self.deadline, keys, versions, self.chains(), after, [],
-            self.stamps_only,
+            self.round_id, self.deadline, keys, versions, self.chains(), after,
+            stamps_only=self.stamps_only,
         )  # fmt: skip
 
     def answer_own(
@@ -479,7 +486,9 @@ class ReadRound(RequestRound):
     ) -> None:
         """Count `copies` as the answer of this node."""
         self.answers.add(
-            QuorumAnswer(node, boot, non_voting, _Copies(len(self.keys), {}, promised))
+            QuorumAnswer(
+                node, boot, non_voting, _Copies(len(self.keys), differing={}, promised=promised)
+            )
         )
 
     def answer(self, node: NodeId, reply: ReplicaReadReply, wall_ms: int) -> bool:
@@ -596,7 +605,7 @@ class ReadRound(RequestRound):
 
 
 def _version_of(copy: bytes | None) -> bytes:
-    return version(copy) if copy else b""
+    return version(copy) if copy else NO_VERSION
 
 
 def locate(round_: WriteRound | ReadRound, position: int) -> tuple["RequestPart", int]:

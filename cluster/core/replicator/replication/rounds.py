@@ -54,6 +54,9 @@ RESEND_MAX_S: Final = 1.6
 ANSWER_MAX_S: Final = 5.0
 """Longest time to wait for the answer of a slow peer before a resend."""
 
+QUICK_PART: Final = 0.25
+"""An answer is quick if it comes within this part of the time until the first resend."""
+
 RESTART_SLICE: Final = 100
 """Rounds that begin again between two messages after a ring change: 1 to 2 ms of work. There may be
 one round for each of tens of thousands of requests."""
@@ -103,7 +106,7 @@ class Rounds:
         self.unresponsive: Final[dict[NodeId, None]] = {}
         """Nodes that needed a resend, until `Coordinator.take_unresponsive` is called."""
         self._resend_timeouts: Final = ResendTimeouts(self._first_s, ANSWER_MAX_S)
-        self._slow_s: Final = self._first_s / 4
+        self._slow_s: Final = self._first_s * QUICK_PART
         """Answers within this time are not measured while no resend timeout is raised."""
 
     # ------------------------------------------------------------------ gathering
@@ -264,8 +267,11 @@ class Rounds:
     def take_due(self) -> Iterator[Round]:
         """Yield the open rounds that are to be checked now. The caller has to `look_again`."""
         due: dict[int, None] = {}
-        while self._heap and self._heap[0][0] <= self._time.now:
-            _, round_id = heapq.heappop(self._heap)
+        while self._heap:
+            check_at, round_id = self._heap[0]
+            if check_at > self._time.now:
+                break
+            heapq.heappop(self._heap)
             due[round_id] = None
         for round_id in due:
             if round_id in self._open:
@@ -282,9 +288,12 @@ class Rounds:
         if self._outdated:
             return self._time.now
         heap = self._heap
-        while heap and heap[0][1] not in self._open:
+        while heap:
+            check_at, round_id = heap[0]
+            if round_id in self._open:
+                return check_at
             heapq.heappop(heap)
-        return heap[0][0] if heap else None
+        return None
 
     def peer_up(self, node: NodeId) -> None:
         """Resend unanswered messages to a peer that is reachable again."""
@@ -368,10 +377,9 @@ class RoundHandler(ABC, Generic[RoundT]):
         except CoreError:
             self._counters.answers_invalid += 1
             return False
-        skew = (
-            self._clock.observe(highest_reading(records), self._time.wall_ms) if records else None
-        )
-        if skew is not None:
+        if not records:
+            return True
+        if self._clock.observe(highest_reading(records), self._time.wall_ms) is not None:
             self._counters.stamps_skewed += 1
             return False
         return True
@@ -421,7 +429,7 @@ class RequestHandler(RoundHandler[RequestRoundT]):
             tell: sets the outcome of a request's keys; None: the request has it already.
             parts: the parts to close; None: all.
         """
-        asked = len(round_.owners_at(0))
+        asked = round_.owners_per_key
         for part in round_.parts if parts is None else parts:
             if part.open:
                 if tell is not None:

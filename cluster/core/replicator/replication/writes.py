@@ -27,7 +27,13 @@ from typing import Final
 
 import attrs
 
-from cluster.core.messages.operations import EarlyWriteReply, FailureCode, Origin, ReplicaWriteReply
+from cluster.core.messages.operations import (
+    FULL_VOTE,
+    EarlyWriteReply,
+    FailureCode,
+    Origin,
+    ReplicaWriteReply,
+)
 from cluster.core.owners.quickest import QuickestOwners
 from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Route
@@ -414,7 +420,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             refused = Refusals(higher, forgotten)
         non_voting = reply.warming
         if non_voting and round_.kind is WriteKind.COPY and len(round_.owners) == 1:
-            non_voting = 0  # a push to one owner needs no vote, only its arrival
+            non_voting = FULL_VOTE  # a push to one owner needs no vote, only its arrival
         self._count(round_, QuorumAnswer(sender, reply.boot, non_voting, refused))
         return True
 

@@ -43,6 +43,7 @@ from cluster.core.replicator.requests.reply_cache import SessionReplies
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.record import (
+    ENCODING_BYTES,
     EXPIRY_BYTES,
     HEADER_BYTES,
     has_value,
@@ -70,7 +71,7 @@ deadline.
 """
 
 
-_HEAD_BYTES: Final = HEADER_BYTES + EXPIRY_BYTES - 1
+_HEAD_BYTES: Final = HEADER_BYTES + EXPIRY_BYTES - ENCODING_BYTES
 """Header of a record with a time to live, without the encoding, which is part of the request's
 body."""
 
@@ -212,9 +213,12 @@ class Backlog:
     @property
     def wake_at(self) -> float | None:
         """When the next write is overdue; None if nothing waits."""
-        while self._ends and self._ends[0][1] not in self.waiting:
+        while self._ends:
+            overdue_at, number = self._ends[0]
+            if number in self.waiting:
+                return overdue_at
             heapq.heappop(self._ends)
-        return self._ends[0][0] if self._ends else None
+        return None
 
     def take_overdue(self) -> Iterator[tuple[SessionReplies, Refused]]:
         """Yield the refusals of the writes that have waited for as long as they may."""

@@ -107,6 +107,7 @@ from cluster.core.storage.clock import (
     hlc_of,
     stamp,
     stamps_in,
+    wall_ms_of,
 )
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.popularity import Popularity
@@ -342,7 +343,7 @@ class Coordinator:
         pending.earlier = {index: [*stamps] for index in indices}  # owners may hold any of these
         # The time to live began at the client's stamp, unless that is implausibly far ahead.
         latest_ms = self.time.wall_ms + 2 * self.clock.offset_max_ms
-        written_ms = min(hlc_of(pending.stamp) >> COUNTER_BITS, latest_ms)
+        written_ms = min(wall_ms_of(pending.stamp), latest_ms)
         records = _records_of(request, pending.stamp, written_ms)
         self._parts.writes.submit(pending, groups, records, is_admitted=True)
 

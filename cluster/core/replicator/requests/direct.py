@@ -23,6 +23,7 @@ from typing import Final
 
 from cluster.core.key_limits import REQUEST_KEYS_MAX
 from cluster.core.messages.operations import (
+    NOT_REFUSED,
     DirectMissed,
     DirectRead,
     DirectWrite,
@@ -48,6 +49,7 @@ from cluster.core.storage.clock import (
     client_boot_bytes,
     hlc_of,
     is_ballot,
+    wall_ms_of,
 )
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import COUNTER_BITS, KEY_BYTES_MAX, CoreError, Stamp
@@ -136,7 +138,9 @@ class DirectOwner:
         if not refused and (replica.is_write_refused(keys) or self._routes.any_recovering(keys)):
             refused = FailureCode.WARMING
         if refused:
-            return ReplicaWriteReply(message.request_id, self._settings.boot, [], refused)
+            return ReplicaWriteReply(
+                message.request_id, self._settings.boot, higher=[], refused=refused
+            )
         return replica.write_checked(message.request_id, keys, records)
 
     def report_missed(self, message: DirectMissed, *, same_ring: bool) -> list[bytes]:
@@ -159,7 +163,7 @@ class DirectOwner:
     # ------------------------------------------------------------------ what is refused
 
     def _refusal_of_keys(self, keys: Sequence[bytes]) -> int:
-        """The `FailureCode` for invalid keys of a client, or 0."""
+        """The `FailureCode` for invalid keys of a client, if any."""
         if len(keys) == 1:  # the same as `_are_valid`, but quicker
             are_valid = 0 < len(keys[0]) <= KEY_BYTES_MAX and not keys[0].startswith(PREFIX)
         else:
@@ -170,12 +174,12 @@ class DirectOwner:
         for group in routes.groups_of(keys):
             if not routes.route(group).local:
                 return FailureCode.NOT_OWNER
-        return 0
+        return NOT_REFUSED
 
     def _refusal_of_records(
         self, session_id: int, keys: Sequence[bytes], records: Sequence[bytes]
     ) -> int:
-        """The `FailureCode` for records of a client that may not be merged, or 0."""
+        """The `FailureCode` for records of a client that may not be merged, if any."""
         if len(records) != len(keys):
             return FailureCode.INVALID
         try:
@@ -188,7 +192,7 @@ class DirectOwner:
         for each in sorted(_stamps_of(records, lowest, highest)):
             if each[READING_BYTES:] != boot or is_ballot(each):
                 return FailureCode.INVALID
-            if not wall_ms - self._age_max_ms <= hlc_of(each) >> COUNTER_BITS <= latest_ms:
+            if not wall_ms - self._age_max_ms <= wall_ms_of(each) <= latest_ms:
                 return FailureCode.CLOCK_SKEW
         flags = set(map(rec.flags_of, records))
         if not flags <= _WITHOUT_EXPIRY:
@@ -199,16 +203,16 @@ class DirectOwner:
         return self._no_room(keys, records)
 
     def _no_room(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
-        """`FULL` if client writes would have to wait for memory here, else 0."""
+        """`FULL` if client writes would have to wait for memory here, else `NOT_REFUSED`."""
         memory_limit = self._copies.memory_limit
         if memory_limit is None or not memory_limit.evicts:
-            return 0
+            return NOT_REFUSED
         grows_max = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
         if (
             memory_limit.taken_bytes + grows_max <= memory_limit.begins_max
             or self._copies.table.growth(keys, records) <= 0
         ):
-            return 0
+            return NOT_REFUSED
         return FailureCode.FULL
 
 

@@ -15,6 +15,8 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import (
+    FULL_VOTE,
+    NOT_REFUSED,
     FailureCode,
     Origin,
     ReplicaRead,
@@ -40,16 +42,26 @@ from cluster.core.storage.clock import (
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import NoRoomError
 from cluster.core.storage.promises import AWAITED
-from cluster.core.storage.record import InvalidRecordError, check_many, tombstone, version
+from cluster.core.storage.record import (
+    NO_VERSION,
+    InvalidRecordError,
+    check_many,
+    tombstone,
+    version,
+)
 from cluster.core.values import (
     COUNTER_BITS,
     ITEM_BYTES,
+    NO_STAMP,
     CoreError,
     NodeId,
     check_key,
 )
 
 TOMBSTONE_TTL_MS_DEFAULT: Final = 4 * 60 * 60 * 1000
+
+_FIRST_KEY: Final = 0
+"""The position of the only record in a reply."""
 
 ROOM_BYTES_MAX: Final = 1 << 30
 """The most room that an owner reports: more than any request needs."""
@@ -167,7 +179,7 @@ class Replica:
         )
         if len(keys) < len(message.keys):  # hints were skipped: use the positions in the message
             reply.higher = [(fresh[at], newer) for at, newer in reply.higher]
-        if reply.warming or message.origin:  # any origin but a client; also for release 0.2.0
+        if reply.warming or message.origin != Origin.CLIENT:  # matters only for release 0.2.0
             self._old_peers.note_ack(message, reply, self._time.now)
         return reply
 
@@ -216,14 +228,16 @@ class Replica:
             self._copies.table.queue_markers(keys, records, higher)
         counters.replica_records_merged += len(keys) - len(higher)
         counters.replica_records_behind += len(higher)
-        forgotten = b""
+        forgotten = NO_STAMP
         if higher and origin in AWAITED:
             # A record that this copy held before a newer one replaced it counts as acked.
             higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
         non_voting = self.non_voting_in(keys)
         if non_voting:
             counters.replica_acks_warming += 1
-        return ReplicaWriteReply(round_id, self._boot, higher, 0, non_voting, [], forgotten)
+        return ReplicaWriteReply(
+            round_id, self._boot, higher, warming=non_voting, forgotten=forgotten
+        )
 
     def merge_requested(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
         """Merge records that an owner has sent on request.
@@ -295,7 +309,7 @@ class Replica:
             round_id: identifies the reply.
             deadline: the time after which no answer is needed.
             keys: the keys to read.
-            refused: the `FailureCode` with which to refuse instead, or 0.
+            refused: the `FailureCode` with which to refuse instead, if any.
             versions: one for each key, or none at all if the asking node or client has none.
             after: how many keys of the round come before these; repeated in the reply.
             stamps_only: whether a write asks, which needs only the highest stamp and the free room.
@@ -308,7 +322,7 @@ class Replica:
         if deadline <= self._time.now:
             counters.replica_expired += 1
             return None
-        non_voting = 0 if refused else self.non_voting_in(keys)
+        non_voting = FULL_VOTE if refused else self.non_voting_in(keys)
         if non_voting and not self.answers(keys):
             counters.replica_refused_warming += 1
             refused = FailureCode.WARMING
@@ -331,14 +345,15 @@ class Replica:
         promised = promises.with_open_promise(keys[:covered]) if promises.open else []
         left_out = self._old_peers.left_out(keys, self._time.now)
         return ReplicaReadReply(
-            round_id, self._boot, covered, indices, records, 0, after, [], promised, non_voting,
-            left_out, self._room_bytes() if stamps_only else 0,
+            round_id, self._boot, covered, indices, records, after=after, promised=promised,
+            warming=non_voting, left_out=left_out,
+            room_bytes=self._room_bytes() if stamps_only else 0,
         )  # fmt: skip
 
     def _room_bytes(self) -> int:
         """By how many bytes a client's write may make the local copies larger."""
         memory_limit = self._copies.memory_limit
-        if memory_limit is None or memory_limit.has_victims:
+        if memory_limit is None or memory_limit.can_make_room:
             return ROOM_BYTES_MAX
         return min(max(memory_limit.bytes_max - memory_limit.held_bytes, 0), ROOM_BYTES_MAX)
 
@@ -351,7 +366,7 @@ class Replica:
         held = [record for key, copy in copies if (record := copy or self._eviction_marker(key))]
         if not held:
             return len(keys), [], []
-        return len(keys), [0], [tombstone(stamp(highest_reading(held), self._boot))]
+        return len(keys), [_FIRST_KEY], [tombstone(stamp(highest_reading(held), self._boot))]
 
     def _differing(
         self, keys: Sequence[bytes], versions: Sequence[bytes]
@@ -364,17 +379,17 @@ class Replica:
         held = self._copies.table.read_many(keys)
         bytes_max = self._settings.reply_bytes_max
         if not versions and len(held) == 1:  # the first record always fits
-            return 1, [0], held
+            return len(held), [_FIRST_KEY], held
         if not versions and sum(map(len, filter(None, held))) + ITEM_BYTES * len(held) <= bytes_max:
             return len(held), list(range(len(held))), held
         indices: list[int] = []
         records: list[bytes | None] = []
         size = 0
         for index, record in enumerate(held):
-            if versions and versions[index] == (b"" if record is None else version(record)):
+            if versions and versions[index] == (NO_VERSION if record is None else version(record)):
                 continue
             size += ITEM_BYTES + (0 if record is None else len(record))
-            if size > bytes_max and index:  # the first record always fits
+            if size > bytes_max and index > 0:  # the first record always fits
                 return index, indices, records
             indices.append(index)
             records.append(record)
@@ -388,7 +403,9 @@ class Replica:
     def non_voting_in(self, keys: Sequence[bytes]) -> int:
         """Where answers about these keys do not count: a set of `NonVoting`, usually empty."""
         voting = self._voting
-        return 0 if voting is None or not voting.non_voting_bits else voting.non_voting_in(keys)
+        if voting is None or not voting.non_voting_bits:
+            return FULL_VOTE
+        return voting.non_voting_in(keys)
 
     def answers(self, keys: Sequence[bytes]) -> bool:
         """Whether the local copies of all these keys count in the current or the target table."""
@@ -405,12 +422,12 @@ class Replica:
         return True
 
     def refusal(self, *, same_ring: bool) -> int:
-        """`NOT_OWNER` if the sender has another ring, else 0.
+        """`NOT_OWNER` if the sender has another ring, else `NOT_REFUSED`.
 
         Only nodes with the same ring agree on what this node owns.
         """
         if same_ring and self._routes.view is not None:
-            return 0
+            return NOT_REFUSED
         self.counters.replica_refused_not_owner += 1
         return FailureCode.NOT_OWNER
 
@@ -420,7 +437,7 @@ class Replica:
         records: Sequence[bytes],
         origin: int,
     ) -> int:
-        """The `FailureCode` for malformed, skewed or outdated records of another node, or 0.
+        """The `FailureCode` for malformed, skewed or outdated records of another node, if any.
 
         The clock observes their stamps.
         """
@@ -433,7 +450,7 @@ class Replica:
             self.counters.replica_refused_invalid += 1
             return FailureCode.INVALID
         if not records:
-            return 0
+            return NOT_REFUSED
         # Ballots sort above ordinary stamps, whatever their readings. So if there are both, the
         # highest record need not have the highest reading.
         is_mixed = is_ballot(highest) and not is_ballot(lowest)
@@ -448,26 +465,26 @@ class Replica:
         if origin == Origin.CLIENT and hlc_of(lowest) < oldest:
             self.counters.replica_refused_too_old += 1
             return FailureCode.TOO_OLD
-        return 0
+        return NOT_REFUSED
 
     def refusal_of_ballots(self, ballots: Sequence[bytes]) -> int:
-        """The `FailureCode` for invalid ballots of another node, or 0."""
+        """The `FailureCode` for invalid ballots of another node, if any."""
         if not all(len(each) == STAMP_BYTES and is_ballot(each) for each in ballots):
             self.counters.replica_refused_invalid += 1
             return FailureCode.INVALID
         if ballots and self._is_too_far_ahead(ballots):
             self.counters.replica_refused_skewed += 1
             return FailureCode.CLOCK_SKEW
-        return 0
+        return NOT_REFUSED
 
     def _is_too_far_ahead(self, stamps: Sequence[bytes]) -> bool:
         """Let the clock observe these stamps or records; True if it cannot follow one of them."""
         return self._clock.observe(highest_reading(stamps), self._time.wall_ms) is not None
 
     def no_room(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> int:
-        """`FULL` if there is no memory for these records, else 0."""
+        """`FULL` if there is no memory for these records, else `NOT_REFUSED`."""
         memory_limit = self._copies.memory_limit
         if memory_limit is None or memory_limit.has_room_for(keys, records, origin):
-            return 0
+            return NOT_REFUSED
         self.counters.replica_refused_full += 1
         return FailureCode.FULL

@@ -19,7 +19,7 @@ from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.replicator.upkeep.registers import RegisterUpkeep
 from cluster.core.storage.clock import ballot, hlc_of
-from cluster.core.values import COUNTER_BITS
+from cluster.core.values import COUNTER_BITS, NO_BOOT
 
 MESSAGE_LIFETIME_MS: Final = 65_000
 """Age of an abandoned promise: longer than any message between nodes is valid, 60 s at most."""
@@ -58,7 +58,7 @@ class PromiseCleaner:
         if self._time.now < self.look_at:
             return
         promises = self._copies.promises
-        latest = ballot(max(0, self._time.wall_ms - MESSAGE_LIFETIME_MS) << COUNTER_BITS, 0)
+        latest = ballot(max(0, self._time.wall_ms - MESSAGE_LIFETIME_MS) << COUNTER_BITS, NO_BOOT)
         found = (key for key, promised in promises.open.items() if promised < latest)
         old = list(islice(found, AT_ONCE + 1))
         promises.drop_overtaken(old[:AT_ONCE])

@@ -10,12 +10,19 @@ from typing import Final
 
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.request import SET, UPKEEP, PendingRequest, RequestStage
+from cluster.core.replicator.common.request import (
+    NO_SESSION,
+    SET,
+    UPKEEP,
+    PendingRequest,
+    RequestStage,
+)
 from cluster.core.replicator.paxos.atomic import ACT_OF_ENDING, Act, AtomicStep
 from cluster.core.replicator.paxos.key_queues import KeyQueues
 from cluster.core.replicator.paxos.open_steps import OnWritten, OpenSteps
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import READING_BYTES, HybridClock, hlc_of
+from cluster.core.storage.record import NO_EXPIRY
 from cluster.core.values import COUNTER_BITS, SUCCESSOR_MAX_MS, Level, Stamp
 
 UPKEEP_S: Final = 5.0
@@ -98,7 +105,7 @@ class RegisterUpkeep:
         *,
         body: bytes = b"",
         condition: bytes = b"",
-        expiry_ms: int = 0,
+        expiry_ms: int = NO_EXPIRY,
         tried: Sequence[Stamp] = (),
         on_written: OnWritten | None = None,
     ) -> bool:
@@ -113,7 +120,7 @@ class RegisterUpkeep:
         deadline = self._time.now + UPKEEP_S
         request = PendingRequest(
             UPKEEP,
-            0,
+            NO_SESSION,
             self._new_id(),
             Level.LINEARIZABLE,
             deadline,
@@ -122,7 +129,15 @@ class RegisterUpkeep:
             RequestStage.MAINTAINING,
         )
         request.records = [None]
-        step = AtomicStep(request, 0, act, body, condition, expiry_ms, tried)
+        step = AtomicStep(
+            request,
+            index=0,
+            act=act,
+            body=body,
+            condition=condition,
+            expiry_ms=expiry_ms,
+            tried=tried,
+        )
         self._open_steps.open_upkeep(step, on_written)
         self._queues.add(step)
         return True

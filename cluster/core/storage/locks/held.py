@@ -16,6 +16,10 @@ SPARED_SHARE: Final = 10
 Part = TypeVar("Part", LockKind, LockGroup)
 
 
+DROPPED: Final = -1
+"""Stands for the partition of records that wait to be freed: the last place in lists of counts."""
+
+
 class HeldLocks:
     """The locks of one table, without the leases.
 
@@ -52,7 +56,7 @@ class HeldLocks:
 
     def drop(self, partition: int) -> None:
         """Count the locks of a partition as dropped records."""
-        self.counts[-1] += self.counts[partition]
+        self.counts[DROPPED] += self.counts[partition]
         self.counts[partition] = 0
 
     def unspared(self, bytes_max: int) -> set[LockGroup]:

@@ -12,8 +12,7 @@ The leases of our own client have no kind: they are never evicted.
 from typing import Final, TypeAlias
 
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import hlc_of
-from cluster.core.values import COUNTER_BITS
+from cluster.core.storage.clock import wall_ms_of
 
 LockKind: TypeAlias = tuple[int, int]
 """The number of bits in a lock's ttl, in milliseconds, and in the length of its value."""
@@ -33,7 +32,7 @@ def group_of(key: bytes, lock: bytes) -> LockGroup | None:
 
 
 def _ttl_and_lengths(key: bytes, lock: bytes) -> LockGroup:
-    ttl_ms = rec.expiry_of(lock) - (hlc_of(lock) >> COUNTER_BITS)
+    ttl_ms = rec.expiry_of(lock) - (wall_ms_of(lock))
     value_bytes = len(lock) - rec.VALUE_AT[lock[rec.FLAGS_AT]]
     kind = ttl_ms.bit_length(), value_bytes.bit_length()
     return kind, min(len(key) + value_bytes, LENGTH_BYTES_MAX)

@@ -11,7 +11,7 @@ those gaps, most of the reserve is used up, and then all writes that need memory
 from typing import Final
 
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.storage.memory.sizing import MIB, Spare
+from cluster.core.storage.memory.sizing import MIB, Spare, records_within
 from cluster.core.storage.table import RecordTable
 
 STEP_SHARE: Final = 4
@@ -56,7 +56,7 @@ class ContainerLimit(MemoryLimit):
         if spare.free_bytes < step:
             self.bytes_max = 0
         else:
-            self.bytes_max = max(refilled, held + spare.above_reserve * 2 // 3)
+            self.bytes_max = max(refilled, held + records_within(spare.above_reserve))
         self.hard_max = max(self.bytes_max, held + spare.free_bytes // 2)
 
     def why_full(self, grows: int = 0) -> str:  # noqa: ARG002 - no write waits here

@@ -5,17 +5,24 @@ of that key from every sender, and `eviction` tells the sender.
 """
 
 from collections.abc import Collection, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.memory.watermarks import EvictionLog, Watermarks, is_watermark
-from cluster.core.storage.record import ENCODING_MASK, EXPIRES, FLAGS_AT
+from cluster.core.storage.record import EXPIRES, FLAGS_AT, has_value
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import VIRTUAL_NODES_DEFAULT
 
 OVERRULED_MAX: Final = 1_000
 """Most keys that wait to be evicted at other owners, too; comparisons find the rest."""
+
+
+class QueuedMarker(NamedTuple):
+    """An eviction marker to send, and whether the record that it evicts has a value."""
+
+    marker: bytes
+    evicts_value: bool
 
 
 class EvictingTable(RecordTable):
@@ -46,9 +53,8 @@ class EvictingTable(RecordTable):
         self.popularity: Final = popularity
         self.watermarks: Final = Watermarks(partitions, slots)
         self.evictions: Final = EvictionLog()
-        self.queued_markers: Final[dict[bytes, tuple[bytes, bool]]] = {}
-        """Keys that are evicted here and that other owners may still hold: the eviction marker to
-        send, and whether the evicted record has a value."""
+        self.queued_markers: Final[dict[bytes, QueuedMarker]] = {}
+        """Keys that are evicted here and that other owners may still hold."""
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the record of each key, or None, and count a use of each key."""
@@ -79,6 +85,7 @@ class EvictingTable(RecordTable):
     def _apply_above(
         self, keys: Sequence[bytes], records: Sequence[bytes]
     ) -> list[tuple[int, bytes]]:
+        """Merge records, except those of missing keys that are not above their watermarks."""
         lost: dict[int, bytes] = {}
         held = self.peek_many(keys)
         for at, (key, record, before) in enumerate(zip(keys, records, held, strict=True)):
@@ -127,10 +134,10 @@ class EvictingTable(RecordTable):
             came: the keys that the other owner holds.
         """
         missing = {key: held for key, held in self.partition(partition).items() if key not in came}
-        for key, over in self.watermarks.take(partition, readings, missing.items()).items():
-            self.apply(key, over)
-            if missing[key][FLAGS_AT] & ENCODING_MASK:
-                self.queued_markers[key] = (over, True)
+        for key, marker in self.watermarks.take(partition, readings, missing.items()).items():
+            self.apply(key, marker)
+            if has_value(missing[key]):
+                self.queued_markers[key] = QueuedMarker(marker, evicts_value=True)
 
     def queue_markers(
         self, keys: Sequence[bytes], records: Sequence[bytes], lost: Sequence[tuple[int, bytes]]
@@ -146,11 +153,11 @@ class EvictingTable(RecordTable):
             lost: what `apply_many` returned for them.
         """
         for at, newer in lost:
-            flags = records[at][FLAGS_AT]
+            is_expiry_marker = records[at][FLAGS_AT] == EXPIRES
             if (
                 is_watermark(newer)
-                and flags != EXPIRES
+                and not is_expiry_marker
                 and len(self.queued_markers) < OVERRULED_MAX
-                and (over := self.watermarks.marker_for(keys[at]))
+                and (marker := self.watermarks.marker_for(keys[at]))
             ):
-                self.queued_markers[keys[at]] = (over, bool(flags & ENCODING_MASK))
+                self.queued_markers[keys[at]] = QueuedMarker(marker, has_value(records[at]))

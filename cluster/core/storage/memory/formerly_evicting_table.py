@@ -12,6 +12,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import highest_of
 from cluster.core.storage.record import tombstone
 from cluster.core.storage.table import RecordTable
+from cluster.core.values import NO_BOOT
 
 
 class FormerlyEvictingTable(EvictingTable):
@@ -42,7 +43,7 @@ class FormerlyEvictingTable(EvictingTable):
         readings = self.watermarks.saved(partition)
         if not readings:
             return b""
-        return tombstone(stamp(int.from_bytes(highest_of(readings), "big"), 0))
+        return tombstone(stamp(int.from_bytes(highest_of(readings), "big"), NO_BOOT))
 
     def _register(self, partition: int) -> None:
         if record := self.tombstone_for_watermarks(partition):

@@ -38,13 +38,13 @@ from cluster.core.storage.record import FLAGS_AT, TOMBSTONE
 from cluster.core.storage.sealing import is_seal
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.telemetry.metrics import Counter
-from cluster.core.values import CoreError
+from cluster.core.values import PERMILLE, CoreError
 
-HARD_TENTHS: Final = 11
-"""`hard_max` in tenths of `bytes_max`."""
+HARD_PERMILLE: Final = 1100
+"""`hard_max` in permille of `bytes_max`."""
 
-BEGINS_FORTIETHS: Final = 39
-"""`begins_max` in fortieths of `bytes_max`; the rest is for writes that begin at other nodes at the
+BEGINS_PERMILLE: Final = 975
+"""`begins_max` in permille of `bytes_max`; the rest is for writes that begin at other nodes at the
 same time."""
 
 BLAMED_SHARE: Final = 10
@@ -77,11 +77,11 @@ class MemoryLimit:
         "begins_max",
         "begun",
         "bytes_max",
+        "can_make_room",
         "evicts",
         "hard_max",
-        "has_victims",
         "is_undersized",
-        "missing",
+        "kept_for_resend",
         "refusals",
         "wanted",
         "wanted_by_registers",
@@ -101,7 +101,7 @@ class MemoryLimit:
         self._is_eviction_allowed: Final = evicts
         self.is_undersized = False
         self.evicts = evicts
-        self.has_victims = evicts
+        self.can_make_room = evicts
         """False if the node may not evict, or is above `bytes_max` and finds nothing to evict."""
         self.refusals = Counter()
         """Number of writes that were refused for lack of memory."""
@@ -111,7 +111,7 @@ class MemoryLimit:
         """Bytes that waiting writes need."""
         self.wanted_by_registers = 0
         """The part of these that writes at level LINEARIZABLE need."""
-        self.missing = 0
+        self.kept_for_resend = 0
         """Bytes kept free for a write that was refused and will be sent again."""
         self.wasted = 0
         """Bytes of the limit that are left unused; see `sizing.wasted_bytes`."""
@@ -122,16 +122,16 @@ class MemoryLimit:
         """Set the limits. A `--memory-max` that is derived from the container's may change."""
         assert bytes_max > 0, "without a limit there is no need for a room"
         self.bytes_max = bytes_max
-        self.hard_max = bytes_max * HARD_TENTHS // 10
-        self.begins_max = bytes_max * BEGINS_FORTIETHS // 40
+        self.hard_max = bytes_max * HARD_PERMILLE // PERMILLE
+        self.begins_max = bytes_max * BEGINS_PERMILLE // PERMILLE
         """Bytes above which a node that evicts lets clients' writes wait (`backlog`)."""
 
     def set_undersized(self, is_undersized: bool) -> None:
         """Begin or end the rules for an undersized node."""
         if is_undersized != self.is_undersized:
             self.is_undersized = is_undersized
-            self.evicts = self.has_victims = self._is_eviction_allowed and not is_undersized
-            self.missing = 0
+            self.evicts = self.can_make_room = self._is_eviction_allowed and not is_undersized
+            self.kept_for_resend = 0
 
     def stays_behind(self, now: float) -> bool:
         """Whether this node is undersized, and has lately refused records.
@@ -152,7 +152,7 @@ class MemoryLimit:
     @property
     def taken_bytes(self) -> int:
         """Bytes that the records take now, and those kept free for another node's write."""
-        return self.held_bytes + self.missing
+        return self.held_bytes + self.kept_for_resend
 
     @property
     def urgent_bytes(self) -> int:
@@ -168,16 +168,18 @@ class MemoryLimit:
             return self.has_room_for_needed(keys, records)
         is_strict = origin == Origin.CLIENT and not self.evicts
         limit = self.bytes_max - self.wasted if is_strict else self.hard_max
-        most = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
-        if table.held_bytes + most <= limit:
-            if self.missing and most >= self.missing:
-                self.missing = 0
+        growth_max = (
+            sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
+        )
+        if table.held_bytes + growth_max <= limit:
+            if self.kept_for_resend and growth_max >= self.kept_for_resend:
+                self.kept_for_resend = 0
             return True
         grows = table.growth(keys, records)
         if grows <= 0 or table.held_bytes + grows <= limit:
             return True
         if self.evicts and origin == Origin.CLIENT:
-            self.missing = max(self.missing, min(most, self.begins_max // 2))
+            self.kept_for_resend = max(self.kept_for_resend, min(growth_max, self.begins_max // 2))
         if limit < self.hard_max and table.held_bytes + grows <= self.hard_max:
             ends = (record[FLAGS_AT] & TOMBSTONE or is_seal(record) for record in records)
             return all(ends) or self._refuse()
@@ -195,9 +197,9 @@ class MemoryLimit:
         held = self._table.held_bytes
         if held <= self.bytes_max:
             return True
-        if self.has_victims:
-            self.missing = max(self.missing, self.bytes_max - self.begins_max)
-        return (self.has_victims and held <= self.hard_max) or self._refuse()
+        if self.can_make_room:
+            self.kept_for_resend = max(self.kept_for_resend, self.bytes_max - self.begins_max)
+        return (self.can_make_room and held <= self.hard_max) or self._refuse()
 
     def admit(self, keys: Sequence[bytes], records: Sequence[bytes]) -> Sequence[int]:
         """Let client writes begin at a node that may not evict; returns the positions of those.
@@ -219,6 +221,7 @@ class MemoryLimit:
         return admitted
 
     def _refuse(self) -> bool:
+        """Count a refusal, and return False as the answer to whether there is room."""
         self.refusals.value += 1
         return False
 
@@ -239,7 +242,7 @@ class MemoryLimit:
                 "that are gone: these are purged within minutes while all owners run; start those "
                 "that are away, or raise --tombstone-bytes-max"
             )
-        if self.evicts and not self.has_victims:
+        if self.evicts and not self.can_make_room:
             what = "the ordered databases" if self._table.reserved else "the cache, such as locks"
             return (
                 f"holds {self.held_bytes} of {self.bytes_max} bytes and finds nothing to evict: "
@@ -279,7 +282,10 @@ def make_table(
 
 
 def _counters_for(bytes_max: int) -> int:
-    return min(1 << max(bytes_max // COUNTER_PER_BYTES, COUNTERS_MIN).bit_length(), COUNTERS_MAX)
+    """How many counters of popularity a table with this limit has."""
+    wanted = max(bytes_max // COUNTER_PER_BYTES, COUNTERS_MIN)
+    next_power_of_two = 2 ** wanted.bit_length()
+    return min(next_power_of_two, COUNTERS_MAX)
 
 
 def slots_for(partitions: int, bytes_max: int) -> int:

@@ -10,6 +10,8 @@ from typing import Final
 
 import attrs
 
+from cluster.core.values import PERMILLE
+
 MIB: Final = 1 << 20
 
 BESIDE_RECORDS_BYTES: Final = 200 * MIB
@@ -18,8 +20,11 @@ BESIDE_RECORDS_BYTES: Final = 200 * MIB
 OWN_BYTES: Final = 144 * MIB
 """Of this, what the node needs itself: its code, hints, markers, and work under way."""
 
-RECORD_EIGHTHS: Final = 11
-"""Memory that is set aside for records and their hints, in eighths of what the records count."""
+PLANNED_PERMILLE: Final = 1500
+"""Memory that the process may take for its records, in permille of what they count."""
+
+RECORD_PERMILLE: Final = 1375
+"""Memory that is set aside for records and their hints, in permille of what the records count."""
 
 CLIENTS_SHARE: Final = 16
 """Clients get this part of the planned memory in any case."""
@@ -104,17 +109,22 @@ class MachineMemory:
 
 def planned_bytes(memory_max: int) -> int:
     """The memory that a node with this `--memory-max` needs."""
-    return memory_max * 3 // 2 + BESIDE_RECORDS_BYTES
+    return memory_max * PLANNED_PERMILLE // PERMILLE + BESIDE_RECORDS_BYTES
+
+
+def records_within(memory_bytes: int) -> int:
+    """How many bytes of records, as they count for a limit, are planned for this much memory."""
+    return memory_bytes * PERMILLE // PLANNED_PERMILLE
 
 
 def memory_max_within(container_bytes: int) -> int:
     """The highest `--memory-max` that fits a container, in whole MiB; 0 if none does."""
-    return max(container_bytes - BESIDE_RECORDS_BYTES, 0) * 2 // 3 // MIB * MIB
+    return records_within(max(container_bytes - BESIDE_RECORDS_BYTES, 0)) // MIB * MIB
 
 
 def left_for_clients(planned: int, held_bytes: int) -> int:
     """The bytes that a node with this planned memory and these records may keep for clients."""
-    left = planned - OWN_BYTES - held_bytes * RECORD_EIGHTHS // 8
+    left = planned - OWN_BYTES - held_bytes * RECORD_PERMILLE // PERMILLE
     return max(left, planned // CLIENTS_SHARE)
 
 
@@ -167,5 +177,6 @@ def wasted_bytes(memory_max: int, resident_bytes: int, most_records: int) -> int
     """
     band = MARGIN_BYTES + memory_max // BAND_SHARE
     excess = resident_bytes - (planned_bytes(memory_max) - MARGIN_BYTES - band)
-    most = min(memory_max * 2 // 3, most_records * SMALL_BYTES)
+    two_thirds = memory_max * 2 // 3
+    most = min(two_thirds, most_records * SMALL_BYTES)
     return most * min(max(excess, 0), band) // band

@@ -33,7 +33,7 @@ from typing import Final
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import READING_BYTES, STAMP_BYTES, is_ballot, reading_of
 from cluster.core.storage.record import EXPIRES, EXPIRY_BYTES
-from cluster.core.values import COUNTER_BITS, CoreError, hash_of, partition_shift
+from cluster.core.values import COUNTER_BITS, CoreError, has_bit, hash_of, partition_shift
 
 RECENT_MAX: Final = 10_000
 """Number of the last evictions that are remembered one by one."""
@@ -113,7 +113,7 @@ class Watermarks:
 
     def marker_for(self, key: bytes) -> bytes:
         """The eviction marker that a watermark implies for a missing key; empty if none."""
-        is_lacking = self.lacking >> (hash_of(key) >> self._partition_shift) & 1
+        is_lacking = self.lacking and has_bit(self.lacking, hash_of(key) >> self._partition_shift)
         return b"" if is_lacking else self.marker(key)
 
     def marker(self, key: bytes) -> bytes:
@@ -123,7 +123,7 @@ class Watermarks:
 
     def of_partition(self, partition: int) -> bytes:
         """The watermarks of a partition, to be sent to another owner; empty if there are none."""
-        return b"" if self.lacking >> partition & 1 else self.saved(partition)
+        return b"" if has_bit(self.lacking, partition) else self.saved(partition)
 
     def saved(self, partition: int) -> bytes:
         """The watermarks of a partition, even while this node lacks records of it."""
@@ -153,13 +153,13 @@ class Watermarks:
         theirs = self.restore(partition, readings)
         self.lacking &= ~(1 << partition)
         start = partition * self._slots
-        return {
-            key: _left_at(reading)
-            for key, record in missing
-            if int.from_bytes(record[:READING_BYTES], "big")
-            <= (reading := theirs[(hash_of(key) >> self._shift) - start])
-            and not key.startswith(PREFIX)
-        }
+        markers = {}
+        for key, record in missing:
+            watermark = theirs[(hash_of(key) >> self._shift) - start]
+            is_evicted = int.from_bytes(record[:READING_BYTES], "big") <= watermark
+            if is_evicted and not key.startswith(PREFIX):
+                markers[key] = _left_at(watermark)
+        return markers
 
     def restore(self, partition: int, readings: bytes) -> Sequence[int]:
         """Raise the watermarks of a partition to those that were saved or sent.

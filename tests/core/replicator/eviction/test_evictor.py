@@ -313,11 +313,11 @@ def test_only_following_the_memory_ends_a_lack_of_victims():
     cluster = Cluster(1)
     (evictor,) = limited(cluster, LIMIT).values()
     memory_limit = cluster.nodes["n1"].coordinator.copies.memory_limit
-    memory_limit.has_victims = False
+    memory_limit.can_make_room = False
     assert not evictor.is_due()
-    assert not memory_limit.has_victims
+    assert not memory_limit.can_make_room
     evictor.follow_memory()
-    assert memory_limit.has_victims
+    assert memory_limit.can_make_room
 
 
 def test_markers_do_not_make_it_the_turn_of_a_node_that_has_few_values_left():

@@ -75,7 +75,7 @@ def test_a_value_over_an_uncounted_tombstone_needs_room_for_the_whole_record():
 def test_a_refusal_names_markers_only_if_they_count(evicts):
     table = table_of(3_000)
     limit = MemoryLimit(table, 2_000, evicts=evicts)
-    limit.has_victims = False
+    limit.can_make_room = False
     table.apply_many(KEYS[:20], [rec.tombstone(ballot(1, 1))] * 20)
     assert "tombstone" not in limit.why_full()
     assert "ordered" not in limit.why_full()
